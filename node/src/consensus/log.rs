@@ -308,6 +308,8 @@ pub(crate) struct Shared {
     search: watch::Sender<String>,
     /// The last step of the autopilot, as a text for people.
     autopilot: watch::Sender<String>,
+    /// Each write holds this lock for reading. A leader that hands over takes it, so that the log stands still.
+    writes: tokio::sync::RwLock<()>,
     /// The report on the log's loss, if the log is gone for good.
     lost: watch::Sender<Option<Lost>>,
     /// The log may be gone for good.
@@ -393,6 +395,7 @@ impl Log {
             own_term: AtomicU64::new(0),
             search: watch::Sender::new("looking for a cluster".to_owned()),
             autopilot: watch::Sender::default(),
+            writes: tokio::sync::RwLock::default(),
             lost: watch::Sender::default(),
             doubtful: AtomicBool::new(false),
             confirmed: AsyncMutex::new(None),
@@ -708,6 +711,7 @@ impl Shared {
 
     /// Adds an entry, if this node leads.
     pub(crate) async fn write(&self, request: Request, limit: Duration) -> Written {
+        let Ok(_writing) = self.writes.try_read() else { return Written::NotLeader(None) };
         if let Some(Proposal { command: Command::Register { node, record, .. }, .. }) = &request.proposal {
             // This comes before anybody plans with the node: a node that has just joined does not count as silent.
             let incarnation = Incarnation { node: node.clone(), generation: record.generation };

@@ -415,6 +415,9 @@ async fn perform(shared: &Shared, facts: &Facts, step: &Step) -> Result<(), Stri
 }
 
 /// Hands over the lead: falls silent, so that another voter is elected.
+///
+/// Nobody votes for an heir that lacks an entry. So the leader first stops its writes, and lets the heir catch up
+/// (D. Ongaro, Consensus: Bridging Theory and Practice, 2014, section 3.10).
 async fn hand_over(shared: &Shared, heir: RaftId) -> Result<(), String> {
     /// A guard that lets this node speak again, whatever happens.
     struct Silent<'a>(&'a Shared);
@@ -424,6 +427,15 @@ async fn hand_over(shared: &Shared, heir: RaftId) -> Result<(), String> {
             self.0.raft.runtime_config().elect(true);
         }
     }
+    let (mut metrics, patience) = (shared.raft.metrics(), shared.timing.election_min);
+    let no_writes = timeout(patience, shared.writes.write()).await;
+    let applied = Some(shared.states.borrow().index);
+    let caught_up = metrics.wait_for(|metrics| {
+        let matched = metrics.replication.as_ref().and_then(|all| *all.get(&heir)?);
+        matched.map(|entry| entry.index) >= metrics.last_log_index.max(applied)
+    });
+    // If the heir is slow, another voter may still win.
+    drop(timeout(patience, caught_up).await);
     let silent = Silent(shared);
     shared.raft.runtime_config().heartbeat(false);
     shared.raft.runtime_config().elect(false);
@@ -432,9 +444,11 @@ async fn hand_over(shared: &Shared, heir: RaftId) -> Result<(), String> {
     asked.map_err(|status| status.message().to_owned())?;
     // The other voters vote once they have not heard from this node for `election_max`, and may need a second try.
     let limit = shared.timing.election_max * 4;
-    let mut metrics = shared.raft.metrics();
-    let other = metrics.wait_for(|metrics| metrics.current_leader.is_some_and(|leader| leader != shared.me()));
-    let led = timeout(limit, other).await.is_ok();
+    let other =
+        |metrics: &openraft::RaftMetrics<_, _>| metrics.current_leader.is_some_and(|leader| leader != shared.me());
+    drop(timeout(patience, metrics.wait_for(other)).await);
+    drop(no_writes);
+    let led = timeout(limit, metrics.wait_for(other)).await.is_ok();
     drop(silent);
     if led { Ok(()) } else { Err("nobody else was elected".to_owned()) }
 }
