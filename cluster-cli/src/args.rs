@@ -19,7 +19,8 @@ pub(crate) use compat::CompatArgs;
 pub(crate) use dev::{DevArgs, Setting};
 pub(crate) use look::{
     AuditArgs, AuditVerb, DocumentArgs, DocumentFormat, EventsArgs, HistoryArgs, HistoryVerb, ModulesArgs,
-    ModulesOutput, NodesArgs, NodesOutput, PlanArgs, StatusArgs, VotersArgs, VotersVerb, WhereArgs, WhyArgs,
+    ModulesOutput, NodesArgs, NodesOutput, PlanArgs, StatusArgs, TreeArgs, TreeOutput, VotersArgs, VotersVerb,
+    WhereArgs, WhyArgs,
 };
 pub(crate) use moving::{DrainArgs, MoveArgs, MovesArgs};
 pub(crate) use trust::{
@@ -68,6 +69,9 @@ pub(crate) enum Verb {
     /// Tells why a module is where it is, or why it is nowhere.
     #[command(after_help = look::WHY_EXAMPLES)]
     Why(WhyArgs),
+    /// Shows the modules and tasks of each node, with their restarts and last errors.
+    #[command(after_help = look::TREE_EXAMPLES)]
+    Tree(TreeArgs),
     /// Prints what happened in the cluster.
     #[command(after_help = look::EVENTS_EXAMPLES)]
     Events(EventsArgs),

@@ -8,4 +8,5 @@ pub(crate) mod modules;
 pub(crate) mod moves;
 pub(crate) mod nodes;
 pub(crate) mod status;
+pub(crate) mod tree;
 pub(crate) mod why;

@@ -101,6 +101,7 @@ async fn run(cli: Cli) -> Result<(), CliError> {
         Verb::Modules(args) => look::modules::run(&args, out).await,
         Verb::Where(args) => look::hosts::run(&args, out).await,
         Verb::Why(args) => look::why::run(&args, out).await,
+        Verb::Tree(args) => look::tree::run(&args, out).await,
         Verb::Events(args) => look::events::run(&args, out).await,
         Verb::Audit(args) => look::audit::run(&args, out).await,
         Verb::History(args) => look::history::run(&args, out).await,

@@ -15,6 +15,7 @@
 //! call is made again, [`retry::dedupe`] keeps answers, so that no call is executed twice, and [`stream::resume`]
 //! continues a stream.
 
+mod bulkhead;
 mod channel;
 pub(crate) mod context;
 pub(crate) mod counters;
@@ -27,6 +28,7 @@ pub(crate) mod gate;
 mod handle;
 pub(crate) mod incoming;
 pub(crate) mod link;
+mod queue;
 pub(crate) mod retry;
 pub(crate) mod route;
 pub(crate) mod slot;
@@ -34,12 +36,19 @@ pub(crate) mod startup;
 pub(crate) mod stream;
 pub(crate) mod table;
 
+use bulkhead::{
+    Applicant, Bulkhead, Crossing,
+    limiter::{Exceeded, Permit},
+    shedding::Shedding,
+};
+pub(crate) use bulkhead::{executor::Executor, limiter::Limiter};
 pub use channel::Channel;
 pub(crate) use channel::Declared;
 pub(crate) use context::{
     CallContext,
     call_path::{CallPath, Sealing},
     caller::Held,
+    marks::{Hold, Site},
     panics::text as panic_text,
 };
 pub use context::{caller::Caller, deadline::remaining};
@@ -62,12 +71,14 @@ pub(crate) use link::{
     STREAM_WINDOW, headers::Arrival, send_queue::Outbox,
 };
 use link::{Carried, Counted, Unanswered, frame::Written, send_queue::Place};
+pub(crate) use queue::Patience;
+use queue::{Queue, Queued};
 pub(crate) use retry::dedupe::{Bounds, Dedupe};
 use retry::{Budget, dedupe::Reply, delivery::Deliveries, replay::Replay};
 use route::Method;
 pub use route::{BoxStream, CallFuture, Route, box_stream};
 pub use slot::Direct;
-pub(crate) use slot::{GrpcService, Local, ModuleFacts, Patience, Request, Response, Slot, Target, Tonic};
+pub(crate) use slot::{GrpcService, Local, ModuleFacts, Request, Response, Slot, Target, Tonic};
 use slot::{Remote, Waiting};
 use startup::Edge;
 pub(crate) use startup::{Graph, Starting, StartupWaits};

@@ -32,6 +32,8 @@ mod exit {
     pub(crate) const SUPERSEDED: u8 = 4;
     /// The node's gossip or its placement log has ended.
     pub(crate) const CUT_OFF: u8 = 5;
+    /// A module was stuck.
+    pub(crate) const STUCK: u8 = 6;
     /// The offset that is added to a signal's number, as in shells.
     pub(crate) const SIGNAL: u8 = 128;
 }
@@ -58,7 +60,8 @@ Examples:
   APP config                             every setting in force, and where it was set
 
 Exit codes: 0 stopped when asked to; 1 failed while running; 2 wrong arguments or settings;
-3 did not start; 4 another process took the node's name; 5 its gossip or its placement log ended; 128 + N ended by signal N while starting, or by a second signal N.";
+3 did not start; 4 another process took the node's name; 5 its gossip or its placement log ended; 6 a module was stuck;
+128 + N ended by signal N while starting, or by a second signal N.";
 
 #[derive(Debug, Clone, Copy, Subcommand)]
 enum Verb {
@@ -270,18 +273,20 @@ async fn run(app: App, program: Program, loaded: Loaded) -> Result<ExitCode, Sta
                     code = either(&mut interrupt, &mut terminate) => return Ok(ended_by(code)),
                 }
             }
-            if let Failure::Moved { .. } = failure {
-                tokio::select! {
-                    _ = node.stop() => return Ok(ExitCode::from(exit::CUT_OFF)),
-                    code = either(&mut interrupt, &mut terminate) => return Ok(ended_by(code)),
-                }
-            }
-            // Other nodes own its modules by now, so this node must neither hand them over nor answer calls.
-            return Ok(ExitCode::from(match failure {
+            let code = ExitCode::from(match failure {
                 Failure::Superseded { .. } | Failure::Copied { .. } => exit::SUPERSEDED,
                 Failure::Moved { .. } | Failure::Gossip(_) | Failure::Log(_) | Failure::LogLost { .. } => exit::CUT_OFF,
                 Failure::Modules => exit::FAILED,
-            }));
+                Failure::Stuck(_) => exit::STUCK,
+            });
+            // After other failures, other nodes own the modules, so this node must neither hand them over nor answer calls.
+            if let Failure::Moved { .. } | Failure::Stuck(_) = failure {
+                tokio::select! {
+                    _ = node.stop() => {}
+                    signal = either(&mut interrupt, &mut terminate) => return Ok(ended_by(signal)),
+                }
+            }
+            return Ok(code);
         }
         () = warn_of_plaintext(&settings) => {}
     }

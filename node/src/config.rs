@@ -33,6 +33,8 @@ pub struct Settings {
     pub node: NodeSettings,
     /// `[cluster]`
     pub cluster: ClusterSettings,
+    /// `[supervision]`
+    pub supervision: SupervisionSettings,
     /// `[trust]`
     pub trust: TrustSettings,
     /// `[ingress]`
@@ -142,13 +144,35 @@ pub struct ClusterSettings {
     /// Epochs begin above this number. Set it for a new cluster if the modules' stores remember an earlier cluster's
     /// epochs.
     pub epochs_above: u64,
-    /// Whether the process aborts when its threads have been stuck for so long that its lease has ended, so that other
-    /// nodes take over. Usually a module blocks the threads.
+    /// Whether other nodes take over from a node with a stuck module (`supervision.stuck`), and its process ends. If not,
+    /// the node only reports the module.
     pub abort_when_stuck: bool,
     /// How many answers an instance of a module keeps for methods with `(outpost.v1.delivery) = DEDUPE`.
     pub dedupe_entries: usize,
     /// Maximum size of all answers that an instance of a module keeps.
     pub dedupe_bytes: Size,
+}
+
+/// Settings for modules that hold threads, and for overload. The budget of a single module is in its registration, or in
+/// the placement.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct SupervisionSettings {
+    /// The node reports a method or task that holds a shared thread for this long without an `await`.
+    pub stall: Span,
+    /// Whether the cluster moves a module away whose stalls add up to four times `stall` within a minute.
+    pub eject: bool,
+    /// A module is stuck once it has held a shared thread, or all of its own threads, for this long.
+    pub stuck: Span,
+    /// Whether an overloaded node refuses calls that it would not answer within their deadlines.
+    pub shed: bool,
+}
+
+impl Default for SupervisionSettings {
+    fn default() -> Self {
+        Self { stall: Span::milliseconds(250), eject: false, stuck: Span::seconds(60), shed: true }
+    }
 }
 
 /// The node's certificate and keys, and the authorities that it trusts. The node reads these files again when they

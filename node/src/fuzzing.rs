@@ -29,7 +29,7 @@ use crate::{
     },
     security::{
         Client,
-        client_policy::Policy,
+        caller_policy::Policy,
         gossip_crypto::{Opener, Ring, Sealer},
         operators::Operators,
         tokens::Tokens,

@@ -51,6 +51,7 @@ mod observer;
 mod placement;
 mod security;
 mod server;
+mod supervision;
 
 /// The interface for this project's own simulation.
 #[cfg(feature = "simulation")]
@@ -62,8 +63,8 @@ pub mod simulation {
 pub use call::{Caller, Channel, Handle, Streaming, remaining};
 pub use config::{Secret, Sources};
 pub use module::{
-    Config, Context, Factory, Json, Module, Parameter, ProgramError, ServiceSet, Services, Snapshot, SnapshotError,
-    SnapshotReader, SnapshotWriter, StartError, State, fence, services,
+    Config, Context, Factory, Json, Module, Parameter, ProgramError, Restart, ServiceSet, Services, Snapshot,
+    SnapshotError, SnapshotReader, SnapshotWriter, StartError, State, fence, services,
 };
 pub use node::{App, Failure, NoService, Node, Stopped};
 pub use outpost_proto::id::{BadModuleName, BadNodeId, ModuleName, NodeId};
@@ -76,4 +77,5 @@ pub type BoxError = Box<dyn std::error::Error + Send + Sync>;
 #[cfg(doctest)]
 #[doc = include_str!("../../docs/state.md")]
 #[doc = include_str!("../../docs/security.md")]
+#[doc = include_str!("../../docs/supervision.md")]
 struct Pages;

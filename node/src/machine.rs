@@ -1,4 +1,4 @@
-//! Gives a node access to its machine: clocks, the disk, sockets, and the deadline of its lease.
+//! Gives a node access to its machine: clocks, the disk, sockets, threads, and the deadline of its lease.
 //!
 //! With the feature `simulation`, a simulated machine replaces the real one (`simulated`).
 //!
@@ -7,18 +7,23 @@
 pub(crate) mod clock;
 pub(crate) mod connection_task;
 pub(crate) mod disk;
+mod lag;
 pub(crate) mod lease;
 pub(crate) mod net;
 pub(crate) mod probes;
+mod relocation;
 #[cfg(feature = "simulation")]
 #[doc(hidden)]
 pub(crate) mod simulated;
+mod threads;
 pub(crate) mod watchdog;
 pub(crate) mod write_coalescing;
 
 pub(crate) use clock::Coarse;
 pub(crate) use connection_task::{ConnectionTask, PollLoop, StreamExecutor, YieldOnce};
+pub(crate) use lag::{Lag, requeue};
 pub(crate) use lease::LeaseEnd;
 pub(crate) use net::{TcpListener, TcpSocket, TcpStream, UdpTransport};
-pub(crate) use watchdog::{Heart, Stuck};
+pub(crate) use relocation::{MovableStream, Relocation, Runtimes};
+pub(crate) use threads::Threads;
 pub(crate) use write_coalescing::CoalescedWrites;

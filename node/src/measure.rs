@@ -25,13 +25,13 @@ use crate::{
             frame::{self, PREFIX, Written},
             headers::Arrival,
         },
-        slot::{ModuleFacts, Patience, Slot},
+        slot::{ModuleFacts, Slot},
         table::Table,
     },
     config::{CallerSettings, UnmarkedModules},
     machine::{clock::Coarse, lease::LeaseEnd},
     security::{
-        Exposed, TrustError,
+        TrustError,
         callers::{CallPolicy, CallingModule},
     },
     server::ingress::Front,
@@ -102,14 +102,7 @@ impl Routes {
     /// Makes a table of these services.
     #[must_use]
     pub fn of(services: &[&str]) -> Self {
-        let facts = ModuleFacts::new(
-            module("m0"),
-            false,
-            Exposed::Public,
-            CallPolicy::default(),
-            Patience::default(),
-            Arc::default(),
-        );
+        let facts = ModuleFacts::plain(module("m0"));
         let slot = |service: &&str| Slot::starting((*service).to_owned(), Arc::clone(&facts), Arc::default());
         Self(Table::new(services.iter().map(slot).map(Arc::new)))
     }

@@ -56,6 +56,9 @@ pub(crate) struct Member {
     pub(crate) labels: BTreeMap<String, String>,
     /// The modules that the node hosts, each with the state of its instance.
     pub(crate) hosting: BTreeMap<ModuleName, Hosted>,
+    pub(crate) troubles: BTreeMap<ModuleName, Trouble>,
+    /// Whether the node's version enforces the budgets of a placement.
+    pub(crate) budgets: bool,
     pub(crate) load: Load,
     pub(crate) trust: Shown,
 }
@@ -79,6 +82,8 @@ impl Member {
             cluster: String::new(),
             labels: BTreeMap::new(),
             hosting: BTreeMap::new(),
+            troubles: BTreeMap::new(),
+            budgets: false,
             load: Load::default(),
             trust: Shown::default(),
         }
@@ -116,6 +121,20 @@ pub(crate) struct Hosted {
     pub(crate) inside: Option<Inside>,
 }
 
+/// The trouble that a node has with a module.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Trouble {
+    /// Texts for people, the worst first.
+    pub(crate) texts: Vec<String>,
+    /// Whether the module waits for its restart.
+    pub(crate) down: bool,
+    /// The reason why the module should be on another node.
+    pub(crate) avoid: Option<String>,
+    /// Whether the module keeps failing, and has not left.
+    pub(crate) exhausted: bool,
+}
+
 /// The calls inside an instance that is about to be moved.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
@@ -147,6 +166,18 @@ pub(crate) enum Instance {
     /// it.
     #[serde(other)] // has to be the last
     Starting,
+}
+
+impl Instance {
+    pub(crate) fn as_str(self) -> &'static str {
+        match self {
+            Self::Starting => "starting",
+            Self::Ready => "ready",
+            Self::Serving => "serving",
+            Self::Draining => "draining",
+            Self::Failed => "failed",
+        }
+    }
 }
 
 /// The load of a node.

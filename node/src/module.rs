@@ -18,15 +18,16 @@ pub mod fence;
 pub(crate) mod program;
 mod snapshot;
 mod start;
+mod tasks;
 
 use std::{sync::Arc, time::Duration};
 
 use crate::{
-    placement::{Count, Kind, StateClass},
+    placement::{Budget, Count, Kind, RestartLimit, StateClass},
     security::Exposed,
 };
+pub(crate) use context::Ownership;
 pub use context::{Config, Context};
-pub(crate) use context::{Ownership, Tasks};
 pub(crate) use direct_access::direct_of;
 pub use direct_access::{Limits, Reach, built};
 pub use error::StartError;
@@ -37,6 +38,13 @@ pub(crate) use program::{Declared, Dependency, Program};
 pub(crate) use snapshot::{Held, Hooks};
 pub use snapshot::{Json, Snapshot, SnapshotError, SnapshotReader, SnapshotWriter, State};
 pub(crate) use start::start;
+pub use tasks::Restart;
+pub(crate) use tasks::Tasks;
+
+/// The name of a factory that holds a thread.
+pub(crate) const FACTORY: &str = "the factory";
+/// The name of a hook of [`Context::on_activate`] that holds a thread.
+pub(crate) const ACTIVATION: &str = "the activation";
 
 /// A module of an application: a name, and a factory that builds its services.
 ///
@@ -62,6 +70,7 @@ pub struct Module {
     /// The time between two checkpoints.
     pub(crate) checkpoint_every: Duration,
     pub(crate) exposed: Exposed,
+    pub(crate) budget: Budget,
     pub(crate) factory: Arc<dyn ErasedFactory>,
 }
 
@@ -95,6 +104,7 @@ impl Module {
             states: needs.states,
             checkpoint_every: Duration::ZERO,
             exposed: Exposed::Unmarked,
+            budget: Budget::default(),
             factory: factory::erase(factory, needs.config),
         }
     }
@@ -186,6 +196,60 @@ impl Module {
     #[must_use]
     pub fn internal(mut self) -> Self {
         self.exposed = Exposed::Internal;
+        self
+    }
+
+    /// Sets the restart limit: the module's tasks may restart `max` times `within` this time, all together. One more failure
+    /// restarts the module with its [`State`]. After `max` such restarts in a row, the module moves to another node. The
+    /// default is 3 in 5 seconds.
+    ///
+    /// A [`stateful`](Module::stateful) module loses its memory in a restart. So it restarts only if it sets this limit.
+    ///
+    /// A placement document overrides this and the other values of the budget, under the same names. A value that is out of
+    /// range is reported when the application starts.
+    #[must_use]
+    pub fn restart(mut self, max: u32, within: Duration) -> Self {
+        self.budget.restart = Some(RestartLimit { max: max.into(), within });
+        self
+    }
+
+    /// Limits the calls that the module runs at once on each node. A stream counts until it ends. Further calls wait in a
+    /// queue. A call that the queue has no room or no time for fails with RESOURCE_EXHAUSTED, and has not run.
+    #[must_use]
+    pub fn concurrency(mut self, calls: u32) -> Self {
+        self.budget.concurrency = Some(calls.into());
+        self
+    }
+
+    /// Limits the calls that wait behind [`Module::concurrency`]. The default is `cluster.max_waiting_calls`.
+    #[must_use]
+    pub fn queue(mut self, calls: u32) -> Self {
+        self.budget.queue = Some(calls.into());
+        self
+    }
+
+    /// Limits how long a call waits behind [`Module::concurrency`]. The default is `cluster.call_wait`.
+    #[must_use]
+    pub fn queue_timeout(mut self, timeout: Duration) -> Self {
+        self.budget.queue_timeout = Some(timeout);
+        self
+    }
+
+    /// Limits the bytes of the requests that wait behind [`Module::concurrency`]. The default is
+    /// `cluster.max_waiting_bytes`.
+    #[must_use]
+    pub fn queue_bytes(mut self, bytes: u64) -> Self {
+        self.budget.queue_bytes = Some(bytes);
+        self
+    }
+
+    /// Gives the module threads of its own, for code that computes or blocks. The factory, the calls and the tasks of the
+    /// module run there. On Linux, these threads have a lower priority than the shared ones.
+    ///
+    /// A task of `tokio::spawn` runs on the shared threads. Use [`Context::spawn`] for one that computes.
+    #[must_use]
+    pub fn threads(mut self, count: u16) -> Self {
+        self.budget.threads = Some(count.into());
         self
     }
 

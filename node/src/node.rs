@@ -2,6 +2,8 @@
 
 pub(crate) mod app;
 pub(crate) mod cluster;
+mod monitor;
+mod stuck;
 
 use std::{
     collections::BTreeMap,
@@ -9,7 +11,7 @@ use std::{
     net::SocketAddr,
     sync::{
         Arc, Mutex,
-        atomic::{AtomicU32, Ordering},
+        atomic::{AtomicU32, AtomicU64, Ordering},
     },
     time::Duration,
 };
@@ -21,9 +23,9 @@ use tokio::{
     task::JoinSet,
     time::{Instant, timeout, timeout_at},
 };
+use tokio_util::sync::CancellationToken;
 use tonic_health::server::HealthReporter;
 
-use crate::server::ModuleEntry;
 pub(crate) use crate::{
     call::{self, Bounds, Channel, Handle, ModuleFacts, Patience, Route, Slot, StartupWaits, Table, Tonic},
     config::{Listen, Loaded, Settings},
@@ -39,9 +41,17 @@ pub(crate) use crate::{
         health, metrics,
     },
 };
+use crate::{
+    machine::{Lag, Runtimes, Threads},
+    placement::Notice,
+    server::ModuleEntry,
+    supervision::Supervisor,
+};
 pub use app::App;
 use cluster::Cluster;
 pub use cluster::Failure;
+use monitor::Monitor;
+use stuck::Evacuation;
 
 /// A running node: the modules of a program that are placed on it, and the listeners for clients, nodes and operators.
 ///
@@ -63,12 +73,18 @@ pub struct Node {
     cluster: Cluster,
     /// The driver and the node's other background tasks. Dropping the set ends them.
     _tasks: JoinSet<()>,
+    /// The module that is stuck, once the node has given all modules away.
+    stuck: watch::Receiver<Option<ModuleName>>,
+    _control: Threads,
 }
 
 /// Modules' tasks get this long to end, even if calls have used up the time to stop.
 const LAST_GRACE: Duration = Duration::from_secs(5);
 /// A node reports itself as ready after this time even if too few nodes vote. A new voter needs about ten seconds.
 const VOTERS_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// The most events of supervision that wait for the placement log.
+const NOTICES: usize = 64;
 
 /// The calls and tasks that stopping a node has cut off.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -89,6 +105,15 @@ static NODES: AtomicU32 = AtomicU32::new(0);
 
 impl Node {
     pub(crate) async fn start(app: App, program: Program, loaded: Loaded) -> Result<Self, StartError> {
+        let control = Threads::for_control()
+            .map_err(|error| StartError::Cluster(format!("can't start the control threads: {error}")))?;
+        let runtimes = Runtimes { control: control.clone(), workers: Threads::current() };
+        control.around(Box::pin(Self::wire(app, program, loaded, runtimes))).await
+    }
+
+    /// Starts the parts of a node. Each task and socket belongs to the control threads, unless it names the workers.
+    async fn wire(app: App, program: Program, loaded: Loaded, runtimes: Runtimes) -> Result<Self, StartError> {
+        let workers = runtimes.workers.clone();
         let origin = |key: &'static str| (key, loaded.origin(key));
         // Addresses and certificates come first: they are cheap to check, and most often wrong.
         let Settings { ingress, admin, cluster, .. } = &loaded.settings;
@@ -112,13 +137,10 @@ impl Node {
         let Loaded { settings, modules: configs, .. } = loaded;
 
         let waits = Arc::new(StartupWaits::new(NODES.fetch_add(1, Ordering::Relaxed), program.names.clone()));
-        let hinted = Arc::new(Notify::new());
-        let patience = Patience {
-            wait: settings.cluster.call_wait.get(),
-            most: settings.cluster.max_waiting_calls,
-            most_bytes: usize::try_from(settings.cluster.max_waiting_bytes.bytes()).unwrap_or(usize::MAX),
-        };
-        let facts = Arc::new(facts(&app, &program, &callers, patience, &hinted));
+        let (wake, lag, obeyed) =
+            (Arc::new(Notify::new()), Arc::new(Lag::default()), Arc::new(AtomicU64::new(u64::MAX)));
+        let (notices, noticed) = mpsc::channel(NOTICES);
+        let facts = Arc::new(facts(&app, &program, &callers, &settings, &wake, &lag, &notices));
         let modules = runnables(&app, &program, configs, &facts, &waits);
         let health = HealthReporter::new();
         let own = [Arc::new(Slot::built_in(HEALTH, Box::new(Tonic(GrpcHealth::server(&health)))))];
@@ -159,6 +181,9 @@ impl Node {
             followed,
             listener: cluster_listen,
             table: Arc::clone(&table),
+            facts: Arc::clone(&facts),
+            runtimes: runtimes.clone(),
+            obeyed: Arc::clone(&obeyed),
         };
         let cluster = Cluster::join(joining).await?;
         phase.send_replace(Phase::Starting);
@@ -185,7 +210,8 @@ impl Node {
             checkpoints,
             table: Arc::clone(&table),
             waits,
-            hinted,
+            wake,
+            obeyed,
             limits: Limits::new(max_message),
             start_timeout: settings.node.start_timeout.get(),
             drain_timeout: settings.cluster.drain_timeout.get(),
@@ -199,7 +225,7 @@ impl Node {
                 bytes: usize::try_from(settings.cluster.dedupe_bytes.bytes()).unwrap_or(usize::MAX),
             },
         };
-        let mut driver = Driver::new(deps, modules);
+        let mut driver = workers.enter(|| Driver::new(deps, modules));
         facts.hosting.set(driver.hosting()).ok();
         telemetry.joined(metrics::Joined {
             view: cluster.view(),
@@ -207,6 +233,21 @@ impl Node {
             links: driver.links(),
             pauses: driver.pauses(),
         });
+        let (drain, (done, stuck)) = (CancellationToken::new(), watch::channel(None));
+        let evacuation = Evacuation { me: cluster.me().clone(), view: cluster.view(), drain: drain.clone(), done };
+        let monitor = Monitor {
+            facts: Arc::clone(&facts),
+            table: Arc::clone(&table),
+            view: cluster.view(),
+            membership: cluster.membership().clone(),
+            phase: phase.clone(),
+            workers: workers.clone(),
+            lag,
+            settings: settings.supervision.clone(),
+            evacuation: settings.cluster.abort_when_stuck.then_some(evacuation),
+        };
+        tasks.spawn(monitor.run());
+        tasks.spawn(monitor::announce(cluster.view(), noticed));
         if cluster.is_alone() {
             // A lone node has no other place for a module that does not start, so the node does not start either.
             let starting = async {
@@ -214,7 +255,7 @@ impl Node {
                 // The node is sure that it is alone only once most voters have confirmed its lease, even if it is the only
                 // voter.
                 let _ = cluster.lease().wait_for(Option::is_some).await;
-                driver.start_all().await
+                workers.around(driver.start_all()).await
             };
             tokio::select! {
                 started = starting => started?,
@@ -223,14 +264,15 @@ impl Node {
             }
         }
         let (orders, received) = mpsc::channel(4);
-        tasks.spawn(driver.run(received));
+        tasks.spawn_on(driver.run(received), workers.handle());
 
         let served = Arc::new(with_reflection(&table, &reflection, &settings)?);
         for slot in served.slots() {
             health.set_service_status(slot.service(), tonic_health::ServingStatus::Serving).await;
         }
         let front = Front::new(Arc::clone(&served), &settings.ingress, callers);
-        let ingress = Server::start(listen.listen()?, tls, front.clone(), &settings.ingress);
+        let listener = workers.enter(|| listen.listen())?;
+        let ingress = workers.enter(|| Server::start(listener, tls, front.clone(), &settings.ingress, None));
         facts.serving(&ingress, front.calls().clone(), settings.ingress.tls.is_some());
         facts.cluster.set((cluster.me().node.to_string(), cluster.address())).ok();
         let ingress_calls = front.calls();
@@ -240,9 +282,9 @@ impl Node {
                 let acceptor = Acceptor::for_operators(&trust, &admission);
                 let reflection =
                     reflection.for_operators().map_err(|error| StartError::Descriptors(error.to_string()))?;
-                let services = guard::table(Tonic(operators), &table, reflection, &admission, ingress_calls);
+                let services = guard::table(Tonic(operators), &table, reflection, &admission, ingress_calls, &workers);
                 let front = Front::new(Arc::new(services), &settings.private_listener(), CallPolicy::default());
-                Some(Server::start(bound.listen()?, acceptor, front, &settings.private_listener()))
+                Some(Server::start(bound.listen()?, acceptor, front, &settings.private_listener(), None))
             }
             None => None,
         };
@@ -251,6 +293,7 @@ impl Node {
             admin: admin.as_ref().map(|server| server.address),
             calls: front.calls().clone(),
             connections: Arc::clone(&ingress.connections),
+            drain,
         };
         tasks.spawn(cluster.announce(serving));
         let mut voters = Box::pin(cluster.enough_voters(settings.cluster.max_voters));
@@ -275,6 +318,8 @@ impl Node {
             orders,
             cluster,
             _tasks: tasks,
+            stuck,
+            _control: runtimes.control,
         })
     }
 
@@ -315,12 +360,14 @@ impl Node {
     }
 
     /// Waits until the node can't be part of its cluster any more, and returns the reason: another process has its
-    /// name, or its gossip, its placement log or the driver of its modules has ended. Then the node should be stopped,
-    /// and the process should end.
+    /// name, a module is stuck, or its gossip, its placement log or the driver of its modules has ended. Then the node
+    /// should be stopped, and the process should end.
     pub async fn failed(&self) -> Failure {
+        let stuck = async { self.stuck.clone().wait_for(Option::is_some).await.ok()?.clone() };
         tokio::select! {
             failure = self.cluster.failed() => failure,
             () = self.orders.closed() => Failure::Modules,
+            Some(module) = stuck => Failure::Stuck(module),
         }
     }
 
@@ -424,9 +471,10 @@ async fn follow_loss(mut lost: watch::Receiver<Option<Lost>>, phase: watch::Send
         let restart_helps = lost.borrow_and_update().as_ref().map(|lost| lost.restart_helps);
         phase.send_if_modified(|phase| {
             let next = match (*phase, restart_helps) {
-                (Phase::AwaitsVoters | Phase::Serving | Phase::Stranded { .. }, Some(restart_helps)) => {
-                    Phase::Stranded { restart_helps }
-                }
+                (
+                    Phase::AwaitsVoters | Phase::Serving | Phase::Failing | Phase::Stranded { .. },
+                    Some(restart_helps),
+                ) => Phase::Stranded { restart_helps },
                 (Phase::Stranded { .. }, None) => Phase::Serving,
                 (other, _) => other,
             };
@@ -521,7 +569,7 @@ fn runnables(
     let modules = app.modules.iter().zip(&program.names).zip(&facts.modules).enumerate();
     let runnable = modules.map(|(index, ((module, name), entry))| {
         let slots = module.services.iter().map(|service| {
-            Arc::new(Slot::starting((*service).to_owned(), Arc::clone(&entry.shared), Arc::clone(waits)))
+            Arc::new(Slot::starting((*service).to_owned(), Arc::clone(&entry.supervisor.facts), Arc::clone(waits)))
         });
         let runnable = Runnable {
             index,
@@ -530,7 +578,7 @@ fn runnables(
             state: module.states.first().copied(),
             class: module.class(),
             checkpoint_every: module.checkpoint_every,
-            facts: Arc::clone(&entry.shared),
+            supervisor: Arc::clone(&entry.supervisor),
             declared: Arc::new(call::Declared { module: name.clone(), calls: program.calls[name].clone() }),
             slots: slots.collect(),
         };
@@ -600,16 +648,35 @@ fn with_reflection(table: &Table, reflection: &Reflection, settings: &Settings) 
 }
 
 /// Returns the facts about a program that operators see.
-fn facts(app: &App, program: &Program, callers: &CallPolicy, patience: Patience, hinted: &Arc<Notify>) -> Facts {
-    let modules = app.modules.iter().zip(&program.names).map(|(module, name)| ModuleEntry {
-        shared: ModuleFacts::new(
+fn facts(
+    app: &App,
+    program: &Program,
+    callers: &CallPolicy,
+    settings: &Settings,
+    wake: &Arc<Notify>,
+    lag: &Arc<Lag>,
+    notices: &mpsc::Sender<Notice>,
+) -> Facts {
+    let patience = Patience {
+        wait: settings.cluster.call_wait.get(),
+        most: settings.cluster.max_waiting_calls,
+        most_bytes: usize::try_from(settings.cluster.max_waiting_bytes.bytes()).unwrap_or(usize::MAX),
+    };
+    let supervisor = |module: &crate::Module, name: &ModuleName| {
+        let (class, lag) = (module.class(), settings.supervision.shed.then(|| Arc::clone(lag)));
+        let facts = ModuleFacts::new(
             name.clone(),
-            module.class().travels(),
+            class.travels(),
             module.exposed,
             callers.clone(),
             patience,
-            Arc::clone(hinted),
-        ),
+            Arc::clone(wake),
+            lag,
+        );
+        Supervisor::new(facts.sampled(), class, module.budget.clone(), notices.clone(), Arc::clone(wake))
+    };
+    let modules = app.modules.iter().zip(&program.names).map(|(module, name)| ModuleEntry {
+        supervisor: supervisor(module, name),
         services: module.services.iter().map(ToString::to_string).collect(),
         calls: program.calls[name].iter().map(ToString::to_string).collect(),
     });
@@ -618,7 +685,8 @@ fn facts(app: &App, program: &Program, callers: &CallPolicy, patience: Patience,
 
 /// Describes a program that does not run.
 pub(crate) fn describe(app: &App, program: &Program) -> DescribeResponse {
-    facts(app, program, &CallPolicy::default(), Patience::default(), &Arc::default()).describe_as(|_| "declared")
+    let (callers, settings, notices) = (CallPolicy::default(), Settings::default(), mpsc::channel(1).0);
+    facts(app, program, &callers, &settings, &Arc::default(), &Arc::default(), &notices).describe_as(|_| "declared")
 }
 
 #[cfg(all(test, not(feature = "simulation")))]

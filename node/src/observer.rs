@@ -7,7 +7,7 @@ use outpost_proto::id::Incarnation;
 use tokio::sync::watch;
 
 use crate::{
-    call::{context::call_path::CallPath, counters::Origin, slot::Target, table::Table},
+    call::{context::call_path::CallPath, counters::Origin, table::Table},
     consensus::log::Log,
     machine::lease::LeaseEnd,
     node::cluster::Cluster,
@@ -138,13 +138,7 @@ impl Observer {
     #[must_use]
     pub fn admits(&self, service: &str) -> bool {
         let Some(slot) = self.table.slots().find(|slot| slot.service() == service) else { return false };
-        let target = slot.target();
-        let local = match &**target {
-            Target::Local(local) => Some(local),
-            Target::Hosts(hosts) => hosts.here.as_ref(),
-            _ => None,
-        };
-        local.is_some_and(|local| local.pass(CallPath::default(), Origin::Part).is_some())
+        slot.target().here().is_some_and(|local| local.pass(CallPath::default(), Origin::Part).is_some())
     }
 
     /// Returns the number of calls that wait for unplaced modules, by the node's own count.

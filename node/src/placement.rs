@@ -11,6 +11,7 @@
 
 pub(crate) mod assignment;
 mod audit;
+mod budget;
 pub(crate) mod document;
 pub(crate) mod interface;
 pub(crate) mod scheduler;
@@ -19,9 +20,12 @@ pub(crate) mod state;
 pub(crate) mod versions;
 
 pub(crate) use assignment::{Assignment, AssignmentChange, Hosting, Move, Version};
+pub(crate) use budget::{Budget, RestartLimit};
 pub(crate) use document::{Document, Fault, Format};
 pub(crate) use interface::Interface;
 pub(crate) use scheduler::{Explanation, Facts, Limits, Observed, Plan, Standing, Unmet};
 pub(crate) use spec::{Count, Kind, KindName, Pin, Spec, StateClass};
-pub(crate) use state::{Asked, Command, CommandRejected, Declared, Event, Node, Outcome, Proposal, SpecVersion, State};
+pub(crate) use state::{
+    Asked, Command, CommandRejected, Declared, Event, Node, Notice, Outcome, Proposal, SpecVersion, State,
+};
 pub(crate) use versions::Versions;

@@ -14,11 +14,11 @@
 //! the other one's certificate. An operator needs such a certificate, or a token.
 
 mod acceptor;
+pub(crate) mod caller_policy;
 pub(crate) mod callers;
 mod cert_expiry;
 mod certificates;
 mod client;
-pub(crate) mod client_policy;
 mod error;
 mod expiring_stream;
 mod files;

@@ -27,6 +27,10 @@ pub mod gossip {
     pub const LABELS: &str = "labels";
     /// The modules that the node hosts: a JSON object, from module to instance.
     pub const HOSTING: &str = "hosting";
+    /// The modules that fail or stall on the node: a JSON object, from module to trouble.
+    pub const TROUBLES: &str = "troubles";
+    /// `true` if the node's version enforces the budgets of a placement.
+    pub const BUDGETS: &str = "budgets";
     /// The node's load: a JSON object.
     pub const LOAD: &str = "load";
     /// The expiry of the node's certificate, the ids of its gossip keys, and problems with either: a JSON object.

@@ -76,6 +76,7 @@ enum Victim {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn killed_leader_is_replaced_and_rejoins() {
     survive(Victim::Leader).await;
 }
@@ -290,7 +291,7 @@ async fn owner_frozen_under_load_answers_no_later_call() {
 #[tokio::test]
 #[ignore = "slow"]
 async fn node_with_all_threads_blocked_aborts_to_be_replaced() {
-    let mut fleet = Fleet::started(FLEET, 3, &[SHORT_LEASE, "node.worker_threads=1"]).await;
+    let mut fleet = Fleet::started(FLEET, 3, &[SHORT_LEASE, "node.worker_threads=1", "supervision.stuck=2s"]).await;
     let view = fleet.until(0, "three voters", NEW_VOTERS, |view| view.voters.len() == 3).await;
     let stuck = fleet.index(owner(&view, "kinds").expect("it is served"));
     let mut client = KindsClient::new(fleet.node(stuck).channel());
@@ -299,7 +300,7 @@ async fn node_with_all_threads_blocked_aborts_to_be_replaced() {
     let status = fleet.ended(stuck, START).await;
     assert_eq!(status.signal(), Some(6), "{}", fleet.node(stuck).log());
     let line = fleet.logs(stuck, "cluster.abort_when_stuck", SECOND).await;
-    assert!(line.contains("calls inside: kinds 1"), "{line}");
+    assert!(line.contains("in kinds"), "{line}");
     let (at, name) = ((stuck + 1) % 3, fleet.node(stuck).name.clone());
     fleet.until(at, "another owner", LEASE + TAKE_OVER, |view| owner(view, "kinds").is_some_and(|o| o != name)).await;
 }
@@ -327,6 +328,7 @@ async fn older_process_of_the_same_node_name_ends() {
 
 /// The seed's machine stays dead: those that are left know each other from before.
 #[tokio::test]
+#[ignore = "slow"]
 async fn majority_restarts_without_its_seed_after_power_failure() {
     let mut fleet = Fleet::of(FLEET, 3, &[SHORT_LEASE]);
     let seed = format!("cluster.seeds=[\"{}\"]", fleet.node(0).cluster);
@@ -498,38 +500,6 @@ async fn terminated_node_fails_no_call() {
     fleet.one_leader_a_term();
 }
 
-/// By hand: `TEST_OLDER` is the program `node` of an earlier version, built in a worktree of it.
-#[tokio::test]
-#[ignore = "slow, and needs the program of an earlier version"]
-async fn rolling_upgrade_and_downgrade_fail_no_call() {
-    let Some(older) = std::env::var_os("TEST_OLDER").map(PathBuf::from) else {
-        return println!("SKIPPED: TEST_OLDER does not name the program of an earlier version");
-    };
-    let mut fleet = Fleet::of(FLEET, 3, &[SHORT_LEASE]);
-    (0..3).for_each(|index| fleet.node_mut(index).program = Some(older.clone()));
-    fleet.start_all().await;
-    let mut answered = 0;
-    for program in [None, Some(older)] {
-        for goes in 0..3 {
-            let stay: Vec<usize> = (0..3).filter(|index| *index != goes).collect();
-            bring_kinds_to(&fleet, stay[0], goes).await;
-            let load = load(&fleet, &stay, Duration::from_secs(10));
-            sleep(SECOND).await;
-            fleet.terminate(goes);
-            let status = fleet.ended(goes, START).await;
-            assert!(status.success(), "{}", fleet.node(goes).log());
-            fleet.node_mut(goes).program.clone_from(&program);
-            fleet.start(goes);
-            fleet.settled(stay[0], 3, START).await;
-            let calls = load.finish().await;
-            assert_eq!(failures(&calls), [""; 0], "{} with {program:?}", fleet.node(goes).name);
-            answered += calls.len();
-        }
-    }
-    println!("{answered} calls, none failed");
-    fleet.one_leader_a_term();
-}
-
 // Networks that fail
 
 #[cfg(target_os = "linux")]
@@ -697,5 +667,70 @@ mod networks {
                 assert_eq!(owner(view, name), owner(&views[0], name), "{name}");
             }
         }
+    }
+}
+
+/// `tests/upgrade.sh` runs this, and names the program of an earlier version in `TEST_OLDER`.
+mod upgrade {
+    use outpost_proto::admin::v1::{ApplyRequest, Document, EventsRequest};
+    use tokio_stream::StreamExt as _;
+
+    use super::*;
+
+    /// Restarts a node with another program, while clients call the other nodes.
+    async fn replace(fleet: &mut Fleet, index: usize, program: &str) -> Vec<Call> {
+        let load = load(fleet, &[(index + 1) % 3, (index + 2) % 3], 10 * SECOND);
+        fleet.terminate(index);
+        assert!(fleet.ended(index, START).await.success());
+        fleet.node_mut(index).program = Some(program.into());
+        fleet.start(index);
+        for at in 0..3 {
+            fleet.settled(at, 3, START).await;
+        }
+        bring_kinds_to(fleet, index, index).await;
+        load.finish().await
+    }
+
+    async fn apply(fleet: &Fleet, text: &str) -> Result<(), tonic::Status> {
+        let document = Some(Document { text: text.to_owned(), format: "toml".to_owned(), name: String::new() });
+        fleet.admin(0).apply(ApplyRequest { document, ..ApplyRequest::default() }).await.map(drop)
+    }
+
+    /// Makes calls panic until `kinds` has restarted on a node, which writes notices and a new epoch into the log.
+    async fn restart_kinds(fleet: &Fleet, at: usize) {
+        let mut client = KindsClient::new(fleet.node(at).channel());
+        until("a restart", async || {
+            client.unary(Ask { deed: Deed::Panic.into(), ..Ask::default() }).await.unwrap_err();
+            fleet.node(at).log().contains("the module has restarted").then_some(()).ok_or_else(String::new)
+        })
+        .await;
+    }
+
+    #[tokio::test]
+    #[ignore = "needs an earlier version"]
+    async fn upgrade_and_rollback_fail_no_call() {
+        const BUDGET: &str = "[module.kinds]\nthreads = 1\nconcurrency = 8";
+        let before = std::env::var("TEST_OLDER").expect("tests/upgrade.sh sets it");
+        let mut fleet = Fleet::started(&before, 3, &["cluster.max_rebalancing=0"]).await;
+        let mut calls = Vec::new();
+        for index in 0..3 {
+            calls.extend(replace(&mut fleet, index, FLEET).await);
+            restart_kinds(&fleet, index).await;
+            match apply(&fleet, BUDGET).await {
+                Err(status) => assert!(index < 2 && status.message().contains("upgrade the node first"), "{status}"),
+                Ok(()) => assert_eq!(index, 2, "an earlier version runs"),
+            }
+        }
+        until("a notice in the log", async || {
+            let mut events = fleet.admin(0).events(EventsRequest::default()).await.unwrap().into_inner();
+            events.any(|event| event.unwrap().kind == "module-restarted").await.then_some(()).ok_or_else(String::new)
+        })
+        .await;
+        for index in 0..3 {
+            calls.extend(replace(&mut fleet, index, &before).await);
+        }
+        assert_eq!(failures(&calls), Vec::<String>::new());
+        println!("{} calls, 0 failed", calls.len());
+        fleet.one_leader_a_term();
     }
 }

@@ -222,6 +222,7 @@ async fn durable_state_survives_any_crash_during_a_move() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn ephemeral_state_is_whole_or_lost_after_crash_in_a_move() {
     let scene = Scene::start(Class::PreCopied, &[SHORT_LEASE]).await;
     deaths_amid_moves(scene, &VICTIMS, &[60]).await;

@@ -18,6 +18,7 @@ mod process;
 mod secrets;
 mod start;
 mod state;
+mod supervision;
 mod tidy;
 mod trust;
 mod versions;

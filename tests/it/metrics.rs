@@ -62,13 +62,18 @@ async fn exposed_metrics_match_their_documentation() {
     let authority = Arc::new(Authority::new());
     let files = authority.server_files();
     let program = |node: &str| {
+        let stalls = |ctx: outpost::Context| {
+            ctx.spawn("stalls", async { std::thread::sleep(Duration::from_millis(500)) });
+            kinds()
+        };
         store::app::<Whole>(node)
-            .with(Module::new("kinds", kinds).stateless())
+            .with(Module::new("kinds", stalls).stateless())
             .with(Module::new("relay", relay).stateless())
     };
     let cluster = nodes(2)
         .secured(&authority)
         .with("metrics.listen", "127.0.0.1:0")
+        .with("supervision.stall", "50ms")
         .with_of("n1", "ingress.tls.certificate", files.certificate.to_str().unwrap())
         .with_of("n1", "ingress.tls.key", files.key.to_str().unwrap())
         .start(program)
@@ -87,6 +92,7 @@ async fn exposed_metrics_match_their_documentation() {
         bytes >= f64::from(1 << 20)
     })
     .await;
+    until(cluster.node("n1"), "outpost_module_stalls_total", &[("module", "kinds")], |stalls| stalls > 0.0).await;
     let (n1, n2) = (scrape(cluster.node("n1")).await, scrape(cluster.node("n2")).await);
     let mut exposed: BTreeMap<String, String> = BTreeMap::new();
     exposed.extend(

@@ -42,10 +42,12 @@ enum Layout {
     ChannelToOtherNode,
     /// A stock tonic client over a socket to the ingress of a node that does not host the module.
     ClientToOtherNode,
+    /// A handle on a module in this process that has threads of its own and a limit of calls.
+    HandleToOwnThreads,
 }
 
 impl Layout {
-    const ALL: [Self; 9] = [
+    const ALL: [Self; 10] = [
         Self::Direct,
         Self::Intercepted,
         Self::HandleOverChannel,
@@ -55,6 +57,7 @@ impl Layout {
         Self::HandleToOtherNode,
         Self::ChannelToOtherNode,
         Self::ClientToOtherNode,
+        Self::HandleToOwnThreads,
     ];
 
     /// Whether a tonic channel of the caller's own enforces the deadline too.
@@ -144,6 +147,7 @@ impl Fixture {
         let kinds = obedient.clone();
         let program = move |_: &str| match layout {
             Layout::Intercepted => intercepted(kinds.clone()),
+            Layout::HandleToOwnThreads => on_own_threads(kinds.clone()),
             _ => app(kinds.clone()),
         };
         let cluster = nodes(if layout.is_apart() { 2 } else { 1 }).start(program).await;
@@ -158,7 +162,7 @@ impl Fixture {
             transport::Endpoint::try_from(address).unwrap().connect_lazy()
         };
         let (kinds, relay) = match layout {
-            Layout::Direct | Layout::Intercepted | Layout::HandleToOtherNode => {
+            Layout::Direct | Layout::Intercepted | Layout::HandleToOtherNode | Layout::HandleToOwnThreads => {
                 (Kinds::Handle(node.handle().unwrap()), Relay::Handle(node.handle().unwrap()))
             }
             Layout::HandleOverChannel => {
@@ -191,6 +195,12 @@ fn intercepted(kinds: Obedient) -> App {
     App::new("kinds", "1.0.0")
         .with(Module::new("kinds", kinds).stateless())
         .with(Module::new("relay", relay).stateless())
+}
+
+fn on_own_threads(kinds: Obedient) -> App {
+    let kinds = move || std::future::ready(Ok::<_, BoxError>(KindsServer::new(kinds.clone())));
+    let modules = [Module::new("kinds", kinds), Module::new("relay", relay)];
+    modules.into_iter().fold(App::new("kinds", "1.0.0"), |app, it| app.with(it.stateless().threads(1).concurrency(64)))
 }
 
 fn ask(deed: Deed) -> Ask {
@@ -523,7 +533,9 @@ async fn difference_message_size_limit_spares_direct_calls() {
         let sent = Ask { payload: vec![42; 5 << 20], ..ask(Deed::Unspecified) };
         let answer = fixture.kinds.unary(sent.into_request()).await;
         match fixture.layout {
-            Layout::Direct => assert_eq!(answer.unwrap().into_inner().payload.len(), 5 << 20),
+            Layout::Direct | Layout::HandleToOwnThreads => {
+                assert_eq!(answer.unwrap().into_inner().payload.len(), 5 << 20)
+            }
             _ => assert_eq!(answer.unwrap_err().code(), Code::OutOfRange),
         }
     })

@@ -184,12 +184,12 @@ async fn calls_that_do_not_end_are_cut_at_the_timeout() {
 /// To end it would help nobody, and would lose what all of its modules have in memory.
 #[tokio::test]
 async fn blocked_sole_node_keeps_running_and_names_the_module() {
-    let server = Server::start(&["--set", "node.worker_threads=1", "--set", "cluster.lease=2s"]).await;
+    let server = Server::start(&["--set", "node.worker_threads=1", "--set", "supervision.stuck=1s"]).await;
     let mut client = server.client();
     let mut calls = JoinSet::new();
     calls.spawn(async move { client.unary(ask(Deed::Block)).await });
     let line = server.logs("no other node could take over").await;
-    assert!(line.contains("calls inside: kinds 1"), "{line}");
+    assert!(line.contains("/kinds.v1.Kinds/Unary has held its thread"), "{line}");
     assert!(calls.try_join_next().is_none(), "the process is there");
 }
 

@@ -110,6 +110,40 @@ pub(crate) struct WhyArgs {
     pub(crate) output: DataOutput,
 }
 
+pub(super) const TREE_EXAMPLES: &str = "\
+Examples:
+  outpost tree
+  outpost tree cart                                    one module, with its history
+  outpost tree -f                                      again after each change
+  outpost tree -o mermaid > tree.mmd
+  outpost tree -o json | jq -r '.nodes[].modules[] | select(.restarts > 0).name'";
+
+#[derive(Debug, Args)]
+pub(crate) struct TreeArgs {
+    /// Shows only this module, with its history.
+    pub(crate) module: Option<String>,
+    /// Looks once a second, and shows the tree again if it has changed.
+    #[arg(short, long)]
+    pub(crate) follow: bool,
+    #[command(flatten)]
+    pub(crate) node: NodeArgs,
+    /// How to print the tree; with --follow, JSON is an object a line.
+    #[arg(short, long, value_enum, default_value_t)]
+    pub(crate) output: TreeOutput,
+}
+
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, ValueEnum)]
+pub(crate) enum TreeOutput {
+    /// Text for people.
+    #[default]
+    #[value(alias = "table")]
+    Text,
+    /// JSON for scripts.
+    Json,
+    /// A Mermaid flowchart.
+    Mermaid,
+}
+
 pub(super) const EVENTS_EXAMPLES: &str = "\
 Examples:
   outpost events                                       all that are kept

@@ -70,7 +70,7 @@ fn hosts(module: &ClusterModule) -> String {
 }
 
 fn remarks(module: &ClusterModule) -> Vec<String> {
-    let mut remarks = module.problems.clone();
+    let mut remarks = [&module.problems[..], &module.troubles].concat();
     let failed = module.hosts.iter().filter(|host| !host.error.is_empty());
     remarks.extend(failed.map(|host| format!("{}: {}", host.node, host.error)));
     remarks.extend(pin(module));

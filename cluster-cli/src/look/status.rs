@@ -85,7 +85,11 @@ fn tally<'a>(states: impl Iterator<Item = &'a str>) -> String {
 fn problems(cluster: &Cluster) -> Vec<String> {
     let mut problems = cluster.problems.clone();
     let of_modules = cluster.modules.iter();
-    problems.extend(of_modules.flat_map(|module| module.problems.iter().map(|it| format!("{}: {it}", module.name))));
+    problems.extend(
+        of_modules.flat_map(|module| {
+            module.problems.iter().chain(&module.troubles).map(|it| format!("{}: {it}", module.name))
+        }),
+    );
     problems
 }
 

@@ -50,7 +50,7 @@ fn text(explained: &ExplainResponse) -> String {
         std::iter::once(line).chain(moves::waits_for(movement))
     });
     section("move", movement.collect());
-    section("problems", module.problems.clone());
+    section("problems", [&module.problems[..], &module.troubles].concat());
     section("rules", explained.rules.iter().cloned().chain(pin(&module)).collect());
     let rows = explained.nodes.iter().map(|node| {
         let verdict = match (node.host, node.eligible) {

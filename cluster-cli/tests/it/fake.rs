@@ -9,7 +9,7 @@ use outpost_proto::{
         ClusterNode, CordonRequest, DescribeRequest, DescribeResponse, DrainRequest, Event, EventsRequest,
         ExplainRequest, ExplainResponse, ForgetRequest, HistoryRequest, HistoryResponse, ModuleHost, ModulePin,
         MoveRequest, Movement, NodeVerdict, PinRequest, PlacementVersion, PlanRequest, PlanResponse, PlannedChange,
-        RollbackRequest, ScaleRequest, SetVotersRequest, UnpinRequest, Voter, WatchRequest,
+        RollbackRequest, ScaleRequest, SetVotersRequest, TreeRequest, TreeResponse, UnpinRequest, Voter, WatchRequest,
         admin_server::{Admin, AdminServer},
     },
     audit,
@@ -250,6 +250,10 @@ pub(crate) fn end_move(module: &mut ClusterModule) {
 #[tonic::async_trait]
 impl Admin for Operators {
     /// One change, by ada.
+    async fn tree(&self, _: Request<TreeRequest>) -> Result<Response<TreeResponse>, Status> {
+        Err(Status::unimplemented("an earlier version"))
+    }
+
     async fn audit(&self, _: Request<AuditRequest>) -> Result<Response<AuditResponse>, Status> {
         let entry = AuditEntry {
             index: 7,

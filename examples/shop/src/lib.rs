@@ -57,7 +57,8 @@ pub fn app() -> App {
         .with(Module::new("shipping", shipping::new).checkpointed(Duration::from_secs(5)))
         .with(Module::new("orders", orders::new).checkpointed(Duration::from_secs(5)))
         .with(Module::new("checkout", checkout::new).stateless())
-        .with(Module::new("recommendations", recommendations::new).replicated(2))
+        // Ranking computes, and no buyer should wait for it at the checkout.
+        .with(Module::new("recommendations", recommendations::new).replicated(2).threads(1).concurrency(32).queue(256))
         .with(Module::new("reviews", reviews::new).checkpointed(Duration::from_secs(30)))
         .with(Module::new("support", support::new).stateless())
 }

@@ -3,6 +3,7 @@
 pub(crate) mod call_path;
 pub(crate) mod caller;
 pub(crate) mod deadline;
+pub(crate) mod marks;
 pub(crate) mod panics;
 
 use std::{

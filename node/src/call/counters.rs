@@ -128,6 +128,10 @@ pub(crate) struct Counts {
     pub(crate) remote: Endings,
     /// The number of calls that have waited for the module to be on some node.
     pub(crate) waited: AtomicU64,
+    /// The number of calls that the module's budget had no room for.
+    pub(crate) over_budget: AtomicU64,
+    /// The number of calls that were refused in an overload.
+    pub(crate) shed: AtomicU64,
     /// Whether the log has a warning of errors that are too long.
     told_long_error: AtomicBool,
     instances: Mutex<Instances>,
@@ -137,6 +141,8 @@ pub(crate) struct Counts {
 struct Instances {
     /// Whether there ever was an instance.
     any: bool,
+    /// Whether no instance may serve any more.
+    fenced: bool,
     there: Vec<Arc<Gate>>,
     /// The calls of instances that are gone, by origin.
     past: [u64; 3],
@@ -163,6 +169,20 @@ impl Counts {
         instances.settle();
         instances.any = true;
         instances.there.push(Arc::clone(gate));
+        if instances.fenced {
+            gate.fence();
+        }
+    }
+
+    /// Fences the gates of all instances, and of those to come: see [`Gate::fence`].
+    pub(crate) fn fence(&self) {
+        let mut instances = self.instances.lock().unwrap_or_else(PoisonError::into_inner);
+        instances.fenced = true;
+        instances.there.iter().for_each(|gate| gate.fence());
+    }
+
+    pub(crate) fn is_fenced(&self) -> bool {
+        self.instances.lock().unwrap_or_else(PoisonError::into_inner).fenced
     }
 
     /// Counts a client's call that was refused before it began.
@@ -241,6 +261,10 @@ impl Account {
             module.counts.begin();
         }
         Self { module: Arc::clone(module), origin, began: Instant::now(), unary, went: Went::default(), open: true }
+    }
+
+    pub(crate) fn began(&self) -> Instant {
+        self.began
     }
 
     /// Returns the notes on where the call goes.

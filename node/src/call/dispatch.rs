@@ -27,14 +27,14 @@ use tonic::Status;
 use tower::ServiceExt as _;
 
 use super::{
-    Arrival, CallContext, CallError, Dedupe, Held, Link, Local, Origin, Pass, Refusal, Reply, Request, Response, Slot,
-    Target, Waiting, Went,
+    Applicant, Arrival, CallContext, CallError, Crossing, Dedupe, Executor, Held, Link, Local, Origin, Pass, Refusal,
+    Reply, Request, Response, Slot, Target, Waiting, Went,
     context::deadline,
     link::headers,
     retry::{self, delivery},
     route::as_from_wire,
 };
-use crate::machine::probes;
+use crate::{BoxError, machine::probes};
 use attempt::{Attempt, Outgoing, Sending, Tried};
 use balance::{Choice, Hosts};
 use execution::{may_answer, run_inside};
@@ -86,6 +86,7 @@ impl Call<'_> {
         // The common case: the module is here and admits the call. It needs no state for calls that are forwarded or
         // wait.
         if let Target::Local(local) = &**target
+            && local.bulkhead.is_none()
             && let Some(pass) = local.pass(self.context.call_path, self.origin)
         {
             let local = local.clone();
@@ -177,7 +178,7 @@ impl Call<'_> {
                 _ => None,
             };
             if let Some(local) = own
-                && let Some(pass) = local.pass(self.context.call_path, self.origin)
+                && let Some(pass) = self.admit(local, &mut sending).await?
             {
                 let local = local.clone();
                 drop((target, waiting));
@@ -237,11 +238,10 @@ impl Call<'_> {
             let link = match hosts.choose(&search.nodes) {
                 Choice::There(link) => link,
                 Choice::Here(local) => {
-                    let Some(pass) = local.pass(self.context.call_path, self.origin) else {
-                        sending.put_back(request);
-                        return Ok(None);
-                    };
+                    sending.put_back(request);
                     let _counted = hosts.count_here();
+                    let Some(pass) = self.admit(local, sending).await? else { return Ok(None) };
+                    let request = sending.take().ok_or_else(|| self.nowhere(std::mem::take(&mut search.why)))?;
                     return self.deliver(local, pass, request).await.map(Some);
                 }
                 Choice::Nowhere => {
@@ -283,6 +283,13 @@ impl Call<'_> {
             }
             search.nodes.push(link.node.clone());
         }
+    }
+
+    /// Lets the call into an instance here, once its budget has room. `None` if the gate is closed to the call.
+    async fn admit(&self, local: &Local, sending: &mut Sending) -> Result<Option<Pass>, CallError> {
+        let Some(bulkhead) = &local.bulkhead else { return Ok(local.pass(self.context.call_path, self.origin)) };
+        let call = Applicant { slot: self.slot, context: self.context, origin: self.origin, unary: self.method.unary };
+        bulkhead.admit(&local.gate, call, |cx| sending.remember().read_ahead(cx)).await
     }
 
     fn nowhere(&self, why: String) -> CallError {
@@ -334,6 +341,27 @@ impl Call<'_> {
         Ok(Answer { response: reply.response(), pass: Some(pass), from: None })
     }
 
+    /// Runs the call on the module's own threads. The inner error is the service's.
+    async fn cross(
+        &self,
+        executor: &Executor,
+        local: &Local,
+        pass: &mut Pass,
+        request: Request,
+    ) -> Result<Result<Response, BoxError>, CallError> {
+        let (crossing, local) = (Crossing::new(self.slot, self.context, pass), local.not_keeping());
+        let answer = executor.respond(self.slot.facts().site.at(self.path), crossing.context, async move {
+            crossing.arrive()?;
+            Ok::<_, BoxError>((local.call(request).await?, crossing))
+        });
+        let answer = run_inside(self.slot, self.path, self.context, pass, || Box::pin(answer)).await?;
+        match answer.map_err(|error| error.downcast::<CallError>()) {
+            Ok(response) => Ok(Ok(response)),
+            Err(Ok(refused)) => Err(*refused),
+            Err(Err(error)) => Ok(Err(error)),
+        }
+    }
+
     /// Runs the call in the module. The answer counts if `counts` says so.
     async fn run(
         &self,
@@ -342,7 +370,10 @@ impl Call<'_> {
         request: Request,
         counts: fn(&Pass) -> Result<(), Refusal>,
     ) -> Result<Answer, Status> {
-        let answer = run_inside(self.slot, self.path, self.context, &mut pass, || local.call(request)).await?;
+        let answer = match local.bulkhead.as_ref().and_then(|bulkhead| bulkhead.executor.as_ref()) {
+            None => run_inside(self.slot, self.path, self.context, &mut pass, || local.call(request)).await?,
+            Some(executor) => Box::pin(self.cross(executor, local, &mut pass, request)).await?,
+        };
         counts(&pass).map_err(|refusal| refusal.of(self.slot.module(), pass.epoch()))?;
         let mut response = answer.map_err(|error| match Status::try_from_error(error) {
             Ok(status) => as_from_wire(status),

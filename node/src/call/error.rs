@@ -9,7 +9,7 @@ use outpost_proto::{
 };
 use tonic::{Code, Status, metadata::MetadataValue};
 
-use super::link::headers;
+use super::{Exceeded, link::headers};
 use crate::security::CallDenied;
 
 /// The reason why the framework, not a module, ended a call.
@@ -46,13 +46,23 @@ pub(crate) enum CallError {
     TooManyWaiting { module: ModuleName, most: usize },
     #[error("module `{module}` is unavailable and its queue is full ({most} bytes, `cluster.max_waiting_bytes`)")]
     TooMuchWaiting { module: ModuleName, most: usize },
+    #[error(
+        "module `{module}` is over its budget: {exceeded}; change the budget in [module.{module}] of the placement, or \
+         where the module is registered"
+    )]
+    OverBudget { module: ModuleName, exceeded: Exceeded },
+    #[error(
+        "the threads for module `{module}` are overloaded, and would not answer within the deadline: the call has waited \
+         for {waited:.0?} (`supervision.shed`)"
+    )]
+    Overloaded { module: ModuleName, waited: Duration },
     #[error("module `{module}` is not on this node")]
     NotHere { module: ModuleName, epoch: Option<Epoch> },
     #[error("the call is for another cluster than this node's")]
     OtherCluster,
-    #[error("module `{module}` moves to another node, and the call had not ended in time")]
+    #[error("module `{module}` moves or restarts, and the call had not ended in time")]
     Cut { module: ModuleName, epoch: Epoch },
-    #[error("module `{module}` moves to another node, where the stream can be opened again")]
+    #[error("module `{module}` moves or restarts; the stream can be opened again")]
     Moved { module: ModuleName, epoch: Epoch },
     #[error("this node has lost its lease, and another node may own module `{module}` by now")]
     LeaseLost { module: ModuleName, epoch: Epoch },
@@ -116,6 +126,8 @@ impl CallError {
             Self::TooManyWaiting { .. } | Self::TooMuchWaiting { .. } => {
                 (Code::ResourceExhausted, NO, "too-many-waiting")
             }
+            Self::OverBudget { .. } => (Code::ResourceExhausted, NO, "over-budget"),
+            Self::Overloaded { .. } => (Code::ResourceExhausted, NO, "overloaded"),
             Self::TooManyKept { .. } => (Code::ResourceExhausted, NO, "too-many-kept"),
             Self::HeadersTooLarge { .. } => (Code::ResourceExhausted, NO, "headers-too-large"),
             Self::TooDeep(_) => (Code::ResourceExhausted, NO, "too-deep"),
@@ -183,6 +195,8 @@ mod tests {
             CallError::NodeStops { module: module() },
             CallError::OtherCluster,
             CallError::WaitCycle(vec![module()]),
+            CallError::OverBudget { module: module(), exceeded: Exceeded::Queue(1) },
+            CallError::Overloaded { module: module(), waited: Duration::ZERO },
             CallError::TooDeep(64),
             CallError::ErrorWithoutCode,
             CallError::Service { module: module(), error: String::new() },

@@ -295,6 +295,8 @@ pub(crate) struct Inside {
     service: Arc<dyn Carries>,
     pass: Pass,
     context: CallContext,
+    /// The time at which the call was read, if it has a deadline.
+    arrived: Option<Instant>,
     _held: Option<Held>,
     id: u64,
     path: Bytes,
@@ -310,15 +312,8 @@ impl Inside {
             return Err(call);
         }
         let target = slot.target();
-        let local = match &**target {
-            Target::Local(local) => local,
-            // The node that sent the call has chosen among the hosts.
-            Target::Hosts(hosts) => match &hosts.here {
-                Some(local) => local,
-                None => return Err(call),
-            },
-            _ => return Err(call),
-        };
+        // The node that sent the call has chosen among the hosts.
+        let Some(local) = target.here() else { return Err(call) };
         let Some((service, most)) = local.carries() else { return Err(call) };
         let Some(Arrived { context, held, fields, message }) = Arrived::of(&call) else { return Err(call) };
         // On the general path, the module's server itself refuses a message that is too large.
@@ -328,7 +323,8 @@ impl Inside {
         let Some(pass) = local.pass(context.call_path, Origin::Node) else { return Err(call) };
         let CarriedCall { id, path, .. } = call;
         let (slot, service) = (Arc::clone(slot), Arc::clone(service));
-        Ok(Self { slot, service, pass, context, _held: held, id, path, fields, message })
+        let arrived = context.deadline.map(|_| Instant::now());
+        Ok(Self { slot, service, pass, context, arrived, _held: held, id, path, fields, message })
     }
 
     /// Runs the call. Must be called only once.
@@ -338,6 +334,11 @@ impl Inside {
     pub(crate) async fn run(&mut self) -> CarriedAnswer {
         let mut account = Account::open(self.slot.facts(), Origin::Node, true);
         account.went().here();
+        if let Some(arrived) = self.arrived
+            && let Err(overloaded) = self.slot.shed(arrived, self.context.deadline)
+        {
+            return self.answer(Err(overloaded), &mut account);
+        }
         let (service, fields, message) = (&self.service, mem::take(&mut self.fields), mem::take(&mut self.message));
         let path = str::from_utf8(&self.path).unwrap_or_default();
         let running = execution::run_inside(&self.slot, path, self.context, &mut self.pass, || {

@@ -15,7 +15,7 @@ pub(crate) mod in_flight;
 use std::{
     sync::{
         Arc, Mutex, MutexGuard, PoisonError,
-        atomic::{AtomicU8, AtomicU64, AtomicUsize, Ordering},
+        atomic::{AtomicBool, AtomicU8, AtomicU64, AtomicUsize, Ordering},
     },
     task::{Context, Poll, Waker},
 };
@@ -24,7 +24,7 @@ use outpost_proto::id::{Epoch, ModuleName};
 use slab::Slab;
 use tokio::sync::Notify;
 
-use super::{CallError, CallPath, Origin, Sealing};
+use super::{CallError, CallPath, Origin, Permit, Sealing};
 use crate::machine::{
     LeaseEnd,
     probes::{self, Rule},
@@ -61,6 +61,8 @@ pub(crate) struct Gate {
     streams: AtomicUsize,
     /// The number of times that the gate was opened, or closed for good. Locked while work for one opening is done.
     opening: Mutex<u64>,
+    /// Whether the gate never opens again.
+    fenced: AtomicBool,
 }
 
 const OPEN: u8 = 0;
@@ -120,6 +122,13 @@ impl Gate {
     pub(crate) fn pass(self: &Arc<Self>, call_path: CallPath, origin: Origin) -> Option<Pass> {
         let entered = self.enter(call_path, origin)?;
         Some(Pass::of(self, entered))
+    }
+
+    /// Runs a step of a task inside the gate, open or not. Returns `None` if the instance may not answer.
+    pub(crate) fn visit<T>(self: &Arc<Self>, step: impl FnOnce() -> T) -> Option<T> {
+        self.tally.enter();
+        let pass = Pass::of(self, Entered(Origin::Part));
+        pass.may_answer().ok().map(|()| step())
     }
 
     #[inline]
@@ -191,6 +200,13 @@ impl Gate {
         self.close();
     }
 
+    /// Closes the gate and cuts off the calls inside. Nothing opens the gate again, so another node may take over.
+    pub(crate) fn fence(&self) {
+        self.fenced.store(true, Ordering::SeqCst);
+        self.give_up();
+        self.cut(Cut::All);
+    }
+
     /// Closes the gate to all calls but those that calls inside wait for. See [`Gate::sealed`].
     pub(crate) fn seal(&self, term: u64) {
         self.term.store(term, Ordering::SeqCst);
@@ -203,6 +219,9 @@ impl Gate {
     /// [`Slot::opened`](super::Slot::opened).
     pub(crate) fn open(&self, epoch: Epoch, term: u64) {
         let mut opening = self.opening.lock().unwrap_or_else(PoisonError::into_inner);
+        if self.fenced.load(Ordering::SeqCst) {
+            return;
+        }
         *opening += 1;
         self.epoch.store(epoch.0, Ordering::SeqCst);
         self.term.store(term, Ordering::SeqCst);
@@ -372,12 +391,19 @@ pub(crate) struct Pass {
     entered: Entered,
     waits: CutWaits,
     streams: bool,
+    /// The call's share of the budget. All parts of the call hold it.
+    permit: Option<Arc<Permit>>,
 }
 
 impl Pass {
     /// Returns the pass of a call that has entered.
     pub(crate) fn of(gate: &Arc<Gate>, entered: Entered) -> Self {
-        Self { gate: Arc::clone(gate), entered, waits: CutWaits::default(), streams: false }
+        Self { gate: Arc::clone(gate), entered, waits: CutWaits::default(), streams: false, permit: None }
+    }
+
+    pub(crate) fn with(mut self, permit: Permit) -> Self {
+        self.permit = Some(Arc::new(permit));
+        self
     }
 
     /// Marks the call as streaming responses.
@@ -424,7 +450,9 @@ impl Pass {
     /// is inside.
     pub(crate) fn again(&self) -> Self {
         self.gate.tally.enter();
-        Self::of(&self.gate, Entered(Origin::Part))
+        let mut part = Self::of(&self.gate, Entered(Origin::Part));
+        part.permit.clone_from(&self.permit);
+        part
     }
 }
 

@@ -86,9 +86,10 @@ impl IncomingCall {
     pub(crate) fn serve(mut self) -> impl Future<Output = Response> + Send {
         let path = self.request.uri().path_and_query().cloned().unwrap_or_else(|| PathAndQuery::from_static("/"));
         let method = self.slot.deliveries.of(path.path());
+        // The account opens before the call has a task, so it tells how long the call has waited for a thread.
+        let mut account = Account::open(self.slot.facts(), self.origin, method.unary);
         async move {
-            let mut account = Account::open(self.slot.facts(), self.origin, method.unary);
-            let Admitted { context, deadline, call_id } = match self.admit(method) {
+            let Admitted { context, deadline, call_id } = match self.admit(method, account.began()) {
                 Ok(admitted) => admitted,
                 Err(error) => {
                     let status = Status::from(error);
@@ -156,7 +157,7 @@ impl IncomingCall {
         }
     }
 
-    fn admit(&mut self, method: MethodDelivery) -> Result<Admitted, CallError> {
+    fn admit(&mut self, method: MethodDelivery, arrived: Instant) -> Result<Admitted, CallError> {
         let timeout = self.request.headers().get(deadline::HEADER).map(HeaderValue::as_bytes);
         // A module's call inherits the current call context. A call from another node, or of a known client, brings its
         // own.
@@ -167,6 +168,10 @@ impl IncomingCall {
                 outer.enter(|| CallContext::of_call(timeout))?
             }
         };
+        // A call that begins here belongs to work that is half done, or to an operator.
+        if self.origin != Origin::Here {
+            self.slot.shed(arrived, context.deadline)?;
+        }
         let kept = method.delivery == Delivery::Dedupe;
         delivery::identify(self.request.headers_mut(), kept)?;
         let call_id = kept.then(|| self.request.headers().get(CALL_ID).cloned()).flatten();

@@ -3,6 +3,8 @@
 //! Each streaming kind has a function of its own. A unary call is begun, and then made, by the generated method itself:
 //! requests and responses are large, and each function in between would copy them once more.
 
+mod budgeted;
+
 use std::{
     error::Error as _,
     fmt,
@@ -27,9 +29,9 @@ use tonic::{
 };
 
 use super::{
-    Account, CallContext, CallError, CutWaits, Ended, Gate, Guarded, LocalStream, Origin, Pass, Refusal, Remote, Slot,
-    Streaming, Target, context::deadline, fast_path, gate::Inside, incoming, link::headers, retry::delivery, slot,
-    stream::request_stream,
+    Account, CallContext, CallError, CutWaits, Direct, Ended, Gate, Guarded, LocalStream, Origin, Pass, Refusal,
+    Remote, Slot, Streaming, Target, context::deadline, fast_path, gate::Inside, incoming, link::headers,
+    retry::delivery, slot, stream::request_stream,
 };
 use crate::{BoxError, machine::probes, security::CallingModule};
 
@@ -232,6 +234,13 @@ impl Call<'_> {
         }
     }
 
+    /// Leaves the gate without being counted. The call enters a gate again where it is served.
+    fn step_out(&self) {
+        if let (Some(entered), Target::Local(local)) = (self.entered.take(), &**self.target) {
+            local.gate.leave(entered.as_part());
+        }
+    }
+
     /// Makes the call on the local trait.
     #[inline]
     pub fn direct<'c, T>(&'c self, make: impl FnOnce() -> CallFuture<'c, T>) -> DirectCall<'c, T> {
@@ -267,20 +276,35 @@ impl Call<'_> {
     }
 
     /// Makes the call as [`Call::unary`] does, for messages of prost. A call to a module on another node takes the
-    /// [fast path](crate::call::fast_path) if it can.
+    /// [fast path](crate::call::fast_path) if it can. A call to a module here that has a budget is made on `method`.
     ///
     /// # Errors
     /// The errors of [`Call::unary`].
-    pub fn message<'c, Req, Res, C>(
+    pub fn message<'c, L, Req, Res, C>(
         &'c self,
         request: Request<Req>,
         codec: C,
+        method: Method<L, Request<Req>, Res>,
     ) -> BoxFuture<'c, Result<Response<Res>, Status>>
     where
+        L: ?Sized + Send + Sync + 'static,
         Req: Message + 'static,
         Res: Message + Default + 'static,
         C: Codec<Encode = Req, Decode = Res> + Send + 'static,
     {
+        if let Target::Local(local) = &**self.target
+            && let Some(bulkhead) = &local.bulkhead
+            && let Some(service) = bulkhead.direct.as_ref().and_then(Direct::get::<L>)
+        {
+            return Box::pin(async move {
+                let Some(pass) = self.admit(local, bulkhead, request.get_ref().encoded_len()).await? else {
+                    return self.unary(request, codec).await;
+                };
+                let service = Arc::clone(service);
+                let work = Box::pin(async move { Ok(method(&service, request).await?.map(budgeted::erase)) });
+                Ok(self.run(bulkhead, pass, work).await?.map(budgeted::restore))
+            });
+        }
         Box::pin(async move {
             let Target::Hosts(hosts) = &**self.target else { return self.unary(request, codec).await };
             let mut account = Account::open(self.slot.facts(), Origin::Here, true);
@@ -353,10 +377,7 @@ impl Call<'_> {
     where
         F: Future<Output = Result<Response<T>, Status>>,
     {
-        // The call enters a gate again where it is served, and is counted there.
-        if let (Some(entered), Target::Local(local)) = (self.entered.take(), &**self.target) {
-            local.gate.leave(entered.as_part());
-        }
+        self.step_out();
         if let Some(deadline) = self.context.deadline {
             write_deadline(deadline, request.metadata_mut());
         }

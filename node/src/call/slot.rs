@@ -6,7 +6,7 @@ use std::{
     future::{pending, poll_fn},
     sync::{
         Arc, Mutex, PoisonError,
-        atomic::{AtomicU64, AtomicUsize, Ordering},
+        atomic::{AtomicU64, Ordering},
     },
     task::Poll,
     time::Duration,
@@ -24,12 +24,15 @@ use tonic::{Code, body::Body};
 use tower::{ServiceExt as _, util::BoxCloneSyncService};
 
 use super::{
-    Budget, CallContext, CallError, CallPath, Carries, Counts, Dedupe, Deliveries, Edge, Gate, Hosts, Origin, Outgoing,
-    Pass, StartupWaits,
+    Budget, Bulkhead, CallContext, CallError, CallPath, Carries, Counts, Dedupe, Deliveries, Edge, Exceeded, Executor,
+    Gate, Hosts, Limiter, Origin, Outgoing, Pass, Patience, Queue, Queued, Shedding, Site, StartupWaits,
 };
 use crate::{
     BoxError,
-    machine::probes::{self, Rule},
+    machine::{
+        Lag,
+        probes::{self, Rule},
+    },
     security::{CallPolicy, CallingModule, Exposed},
 };
 
@@ -68,11 +71,13 @@ pub(crate) struct ModuleFacts {
     fence: AtomicU64,
     pub(crate) panics: AtomicU64,
     pub(crate) counts: Counts,
-    /// The number of calls that wait for the module to be on some node.
-    waiting: AtomicUsize,
-    /// The bytes of the waiting calls that are on this node.
-    waiting_bytes: AtomicUsize,
-    patience: Patience,
+    pub(crate) site: Site,
+    /// The calls that wait for the module to be on some node.
+    waiting: Queue,
+    pub(crate) patience: Patience,
+    /// The lag of the shared workers; `None` if no call is refused for overload.
+    lag: Option<Arc<Lag>>,
+    shedding: Shedding,
     hint: Mutex<Option<(Hint, Instant)>>,
     hinted: Arc<Notify>,
     #[cfg(feature = "simulation")]
@@ -86,15 +91,6 @@ pub(crate) type Hint = (Epoch, NodeId);
 /// be out of date.
 const HINT_TTL: Duration = Duration::from_secs(2);
 
-/// The limits for calls that wait while their module is on no node.
-#[derive(Debug, Clone, Copy, Default)]
-pub(crate) struct Patience {
-    pub(crate) wait: Duration,
-    pub(crate) most: usize,
-    /// The most bytes of waiting requests.
-    pub(crate) most_bytes: usize,
-}
-
 impl ModuleFacts {
     /// Creates the facts of a module. `hinted` is notified when another node reports where the module is.
     pub(crate) fn new(
@@ -104,10 +100,11 @@ impl ModuleFacts {
         callers: CallPolicy,
         patience: Patience,
         hinted: Arc<Notify>,
-    ) -> Arc<Self> {
+        lag: Option<Arc<Lag>>,
+    ) -> Self {
         let (panics, hint) = (AtomicU64::new(0), Mutex::default());
         let (call_path, fence, counts) = (CallPath::of(name.as_str()), AtomicU64::new(0), Counts::default());
-        Arc::new(Self {
+        Self {
             name,
             call_path,
             answers_travel,
@@ -117,31 +114,33 @@ impl ModuleFacts {
             fence,
             panics,
             counts,
-            waiting: AtomicUsize::new(0),
-            waiting_bytes: AtomicUsize::new(0),
+            site: Site::default(),
+            waiting: Queue::default(),
+            lag,
+            shedding: Shedding::default(),
             patience,
             hint,
             hinted,
             #[cfg(feature = "simulation")]
             waits: Default::default(),
-        })
+        }
+    }
+
+    /// Gives the module a site of its own, so that samples of threads can name it.
+    pub(crate) fn sampled(self) -> Arc<Self> {
+        Arc::new(Self { site: Site::new(), ..self })
     }
 
     /// Returns how many calls wait for the module to be on some node.
     pub(crate) fn waiting(&self) -> usize {
-        self.waiting.load(Ordering::Relaxed)
+        self.waiting.len()
     }
 
-    /// Returns the facts of the node's own services, which no call waits for.
-    fn built_in() -> Arc<Self> {
-        Self::new(
-            ModuleName::node(),
-            false,
-            Exposed::Public,
-            CallPolicy::default(),
-            Patience::default(),
-            Arc::default(),
-        )
+    /// Returns the facts of a service that the cluster does not place, and that no call waits for.
+    pub(crate) fn plain(name: ModuleName) -> Arc<Self> {
+        let facts =
+            Self::new(name, false, Exposed::Public, CallPolicy::default(), Patience::default(), Arc::default(), None);
+        Arc::new(facts)
     }
 
     /// Notes the epoch of the module's assignment. Must be called before that assignment sets the module's slots.
@@ -179,6 +178,18 @@ pub(crate) enum Target {
     Stopped,
 }
 
+impl Target {
+    /// Returns the service in this process, if it is one of the places.
+    #[inline]
+    pub(crate) fn here(&self) -> Option<&Local> {
+        match self {
+            Self::Local(local) => Some(local),
+            Self::Hosts(hosts) => hosts.here.as_ref(),
+            _ => None,
+        }
+    }
+}
+
 /// A service in this process. Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct Local {
@@ -190,13 +201,22 @@ pub(crate) struct Local {
     pub(crate) gate: Arc<Gate>,
     /// The answers that the instance keeps, for methods that ask for it. The node's own services have none.
     pub(crate) kept: Option<Arc<Dedupe>>,
+    pub(crate) bulkhead: Option<Arc<Bulkhead>>,
 }
 
 debug_fields!(Local { direct });
 
 impl Local {
     pub(crate) fn new(direct: Option<Direct>, wire: Box<dyn GrpcService>) -> Self {
-        Self { direct, wire: wire.into(), gate: Arc::default(), kept: None }
+        Self { direct, wire: wire.into(), gate: Arc::default(), kept: None, bulkhead: None }
+    }
+
+    /// Puts the service behind a bulkhead, if its module has a limiter or threads.
+    pub(crate) fn within(self, limiter: Option<Arc<Limiter>>, executor: Option<Executor>) -> Self {
+        if limiter.is_none() && executor.is_none() {
+            return self;
+        }
+        Self { bulkhead: Some(Arc::new(Bulkhead { direct: self.direct, limiter, executor })), direct: None, ..self }
     }
 
     /// Puts the service behind the gate that all services of its instance share.
@@ -216,7 +236,7 @@ impl Local {
 
     #[inline]
     pub(crate) fn direct<L: ?Sized + 'static>(&self) -> Option<&L> {
-        self.direct.as_ref()?.local.downcast_ref::<Arc<L>>().map(|local| &**local)
+        self.direct.as_ref()?.get::<L>().map(|local| &**local)
     }
 
     /// Returns the service's methods on encoded messages, and the size of the largest message that they take. `None` if
@@ -242,6 +262,11 @@ impl Direct {
     #[must_use]
     pub fn new<L: ?Sized + Send + Sync + 'static>(local: Arc<L>) -> Self {
         Self { local: Arc::new(local), carries: None }
+    }
+
+    #[inline]
+    pub(crate) fn get<L: ?Sized + 'static>(&self) -> Option<&Arc<L>> {
+        self.local.downcast_ref()
     }
 
     /// Adds the service's methods on encoded messages. They take messages of at most `most` bytes.
@@ -285,13 +310,13 @@ impl Slot {
 
     /// Returns the slot of one of the node's own services, such as health.
     pub(crate) fn built_in(service: &str, wire: Box<dyn GrpcService>) -> Self {
-        let module = ModuleFacts::built_in();
+        let module = ModuleFacts::plain(ModuleName::node());
         let target = Target::Local(Local::new(None, wire));
         Self { built_in: true, ..Self::with(service.to_owned(), module, Arc::default(), target) }
     }
 
     pub(crate) fn remote(service: &str, remote: Remote) -> Self {
-        let module = ModuleFacts::built_in();
+        let module = ModuleFacts::plain(ModuleName::node());
         Self::with(service.to_owned(), module, Arc::default(), Target::Remote(remote))
     }
 
@@ -444,7 +469,7 @@ impl Slot {
         } else {
             (most, until.filter(|_| !probes::is_broken(Rule::WaitingEnds)))
         };
-        let (counted, waiting) = Counted::of(&self.module);
+        let (counted, waiting) = self.module.waiting.join();
         if edge.is_none() && waiting > most {
             return Err(CallError::TooManyWaiting { module: self.module().clone(), most });
         }
@@ -456,6 +481,42 @@ impl Slot {
             counted,
             edge,
         })
+    }
+
+    /// Waits until calls no longer go through this limiter and this gate.
+    pub(crate) async fn leaves(&self, gate: &Arc<Gate>, limiter: &Arc<Limiter>) {
+        let same = |local: &Local| {
+            let own = local.bulkhead.as_ref().and_then(|bulkhead| bulkhead.limiter.as_ref());
+            Arc::ptr_eq(&local.gate, gate) && own.is_some_and(|own| Arc::ptr_eq(own, limiter))
+        };
+        loop {
+            let changed = self.changed();
+            if !self.target().here().is_some_and(same) {
+                return;
+            }
+            changed.await;
+        }
+    }
+
+    /// Counts a call that the budget has no room for, and returns its error.
+    pub(crate) fn over_budget(&self, exceeded: Exceeded) -> CallError {
+        self.module.counts.over_budget.fetch_add(1, Ordering::Relaxed);
+        CallError::OverBudget { module: self.module().clone(), exceeded }
+    }
+
+    /// Checks whether a call should begin that has waited for a thread since `arrived`.
+    ///
+    /// # Errors
+    /// The threads are overloaded, and the answer would miss the deadline.
+    pub(crate) fn shed(&self, arrived: Instant, deadline: Option<Instant>) -> Result<(), CallError> {
+        let (Some(deadline), Some(lag)) = (deadline, &self.module.lag) else { return Ok(()) };
+        let now = Instant::now();
+        let waited = lag.get(now).max(now - arrived);
+        if !self.module.shedding.refuses(now, waited, deadline - arrived) {
+            return Ok(());
+        }
+        self.module.counts.shed.fetch_add(1, Ordering::Relaxed);
+        Err(CallError::Overloaded { module: self.module().clone(), waited })
     }
 
     /// Counts a call that an instance here has admitted, and that has failed.
@@ -492,7 +553,7 @@ pub(crate) struct Waiting<'a> {
     until: Option<Instant>,
     #[cfg(feature = "simulation")]
     since: Instant,
-    counted: Counted<'a>,
+    counted: Queued<'a>,
     edge: Option<Edge<'a>>,
 }
 
@@ -538,39 +599,6 @@ impl Waiting<'_> {
             // The caller looks again. If the wait was too long, the next wait fails.
             () = over => Ok(()),
         }
-    }
-}
-
-/// A waiting call, counted with the bytes of it that are on this node.
-struct Counted<'a> {
-    module: &'a ModuleFacts,
-    bytes: usize,
-}
-
-impl<'a> Counted<'a> {
-    /// Counts one more waiting call, and returns how many there are now.
-    fn of(module: &'a ModuleFacts) -> (Self, usize) {
-        let waiting = module.waiting.fetch_add(1, Ordering::Relaxed) + 1;
-        (Self { module, bytes: 0 }, waiting)
-    }
-
-    /// Counts the bytes of the call that are on this node. Returns `false` if all waiting calls have more than `most`
-    /// now.
-    fn holds(&mut self, bytes: usize, most: usize) -> bool {
-        let more = bytes.saturating_sub(self.bytes);
-        if more == 0 {
-            return true;
-        }
-        let before = self.module.waiting_bytes.fetch_add(more, Ordering::Relaxed);
-        self.bytes += more;
-        before.saturating_add(more) <= most
-    }
-}
-
-impl Drop for Counted<'_> {
-    fn drop(&mut self) {
-        self.module.waiting.fetch_sub(1, Ordering::Relaxed);
-        self.module.waiting_bytes.fetch_sub(self.bytes, Ordering::Relaxed);
     }
 }
 

@@ -11,7 +11,8 @@ impl Settings {
     pub(super) fn faults(&self) -> Vec<(&'static str, String)> {
         let mut faults = Vec::new();
         let mut fault = |key, problem: &str| faults.push((key, problem.to_owned()));
-        let Self { node, cluster, trust, ingress, callers, admin, health: _, metrics, checkpoints, log } = self;
+        let Self { node, cluster, supervision, trust, ingress, callers, admin, health: _, metrics, checkpoints, log } =
+            self;
         for (key, span) in [
             ("node.start_timeout", node.start_timeout),
             ("cluster.move_timeout", cluster.move_timeout),
@@ -28,6 +29,12 @@ impl Settings {
         }
         if !checkpoints.url.is_empty() && Url::parse(&checkpoints.url).is_err() {
             fault("checkpoints.url", "is no URL; write \"file:///var/lib/shop/checkpoints\" or \"s3://bucket/prefix\"");
+        }
+        if !(50..=3_600_000).contains(&supervision.stall.get().as_millis()) {
+            fault("supervision.stall", "must be from 50ms to 1h: the node looks at its threads every 50ms");
+        }
+        if supervision.stuck.get().as_secs() == 0 || supervision.stuck.get() < supervision.stall.get() {
+            fault("supervision.stuck", "must be at least 1s, and no shorter than `supervision.stall`");
         }
         if node.worker_threads > 1024 {
             fault("node.worker_threads", "must be 1024 at the most; 0 is one thread a core");

@@ -107,7 +107,7 @@ impl Leader {
         });
         if let Some((name, node)) = long_gone {
             let command = Command::Leave(Incarnation { node: name.clone(), generation: node.generation });
-            let proposal = Proposal { at: clock::wall(), by: self.me.to_string(), asked: None, command };
+            let proposal = Proposal::new(clock::wall(), self.me.to_string(), command);
             if let Err(error) = self.log.propose(proposal).await {
                 tracing::debug!(node = %name, %error, "can't forget a node that has left");
             }
@@ -235,7 +235,7 @@ impl Leader {
     async fn propose_one(&self, command: Command, term: Option<u64>) -> Decided {
         let Command::Assignment { module, change, .. } = &command else { return Decided::Yes };
         let (module, text) = (module.clone(), change.to_string());
-        let proposal = Proposal { at: clock::wall(), by: self.me.to_string(), asked: None, command };
+        let proposal = Proposal::new(clock::wall(), self.me.to_string(), command);
         let proposed = match term {
             Some(term) => self.log.propose_in_term(term, proposal).await,
             None => self.log.propose(proposal).await,

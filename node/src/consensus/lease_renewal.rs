@@ -4,7 +4,13 @@
 //! request. So it has stopped before another node takes over, even if its clock runs up to 1.6 times slower than the
 //! leader's (after the ratio of `LeaseDuration` to `RenewDeadline` in Kubernetes' client-go).
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering},
+    },
+    time::Duration,
+};
 
 use tokio::{
     sync::watch,
@@ -30,7 +36,15 @@ enum Answer {
 /// Renews the lease for ever. `held` has the term of the lease while the lease holds, and a new term each time that it
 /// holds again. `end` has the end of the lease, for those that can't wait for a message. Returns only when another process
 /// has taken this node's place: the generation of that process.
-pub(crate) async fn keep(log: Log, lease: Duration, held: watch::Sender<Option<u64>>, end: Arc<LeaseEnd>) -> u64 {
+///
+/// `obeyed` is the last entry of the log that the gates reflect. It falls behind while the workers are blocked.
+pub(crate) async fn keep(
+    log: Log,
+    lease: Duration,
+    held: watch::Sender<Option<u64>>,
+    end: Arc<LeaseEnd>,
+    obeyed: Arc<AtomicU64>,
+) -> u64 {
     let (every, usable) = (lease / 8, lease * 5 / 8);
     let (mut state, mut leadership) = (log.state(), log.leadership());
     let mut until: Option<Instant> = None;
@@ -47,7 +61,7 @@ pub(crate) async fn keep(log: Log, lease: Duration, held: watch::Sender<Option<u
             let renewal = async {
                 tokio::select! {
                     biased;
-                    answer = renew(&log, &mut state) => answer,
+                    answer = renew(&log, &mut state, obeyed.load(Ordering::SeqCst)) => answer,
                     Ok(()) = leadership.changed() => Answer::Elsewhere,
                 }
             };
@@ -108,8 +122,8 @@ pub(crate) fn lost(held: &watch::Sender<Option<u64>>) {
     }
 }
 
-async fn renew(log: &Log, state: &mut watch::Receiver<Arc<State>>) -> Answer {
-    let applied = state.borrow().index;
+async fn renew(log: &Log, state: &mut watch::Receiver<Arc<State>>, obeyed: u64) -> Answer {
+    let applied = state.borrow().index.min(obeyed);
     match log.renew(applied).await {
         // Before this node goes on, it must know what was decided while it was cut off.
         Ok(Renewed::Granted { must_apply }) => match state.wait_for(|state| state.index >= must_apply).await {

@@ -440,6 +440,11 @@ impl Log {
         (consensus, placement)
     }
 
+    /// Returns the connection to another node's control threads.
+    pub(crate) fn channel(&self, address: std::net::SocketAddr, node: &NodeId) -> tonic::transport::Channel {
+        self.inner.shared.peers.channel(address, Some(node))
+    }
+
     /// Returns the newest state that this node knows. The state only becomes newer, but may lag behind the leader's.
     pub(crate) fn state(&self) -> watch::Receiver<Arc<State>> {
         self.inner.shared.states.subscribe()
@@ -743,6 +748,7 @@ impl Shared {
             at: clock::wall(),
             by: self.node.to_string(),
             asked: None,
+            notice: None,
             command: Command::Found { cluster: self.cluster.borrow().clone() },
         };
         let request = Request { proposal: (!founded).then(found), term: Some(term) };

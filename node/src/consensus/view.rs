@@ -70,7 +70,9 @@ pub(crate) fn facts<'a>(
         let failed = hosts(Instance::Failed);
         let failed =
             failed.map(|(module, hosted)| (module.clone(), hosted.error.clone().unwrap_or_default())).collect();
-        observed.insert(node.clone(), Observed { standing, ends, serves, failed, unfit: BTreeMap::new() });
+        let troubles = member.into_iter().flat_map(|member| &member.troubles);
+        let avoids = troubles.filter_map(|(module, trouble)| Some((module.clone(), trouble.avoid.clone()?))).collect();
+        observed.insert(node.clone(), Observed { standing, ends, serves, failed, avoids, unfit: BTreeMap::new() });
     }
     // A node that is leaving or silent will hardly call the modules that move now, and its own modules need a place.
     let calls = |node: &NodeId| {
@@ -170,7 +172,7 @@ fn play(state: &mut State, module: ModuleName, change: AssignmentChange) {
         let command = Command::Assignment { module: module.clone(), expect, change, why: String::new() };
         let index = state.index + 1;
         // A change that is refused is planned anew in the next round.
-        let _ = state.apply(index, &Proposal { at: Timestamp(0), by: String::new(), asked: None, command });
+        let _ = state.apply(index, &Proposal::new(Timestamp(0), String::new(), command));
     }
 }
 

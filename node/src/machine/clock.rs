@@ -50,7 +50,7 @@ pub(crate) fn boottime() -> Duration {
     super::simulated::machine().boottime()
 }
 
-/// A moment by two cheap clocks, in milliseconds: one never goes back, and one continues while the machine is
+/// A moment by two cheap clocks, in nanoseconds: one never goes back, and one continues while the machine is
 /// suspended.
 ///
 /// On Linux, reading a clock costs a few nanoseconds, and the time is up to some milliseconds old. The kernel updates
@@ -71,8 +71,8 @@ impl Coarse {
         const CLOCKS: [ClockId; 2] = [ClockId::Monotonic, ClockId::Realtime];
         let [monotonic, wall] = CLOCKS.map(|clock| {
             let time = clock_gettime(clock);
-            // A clock before 1970 was never set.
-            u64::try_from(time.tv_sec * 1000 + time.tv_nsec / 1_000_000).unwrap_or_default()
+            // Each call reads these clocks four times, so this neither divides nor checks. The values fit until 2554.
+            (time.tv_sec as u64).wrapping_mul(1_000_000_000).wrapping_add(time.tv_nsec as u64)
         });
         Self { monotonic, wall }
     }
@@ -81,8 +81,8 @@ impl Coarse {
     #[cfg(feature = "simulation")]
     pub(crate) fn now() -> Self {
         let machine = super::simulated::machine();
-        let ms = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
-        Self { monotonic: ms(machine.monotonic()), wall: ms(machine.wall()) }
+        let ns = |time: Duration| u64::try_from(time.as_nanos()).unwrap_or(u64::MAX);
+        Self { monotonic: ns(machine.monotonic()), wall: ns(machine.wall()) }
     }
 }
 
@@ -90,7 +90,7 @@ impl Add<Duration> for Coarse {
     type Output = Self;
 
     fn add(self, time: Duration) -> Self {
-        let ms = u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
-        Self { monotonic: self.monotonic.saturating_add(ms), wall: self.wall.saturating_add(ms) }
+        let ns = u64::try_from(time.as_nanos()).unwrap_or(u64::MAX);
+        Self { monotonic: self.monotonic.saturating_add(ns), wall: self.wall.saturating_add(ns) }
     }
 }

@@ -31,6 +31,8 @@ use hyper::rt::Executor as _;
 use hyper_util::rt::TokioExecutor;
 use tokio::{task::coop, time::Instant};
 
+use super::{Relocation, Threads};
+
 /// Maximum number of polls of a future that wakes itself, before other tasks have their turn.
 const MAX_TURNS: usize = 64;
 /// Maximum time for which a future that wakes itself is polled, before other tasks have their turn.
@@ -185,6 +187,8 @@ struct Executor {
     /// Whether the stream that is polled now asks for a task of its own.
     leaves: AtomicBool,
     begun: Mutex<Vec<BoxFuture<'static, ()>>>,
+    /// The place of a connection that begins on the control threads.
+    relocation: Option<Arc<Relocation>>,
 }
 
 debug_fields!(Executor { all });
@@ -193,6 +197,20 @@ impl StreamExecutor {
     /// Makes an executor whose streams all stay with their connection.
     pub(crate) fn staying() -> Self {
         Self(Arc::new(Executor { all: true, ..Executor::default() }))
+    }
+
+    /// Makes an executor whose streams follow their connection to the workers.
+    pub(crate) fn following(relocation: Option<Arc<Relocation>>) -> Self {
+        Self(Arc::new(Executor { relocation, ..Executor::default() }))
+    }
+
+    /// Moves the connection to the workers before its next stream begins, unless it is there already.
+    pub(crate) fn leave_control(&self) {
+        self.0.relocation.iter().for_each(|relocation| relocation.request());
+    }
+
+    fn destination(&self) -> Option<&Threads> {
+        self.0.relocation.as_ref()?.destination()
     }
 
     /// Keeps the next stream with the connection. hyper starts a stream right after it calls the connection's service
@@ -225,6 +243,8 @@ impl<F: Future<Output = ()> + Send + 'static> hyper::rt::Executor<F> for StreamE
     fn execute(&self, stream: F) {
         if self.0.all || self.0.next.swap(false, Ordering::Relaxed) {
             self.begun().push(Box::pin(stream));
+        } else if let Some(workers) = self.destination() {
+            workers.enter(|| TokioExecutor::new().execute(stream));
         } else {
             TokioExecutor::new().execute(stream);
         }
@@ -292,6 +312,10 @@ impl<C: Future> Future for ConnectionTask<C> {
             {
                 this.connection = None;
                 this.ended = Some(ended);
+            }
+            // The workers poll the connection next.
+            if this.streams.destination().is_some() {
+                return Poll::Pending;
             }
             let staying = |stream| InlineStream { streams: this.streams.clone(), stream: Some(stream) };
             this.running.extend(this.streams.begun().drain(..).map(staying));

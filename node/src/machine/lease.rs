@@ -50,11 +50,6 @@ impl LeaseEnd {
         Some(term)
     }
 
-    /// Whether the lease was ever granted.
-    pub(crate) fn was_granted(&self) -> bool {
-        self.term.load(Ordering::SeqCst) > 0
-    }
-
     /// Revokes the lease, because nobody knows how much time has passed.
     pub(crate) fn revoke(&self) {
         let mut revocations = self.revocations.lock().unwrap_or_else(PoisonError::into_inner);

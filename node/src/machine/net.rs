@@ -23,6 +23,14 @@ pub(crate) async fn takes_datagrams(address: std::net::SocketAddr) -> bool {
     std::future::ready(address.port() > 0).await
 }
 
+/// Registers a socket with the current runtime, in place of the runtime that accepted it.
+pub(crate) fn adopt(stream: TcpStream) -> io::Result<TcpStream> {
+    #[cfg(not(feature = "simulation"))]
+    return TcpStream::from_std(stream.into_std()?);
+    #[cfg(feature = "simulation")]
+    Ok(stream)
+}
+
 /// Yields the connections that wait in a listener's queue, then closes the port. Closing it first would reset them.
 #[cfg(not(feature = "simulation"))]
 pub(crate) fn close(listener: TcpListener) -> impl Iterator<Item = io::Result<TcpStream>> {

@@ -41,6 +41,9 @@ pub trait Machine: Send + Sync {
     /// Returns how long the next operation of the disk takes.
     fn disk(&self) -> Duration;
 
+    /// Returns the runtime of the control threads, if the simulation runs it apart from the workers.
+    fn control(&self) -> Option<tokio::runtime::Handle>;
+
     /// Listens for connections.
     ///
     /// # Errors

@@ -11,7 +11,7 @@ use std::{
 use outpost_proto::{id::NodeId, keys::gossip as keys};
 use serde::{Serialize, de::DeserializeOwned};
 
-use super::{Hosted, Lifecycle, Load, Member, Members};
+use super::{Hosted, Lifecycle, Load, Member, Members, Trouble};
 
 /// The most bytes of one value. chitchat sends values in their order, so a value that does not fit into a datagram would
 /// hold up all later ones for ever.
@@ -61,6 +61,7 @@ pub(crate) fn encode(member: &Member) -> Result<Words, TooLarge> {
         (keys::RAFT_ID, member.raft_id.to_string()),
         (keys::PERSISTENT, member.persistent.to_string()),
         (keys::ENDS, member.ends.to_string()),
+        (keys::BUDGETS, member.budgets.to_string()),
         (keys::INGRESS, member.ingress.clone()),
         (keys::INGRESS_TLS, member.ingress_tls.to_string()),
         (keys::ADMIN, member.admin.clone()),
@@ -86,9 +87,23 @@ pub(crate) fn encode(member: &Member) -> Result<Words, TooLarge> {
         let largest = words.iter().max_by_key(|word| size(word)).map(|(key, _)| format!("`{key}`"));
         return Err(TooLarge::Total { what: largest.unwrap_or_default(), bytes });
     }
+    words.extend(troubles(member, (TOTAL_MAX - bytes) / 2)?);
     words.push((keys::LOAD.to_owned(), json(&member.load)));
     words.push((keys::LIFECYCLE.to_owned(), lifecycle(member.lifecycle).to_owned()));
     Ok(words)
+}
+
+/// Encodes as much of a member's troubles as fits into `room` bytes. Troubles never keep other values from being sent.
+fn troubles(member: &Member, room: usize) -> Result<Words, TooLarge> {
+    let share = (room / member.troubles.len().max(1)).min(VALUE_MAX / 2);
+    let fitting = member.troubles.iter().filter_map(|(module, trouble)| {
+        let mut trouble: Trouble = trouble.clone();
+        while module.as_str().len() + json(&trouble).len() > share {
+            trouble.texts.pop()?;
+        }
+        Some((module, trouble))
+    });
+    object(keys::TROUBLES, fitting)
 }
 
 /// Returns the word for a lifecycle.
@@ -173,10 +188,12 @@ pub(crate) fn decode<'a>(
             }
             keys::PERSISTENT => member.persistent = value == "true",
             keys::ENDS => member.ends = value == "true",
+            keys::BUDGETS => member.budgets = value == "true",
             keys::CLUSTER => value.clone_into(&mut member.cluster),
             keys::TRUST => member.trust = read_json(key, value)?,
             keys::LOAD => member.load = read_json::<Load>(key, value)?,
             key if part(key, keys::LABELS) => member.labels.extend(read_json::<BTreeMap<_, _>>(key, value)?),
+            key if part(key, keys::TROUBLES) => member.troubles.extend(read_json::<BTreeMap<_, _>>(key, value)?),
             key if part(key, keys::HOSTING) => member.hosting.extend(read_json::<BTreeMap<_, _>>(key, value)?),
             _ => {}
         }

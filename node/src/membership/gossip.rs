@@ -293,6 +293,11 @@ impl Membership {
         });
     }
 
+    /// Reports the modules that fail or stall on this node.
+    pub(crate) fn set_troubles(&self, troubles: BTreeMap<ModuleName, super::Trouble>) {
+        self.inner.own.send_if_modified(|own| std::mem::replace(&mut own.troubles, troubles) != own.troubles);
+    }
+
     /// Reports which cluster this node belongs to.
     ///
     /// # Errors

@@ -1,16 +1,17 @@
 //! Carries out what the core decides: runs factories, opens and closes gates, sets slots, proposes changes to the log.
 
 mod handover;
+mod instance;
+mod restart;
 
 use std::{
     any::Any,
     collections::{BTreeMap, HashMap},
-    future::ready,
     net::SocketAddr,
     panic::{self, AssertUnwindSafe},
     sync::{
         Arc, Mutex,
-        atomic::{AtomicU64, AtomicUsize, Ordering},
+        atomic::{AtomicU64, Ordering},
     },
     time::Duration,
 };
@@ -22,7 +23,6 @@ use tokio::{
     task::{AbortHandle, JoinSet},
     time::{Instant, MissedTickBehavior, interval, sleep, timeout},
 };
-use tokio_util::sync::DropGuard;
 
 use super::{
     checkpoint::Checkpoints,
@@ -32,16 +32,18 @@ use super::{
 };
 pub(crate) use crate::{
     call::{
-        Bounds, Channel, Cut, Declared, Dedupe, Durations, Gate, Hosts, Links, Local, ModuleFacts, Sealing, Slot,
-        StartupWaits, Table, Target, panic_text,
+        Bounds, Channel, Declared, Dedupe, Durations, Gate, Hosts, Links, Sealing, Slot, StartupWaits, Table, Target,
+        panic_text,
     },
     consensus::Log,
     machine::{LeaseEnd, clock},
     membership::{Hosted, Inside, Instance as Stage, Lifecycle, Member, Members, Membership},
-    module::{Built, Context, ErasedFactory, Held, Limits, Ownership, StartError, Supply, Tasks, start},
+    module::{Built, Context, ErasedFactory, Held, Limits, StartError, Supply, start},
     placement::{AssignmentChange, Command as LogCommand, Proposal, State, StateClass, Version},
     security::NodeTls,
+    supervision::Supervisor,
 };
+use instance::{Instance, Opened, Running, finish_calls};
 
 /// The interval at which the core looks at the time.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
@@ -49,8 +51,6 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 const QUEUE: usize = 64;
 /// The time that calls have to notice that they were cut off.
 const CUT_OFF: Duration = Duration::from_millis(100);
-/// The least time that an instance's tasks have to end, even when calls have used up the limit.
-const LAST_GRACE: Duration = Duration::from_secs(5);
 
 /// A module of the program, as it is run.
 pub(crate) struct Runnable {
@@ -63,7 +63,7 @@ pub(crate) struct Runnable {
     pub(crate) class: StateClass,
     /// The interval between checkpoints, if the state is checkpointed.
     pub(crate) checkpoint_every: Duration,
-    pub(crate) facts: Arc<ModuleFacts>,
+    pub(crate) supervisor: Arc<Supervisor>,
     /// The modules that this module declares that it calls.
     pub(crate) declared: Arc<Declared>,
     pub(crate) slots: Vec<Arc<Slot>>,
@@ -88,7 +88,10 @@ pub(crate) struct Deps {
     pub(crate) checkpoints: Checkpoints,
     pub(crate) table: Arc<Table>,
     pub(crate) waits: Arc<StartupWaits>,
-    pub(crate) hinted: Arc<Notify>,
+    /// Notified when another node reports where a module is, and when a module fails.
+    pub(crate) wake: Arc<Notify>,
+    /// The last entry of the log that the gates reflect.
+    pub(crate) obeyed: Arc<AtomicU64>,
     pub(crate) limits: Limits,
     pub(crate) start_timeout: Duration,
     pub(crate) drain_timeout: Duration,
@@ -135,25 +138,9 @@ pub(crate) struct Driver {
     /// The instances that let calls finish.
     retiring: JoinSet<usize>,
     hosting: watch::Sender<BTreeMap<ModuleName, Hosted>>,
+    /// The index of the last state that the core has seen.
+    decided: u64,
     began: Instant,
-}
-
-/// An instance of a module in this process.
-#[derive(Debug)]
-struct Instance {
-    gate: Arc<Gate>,
-    tasks: Running,
-    services: Vec<(&'static str, Local)>,
-    state: Option<Held>,
-    ownership: Ownership,
-    /// The move for which the instance is empty: no call is inside, and none will be.
-    empty: watch::Sender<u64>,
-    /// The number of bytes of state that the instance has received.
-    filled: Arc<AtomicU64>,
-    checkpointed: bool,
-    /// The answers that the instance keeps, for all of its services.
-    kept: Arc<Dedupe>,
-    cut: Arc<CutOff>,
 }
 
 /// A gate that is closed for a move.
@@ -172,49 +159,6 @@ impl Closed {
     }
 }
 
-/// The numbers of calls and streams that the last move has cut off, for its event in the log.
-#[derive(Debug, Default)]
-struct CutOff {
-    calls: AtomicUsize,
-    streams: AtomicUsize,
-}
-
-impl CutOff {
-    /// Returns a text such as `1 call was cut off, 2 streams were ended`.
-    fn told(&self) -> String {
-        let (calls, streams) = (self.calls.load(Ordering::Relaxed), self.streams.load(Ordering::Relaxed));
-        let told =
-            [(calls, "call", "cut off"), (streams, "stream", "ended")].into_iter().filter(|(count, ..)| *count > 0);
-        let told = told.map(|(count, what, how)| match count {
-            1 => format!("1 {what} was {how}"),
-            _ => format!("{count} {what}s were {how}"),
-        });
-        told.collect::<Vec<_>>().join(", ")
-    }
-}
-
-/// The tasks of an instance, and what else its module was given. Dropping this drops the tasks.
-#[derive(Debug)]
-struct Running {
-    tasks: Tasks,
-    state: Option<Held>,
-    ownership: Ownership,
-    gate: Arc<Gate>,
-    _end: DropGuard,
-}
-
-impl Running {
-    fn new(state: Option<Held>, gate: Gate) -> Self {
-        let tasks = Tasks::default();
-        Self { _end: tasks.end_on_drop(), tasks, state, ownership: Ownership::default(), gate: Arc::new(gate) }
-    }
-
-    /// Asks the tasks to end, and drops those that have not ended in time. Returns how many were dropped.
-    async fn stop(self, grace: Duration) -> usize {
-        self.tasks.stop(grace).await
-    }
-}
-
 /// A destination, with everything that makes one target differ from another.
 #[derive(Debug, PartialEq, Eq)]
 struct Route {
@@ -225,7 +169,7 @@ struct Route {
 
 /// A job that ended.
 enum Done {
-    Started { module: ModuleName, id: InstanceId, tasks: Running, built: Result<Vec<Built>, StartError> },
+    Started { module: ModuleName, id: InstanceId, built: Result<(Running, Vec<Built>), StartError> },
     Asked { module: ModuleName },
     With(Event),
 }
@@ -264,6 +208,7 @@ impl Driver {
             inside: BTreeMap::new(),
             retiring: JoinSet::new(),
             hosting: watch::Sender::default(),
+            decided: 0,
             began: Instant::now(),
         }
     }
@@ -333,7 +278,7 @@ impl Driver {
                 order = orders.recv() => match order {
                     None => return,
                     Some(Order::Drain) => {
-                        self.instances.values().for_each(|instance| instance.tasks.tasks.drain());
+                        self.instances.values().for_each(|instance| instance.running.tasks.drain());
                         Event::Look
                     }
                     Some(Order::Stop { grace, done }) => {
@@ -369,9 +314,10 @@ impl Driver {
                     Event::Lease { term: *self.deps.lease.borrow_and_update() }
                 }
                 Ok(()) = self.members.changed() => Event::Look,
-                () = self.deps.hinted.notified() => Event::Look,
+                () = self.deps.wake.notified() => Event::Look,
                 _ = looks.tick() => {
                     self.measure();
+                    self.count_panics();
                     Event::Look
                 }
             };
@@ -379,7 +325,9 @@ impl Driver {
             self.carry_out(commands);
             // Targets that have no release now get none for this request.
             self.asked.clear();
+            self.restart_failed();
             self.set_slots();
+            self.deps.obeyed.store(self.decided, Ordering::SeqCst);
         }
     }
 
@@ -389,6 +337,18 @@ impl Driver {
 
     fn decide(&mut self, event: Event) -> Vec<Command> {
         let state = Arc::clone(&self.state.borrow_and_update());
+        if std::mem::replace(&mut self.decided, state.index) != state.index {
+            for (module, runnable) in &self.modules {
+                if runnable.supervisor.apply(state.spec().1) {
+                    self.routes.remove(module);
+                }
+            }
+        }
+        if let Event::Failed { module, error, .. } = &event
+            && let Some(runnable) = self.modules.get(module)
+        {
+            runnable.supervisor.report_failure(&format!("can't start: {error}"));
+        }
         self.core.on_event(self.now(), event, &state)
     }
 
@@ -397,8 +357,8 @@ impl Driver {
             self.doing.remove(id);
         }
         match done {
-            Done::Started { module, id, tasks, built: Ok(built) } => self.install(module, id, tasks, built),
-            Done::Started { module, id, built: Err(error), .. } => {
+            Done::Started { module, id, built: Ok((tasks, built)) } => self.install(module, id, tasks, built),
+            Done::Started { module, id, built: Err(error) } => {
                 tracing::error!(%module, %error, "module did not start");
                 Event::Failed { module, id, error: error.to_string() }
             }
@@ -418,7 +378,7 @@ impl Driver {
         let instances = self.core.instances();
         let leaving = self.core.hosting().into_iter().filter(|(_, hosted)| hosted.state == Stage::Draining);
         let inside = leaving.filter_map(|(module, _)| {
-            let gate = &self.instances.get(&instances.get(&module)?.0)?.gate;
+            let gate = &self.instances.get(&instances.get(&module)?.0)?.running.gate;
             let closed = self.closed.get(&module).map(|closed| closed.at).unwrap_or_default();
             Some((module, Inside { calls: gate.inside() as u64, streams: gate.streams() as u64, closed }))
         });
@@ -426,7 +386,6 @@ impl Driver {
     }
 
     fn install(&mut self, module: ModuleName, id: InstanceId, tasks: Running, built: Vec<Built>) -> Event {
-        let gate = Arc::clone(&tasks.gate);
         for slot in self.slots(&module) {
             if slot.deliveries.keep_answers() && !self.travels(&module) {
                 tracing::warn!(
@@ -439,29 +398,12 @@ impl Driver {
         }
         let deps = &self.deps;
         let kept = Dedupe::new(module.clone(), deps.dedupe, deps.limits.max_message_bytes);
-        let services = built
-            .into_iter()
-            .map(|Built { service, local }| (service, local.behind(Arc::clone(&gate)).keeping(Arc::clone(&kept))));
-        let services = services.collect();
         if let Some(runnable) = self.modules.get(&module) {
-            runnable.facts.counts.watch(&gate);
+            runnable.supervisor.facts.counts.watch(&tasks.gate);
         }
         tracing::debug!(%module, "module started");
-        let (state, ownership) = (tasks.state.clone(), tasks.ownership.clone());
-        let hooks = ownership.has_hooks();
-        let instance = Instance {
-            gate,
-            tasks,
-            services,
-            state,
-            ownership,
-            empty: watch::Sender::new(0),
-            filled: Arc::default(),
-            checkpointed: false,
-            kept,
-            cut: Arc::default(),
-        };
-        self.instances.insert(id, instance);
+        let hooks = tasks.ownership.has_hooks();
+        self.instances.insert(id, Instance::new(module.clone(), tasks, built, kept));
         Event::Started { module, id, hooks }
     }
 
@@ -471,10 +413,12 @@ impl Driver {
                 Command::Start { module, id } => self.begin(module, id),
                 Command::Fill { module, id, move_id, from } => self.fill(module, id, move_id, &from),
                 Command::Activate { module, id, epoch, restore } => self.activate(module, id, epoch, restore),
-                Command::Open { module, id, epoch, own, term } => self.open(&module, id, epoch, own, term),
+                Command::Open { module, id, epoch, own, term } => self.open(&module, id, Opened { epoch, own, term }),
                 Command::Close { module, id } => {
-                    if let Some(instance) = self.instances.get(&id) {
-                        instance.gate.close();
+                    if let Some(instance) = self.instances.get_mut(&id) {
+                        instance.opened = None;
+                        instance.running.gate.close();
+                        instance.running.tasks.interrupt();
                         tracing::debug!(%module, "closed");
                     }
                 }
@@ -502,33 +446,28 @@ impl Driver {
             StartError::FactoryPanicked { module: module.clone(), message }
         })?;
         let gate = Gate::closed(Arc::clone(&self.deps.lease_end), Arc::clone(&self.sealing));
-        let running = Running::new(state, gate);
+        let running = Running::new(&runnable.supervisor, state, gate);
         let channel = Channel::of_module(Arc::clone(&runnable.declared), Arc::clone(&self.deps.table));
-        let (tasks, ownership, gate) = (running.tasks.clone(), running.ownership.clone(), Arc::clone(&running.gate));
-        let context = Context::new(module.clone(), channel, tasks, ownership, gate);
+        let context = Context::new(module.clone(), channel, running.tasks.clone(), running.ownership.clone());
         let (table, config, state) = (Arc::clone(&self.deps.table), runnable.config.clone(), running.state.clone());
         let supply = Supply { context, table, config, state };
         Ok((runnable.index, Arc::clone(&runnable.factory), supply, running))
     }
 
-    fn begin(&mut self, module: ModuleName, id: InstanceId) {
-        let (index, factory, supply, tasks) = match self.prepare(&module) {
-            Ok(prepared) => prepared,
-            Err(error) => {
-                let started =
-                    Done::Started { module, id, tasks: Running::new(None, Gate::default()), built: Err(error) };
-                self.jobs.spawn(ready(started));
-                return;
-            }
-        };
-        let deps = &self.deps;
+    /// Runs the factory of a module once more.
+    fn build(&self, module: &ModuleName) -> impl Future<Output = Result<(Running, Vec<Built>), StartError>> + use<> {
+        let (prepared, deps) = (self.prepare(module), &self.deps);
         let (waits, limits, limit) = (Arc::clone(&deps.waits), deps.limits, deps.start_timeout);
-        let start = self.jobs.spawn(async move {
-            let mut services = Vec::new();
-            let started = start(&waits, vec![(index, factory, supply)], limits, limit, |_, built| services = built);
-            let built = started.await.map(|()| services);
-            Done::Started { module, id, tasks, built }
-        });
+        async move {
+            let ((index, factory, supply, running), mut services) = (prepared?, Vec::new());
+            start(&waits, vec![(index, factory, supply)], limits, limit, |_, built| services = built).await?;
+            Ok((running, services))
+        }
+    }
+
+    fn begin(&mut self, module: ModuleName, id: InstanceId) {
+        let built = self.build(&module);
+        let start = self.jobs.spawn(built.map(move |built| Done::Started { module, id, built }));
         self.doing.entry(id).or_default().push(start);
     }
 
@@ -556,7 +495,7 @@ impl Driver {
         let (log, by) = (self.deps.log.clone(), self.deps.me.node.to_string());
         self.jobs.spawn(async move {
             let command = LogCommand::Assignment { module: module.clone(), expect, change, why };
-            match log.propose(Proposal { at: clock::wall(), by, asked: None, command }).await {
+            match log.propose(Proposal::new(clock::wall(), by, command)).await {
                 Ok(Ok(index)) => log.tell_loss(&module, index),
                 // While the assignment stays as it is, the same proposal would be refused again.
                 Ok(Err(refused)) => {
@@ -580,13 +519,21 @@ impl Driver {
                 None => (Own::Nothing, None),
                 Some((id, own)) => (*own, Some(*id).filter(|id| self.instances.contains_key(id))),
             };
-            let (me, hint) = (&self.deps.me, runnable.facts.hint());
+            let (me, hint) = (&self.deps.me, runnable.supervisor.facts.hint());
             let assignment = state.assignments.get(module);
             if let Some(assignment) = assignment {
-                runnable.facts.is_at(assignment.epoch);
-                runnable.facts.fence_off(assignment.fence);
+                runnable.supervisor.facts.is_at(assignment.epoch);
+                runnable.supervisor.facts.fence_off(assignment.fence);
             }
-            let destination = destination(module, assignment, own, me, &members, hint.as_ref(), &self.deps.prefer);
+            let find = |own| destination(module, assignment, own, me, &members, hint.as_ref(), &self.deps.prefer);
+            let destination =
+                match instance.filter(|_| own == Own::Instance).and_then(|id| self.instances[&id].down.as_ref()) {
+                    None => find(own),
+                    Some(_) => match find(Own::Failed) {
+                        other @ Destination::Elsewhere { replicated: true, .. } => other,
+                        _ => Destination::Nowhere("it has failed, and restarts; see `outpost tree`".to_owned()),
+                    },
+                };
             let addresses = match &destination {
                 Destination::Elsewhere { hosts, .. } => {
                     hosts.iter().filter_map(|host| members.get(host)).map(|member| member.address).collect()
@@ -599,7 +546,7 @@ impl Driver {
             }
             tracing::debug!(%module, destination = ?route.destination, "calls go elsewhere now");
             for slot in &runnable.slots {
-                slot.set(self.target(slot, &route, &members));
+                slot.set(self.target(slot, &runnable.supervisor, &route, &members));
             }
             self.routes.insert(module.clone(), route);
         }
@@ -608,6 +555,11 @@ impl Driver {
         self.links.keep(|node| members.get(node).is_some_and(there));
         let mut hosting = self.core.hosting();
         for (module, hosted) in &mut hosting {
+            // Callers of a replicated module choose among the hosts that serve.
+            let instance = instances.get(module).and_then(|(id, _)| self.instances.get(id));
+            if hosted.state == Stage::Serving && instance.is_some_and(|instance| instance.down.is_some()) {
+                hosted.state = Stage::Starting;
+            }
             hosted.bytes = self.filled.get(module).copied().unwrap_or_default();
             hosted.inside = self.inside.get(module).copied().filter(|_| hosted.state == Stage::Draining);
         }
@@ -621,11 +573,12 @@ impl Driver {
         }
     }
 
-    fn target(&self, slot: &Slot, route: &Route, members: &Members) -> Target {
+    fn target(&self, slot: &Slot, supervisor: &Supervisor, route: &Route, members: &Members) -> Target {
         let local = || {
             let instance = self.instances.get(&route.instance?)?;
             let (_, local) = instance.services.iter().find(|(service, _)| *service == slot.service())?;
-            Some(local.clone())
+            let terms = supervisor.terms().borrow().clone();
+            Some(local.clone().within(terms.limiter, terms.executor))
         };
         match &route.destination {
             Destination::Here => local().map_or(Target::Starting, Target::Local),
@@ -652,13 +605,14 @@ impl Driver {
         let mut ends = JoinSet::new();
         let holding = self.core.holding();
         for (module, (id, _)) in self.core.instances() {
-            let Some(instance) = self.instances.remove(&id) else { continue };
-            instance.gate.close();
-            let last = instance.checkpointed && holding.contains(&module);
+            let Some(mut instance) = self.instances.remove(&id) else { continue };
+            instance.down = None;
+            instance.running.gate.close();
+            let last = instance.checkpoints.take().is_some() && holding.contains(&module);
             let checkpoints = self.deps.checkpoints.clone();
             ends.spawn(async move {
-                let (state, ownership) = (instance.state.clone(), instance.ownership.clone());
-                let left = instance.tasks.stop(grace).await;
+                let (state, ownership) = (instance.running.state.clone(), instance.running.ownership.clone());
+                let left = instance.running.stop(grace).await;
                 // No other node has this state. With a last checkpoint, the next start loses nothing.
                 if let Some(state) = state.filter(|_| last) {
                     match timeout(grace, checkpoints.write(&module, &state, &instance.kept, &ownership, None)).await {
@@ -683,27 +637,6 @@ impl Driver {
         if timeout(grace, ended).await.is_err() {
             left += self.retiring.len();
         }
-        left
-    }
-}
-
-impl Instance {
-    /// Lets calls inside finish, then ends the module's tasks. Returns how many tasks had to be dropped.
-    async fn end(self, module: &ModuleName, limit: Duration, grace: Duration) -> usize {
-        self.tasks.tasks.drain();
-        let began = Instant::now();
-        if timeout(limit.min(grace), self.gate.without_streams()).await.is_err() {
-            self.gate.cut(Cut::Streams);
-        }
-        if timeout(limit.saturating_sub(began.elapsed()), self.gate.drained()).await.is_err() {
-            let calls = self.gate.inside();
-            tracing::warn!(%module, calls, "calls that had not ended were cut off, since the module has moved away");
-            self.gate.cut(Cut::All);
-            self.kept.cut(self.gate.epoch());
-            let _ = timeout(CUT_OFF, self.gate.drained()).await;
-        }
-        let left = self.tasks.stop(limit.saturating_sub(began.elapsed()).max(LAST_GRACE)).await;
-        tracing::info!(%module, tasks_dropped = left, elapsed_ms = began.elapsed().as_millis() as u64, "module ended here");
         left
     }
 }

@@ -1,30 +1,28 @@
 //! Defines [`Context`] and [`Config`], which a module's factory takes as parameters.
 
 use std::{
-    future::poll_fn,
     ops::Deref,
     panic::AssertUnwindSafe,
-    pin::pin,
     sync::{
         Arc, Mutex, PoisonError,
-        atomic::{AtomicBool, AtomicU64, Ordering},
+        atomic::{AtomicU64, Ordering},
     },
-    task::Poll,
     time::Duration,
 };
 
 use futures_util::{FutureExt as _, future::BoxFuture};
-use outpost_proto::id::{Epoch, ModuleName};
-use tokio::sync::watch;
-use tokio_util::{
-    sync::{CancellationToken, DropGuard, WaitForCancellationFuture},
-    task::TaskTracker,
+use outpost_proto::{
+    id::{Epoch, ModuleName},
+    text::with_causes,
 };
+use tokio::time::{sleep, timeout};
+use tokio_util::sync::WaitForCancellationFuture;
 
-use crate::{
-    BoxError,
-    call::{CallContext, CallPath, Channel, Gate, Origin},
-};
+use super::{Restart, Tasks};
+use crate::{BoxError, call::Channel, supervision::Supervisor};
+
+/// The failed health checks in a row that fail a module. Kubernetes' probes have the same default.
+const FAILED_CHECKS: u32 = 3;
 
 /// A module's own configuration: the table `[modules.NAME]` of the application's configuration file. Environment variables
 /// and flags override its values. A parameter of the module's factory.
@@ -61,20 +59,13 @@ impl<T> Deref for Config<T> {
 pub struct Context {
     module: ModuleName,
     channel: Channel,
-    tasks: Tasks,
+    pub(super) tasks: Tasks,
     ownership: Ownership,
-    gate: Arc<Gate>,
 }
 
 impl Context {
-    pub(crate) fn new(
-        module: ModuleName,
-        channel: Channel,
-        tasks: Tasks,
-        ownership: Ownership,
-        gate: Arc<Gate>,
-    ) -> Self {
-        Self { module, channel, tasks, ownership, gate }
+    pub(crate) fn new(module: ModuleName, channel: Channel, tasks: Tasks, ownership: Ownership) -> Self {
+        Self { module, channel, tasks, ownership }
     }
 
     /// Creates a context outside of any node, for a module's own tests. Its channel knows no service, its epoch is 1, its
@@ -83,14 +74,16 @@ impl Context {
     pub fn detached(module: ModuleName) -> Self {
         let ownership = Ownership::default();
         ownership.set(Epoch(1));
-        Self::new(module, Channel::new(Arc::default()), Tasks::default(), ownership, Arc::default())
+        let tasks = Tasks::new(Supervisor::detached(module.clone()), Arc::default());
+        tasks.serve();
+        Self::new(module, Channel::new(Arc::default()), tasks, ownership)
     }
 
     /// Returns the epoch at which this instance serves the module, or 0 before it has served.
     ///
-    /// The epoch is the module's fencing token: it grows with each change of the owner, and is never used again. A replaced
-    /// owner may not know yet that it was replaced. So a store should refuse writes with a lower epoch than the highest one
-    /// that it has seen.
+    /// The epoch is the module's fencing token: it grows with each change of the owner and each restart, and is never used
+    /// again. A replaced owner may not know yet that it was replaced. So a store should refuse writes with a lower epoch
+    /// than the highest one that it has seen.
     #[must_use]
     pub fn epoch(&self) -> u64 {
         self.ownership.epoch.load(Ordering::SeqCst)
@@ -102,7 +95,8 @@ impl Context {
     /// Use the hook to raise the fence of the module's own store, and to load what an earlier owner wrote since the factory
     /// ran.
     ///
-    /// If the hook fails, this instance does not serve. The cluster tries again, here and on other nodes.
+    /// If the hook fails, this instance does not serve. The cluster tries again, here and on other nodes. Before the hooks
+    /// run again, the supervised tasks end that were started since they last began.
     pub fn on_activate<F, E>(&self, hook: impl Fn(u64) -> F + Send + Sync + 'static)
     where
         F: Future<Output = Result<(), E>> + Send + 'static,
@@ -129,11 +123,64 @@ impl Context {
         self.channel.clone()
     }
 
+    /// Runs a task on the node that serves the module, and starts it again as `restart` says. `task` makes each run.
+    ///
+    /// Only the owner runs the task, through moves and crashes. Each host of a replicated module runs it. A move drops the
+    /// run at its next `await`, and the new owner starts its own. A run that has waited for [`Context::draining`] may first
+    /// finish, for `cluster.seal_timeout` at most.
+    ///
+    /// An error or a panic is a failure. `outpost tree` shows it. Restarts count against the module's
+    /// [limit](crate::Module::restart).
+    ///
+    /// ```
+    /// # use outpost::{BoxError, Context, Restart};
+    /// # async fn follow_rates() -> Result<(), BoxError> { Ok(()) }
+    /// # fn new(ctx: Context) {
+    /// ctx.supervise("rates", Restart::OnFailure, follow_rates);
+    /// # }
+    /// ```
+    pub fn supervise<F>(&self, name: &'static str, restart: Restart, task: impl FnMut() -> F + Send + 'static)
+    where
+        F: Future<Output = Result<(), BoxError>> + Send + 'static,
+    {
+        let task = shared(task);
+        self.tasks.supervise(name, restart, move || {
+            let task = task.clone();
+            Box::pin(async move { task().await.map_err(|error| with_causes(&*error)) })
+        });
+    }
+
+    /// Checks the module's health on the node that serves it, with a pause before each check. A check fails if it returns an
+    /// error, or takes longer than `pause`. Three failed checks in a row restart the module.
+    ///
+    /// Check only what a restart can mend, such as a connection of this instance.
+    pub fn health_check<F>(&self, pause: Duration, check: impl FnMut() -> F + Send + 'static)
+    where
+        F: Future<Output = Result<(), BoxError>> + Send + 'static,
+    {
+        let (tasks, check) = (self.tasks.clone(), shared(check));
+        self.supervise("health", Restart::Always, move || {
+            let (tasks, check, mut failed) = (tasks.clone(), check.clone(), 0);
+            async move {
+                loop {
+                    sleep(pause).await;
+                    let checked = timeout(pause, check())
+                        .await
+                        .unwrap_or_else(|_| Err(format!("no answer within {pause:?}").into()));
+                    failed = if checked.is_ok() { 0 } else { FAILED_CHECKS.min(failed + 1) };
+                    if let (Err(error), FAILED_CHECKS) = (checked, failed) {
+                        tasks.fail(format!("{failed} health checks have failed: {}", with_causes(&*error)));
+                    }
+                }
+            }
+        });
+    }
+
     /// Runs `work` again and again on the node that serves the module, with a pause before each run.
     ///
     /// The work is like a call of the module: only the owner runs it, through moves and crashes. A move waits until the
     /// work has ended, for `cluster.seal_timeout` at most, and then drops it. Each host of a replicated module runs the
-    /// work. A panic in the work is logged, and the work runs again after the next pause.
+    /// work. A panic in the work is the failure of a [supervised](Context::supervise) task, which starts again.
     ///
     /// ```
     /// # use std::{sync::{Arc, Mutex}, time::Duration};
@@ -145,28 +192,18 @@ impl Context {
     /// });
     /// # }
     /// ```
-    pub fn every<F>(&self, name: &'static str, pause: Duration, mut work: impl FnMut() -> F + Send + 'static)
+    pub fn every<F>(&self, name: &'static str, pause: Duration, work: impl FnMut() -> F + Send + 'static)
     where
         F: Future<Output = ()> + Send + 'static,
     {
-        let (gate, module) = (Arc::clone(&self.gate), self.module.clone());
-        let (scope, stopping) =
-            (CallContext::default().within(CallPath::of(module.as_str())), self.tasks.stopping.clone());
-        self.spawn(name, async move {
-            // Work that has begun may end before the task is dropped.
-            want_time();
-            while stopping.run_until_cancelled(tokio::time::sleep(pause)).await.is_some() {
-                // Another node serves the module, or is about to.
-                let Some(mut pass) = gate.pass(CallPath::NONE, Origin::Part) else { continue };
-                let mut work = pin!(scope.around(AssertUnwindSafe(async { work().await }).catch_unwind()));
-                let done = poll_fn(|cx| match work.as_mut().poll(cx) {
-                    Poll::Ready(done) => Poll::Ready(done),
-                    Poll::Pending => pass.poll_cut(cx).map(Ok),
-                });
-                if let Err(panic) = done.await {
-                    let message = crate::call::panic_text(&*panic);
-                    tracing::error!(%module, task = name, panic = message, "a periodic task panicked");
+        let (tasks, work) = (self.tasks.clone(), shared(work));
+        self.supervise(name, Restart::Always, move || {
+            let (tasks, work) = (tasks.clone(), work.clone());
+            async move {
+                while timeout(pause, tasks.draining()).await.is_err() {
+                    work().await;
                 }
+                Ok(())
             }
         });
     }
@@ -174,65 +211,35 @@ impl Context {
     /// Spawns a task that belongs to this instance of the module, and ends with the instance.
     ///
     /// While a module moves, it has an instance on both nodes, and each instance runs its tasks. For work that only the
-    /// serving node may do, use [`Context::every`].
+    /// serving node may do, use [`Context::supervise`] or [`Context::every`].
     ///
     /// When the instance ends, the task is dropped at its next `await`. A task that has waited for [`Context::stopping`] or
-    /// [`Context::draining`] may first finish its work, and is dropped at the deadline. A panic in the task is logged, and
-    /// ends nothing else.
+    /// [`Context::draining`] may first finish its work, and is dropped at the deadline. A panic in the task is reported,
+    /// and ends nothing else. The task does not start again.
     pub fn spawn(&self, name: &'static str, task: impl Future<Output = ()> + Send + 'static) {
-        let module = self.module.clone();
-        let (stopping, end) = (self.tasks.stopping.clone(), self.tasks.end.clone());
-        let wants_time = Arc::new(AtomicBool::new(false));
-        let task = WANTS_TIME.scope(Arc::clone(&wants_time), AssertUnwindSafe(task).catch_unwind());
-        self.tasks.tracker.spawn(async move {
-            let ended = async {
-                stopping.cancelled().await;
-                if wants_time.load(Ordering::Relaxed) {
-                    end.cancelled().await;
-                    tracing::warn!(%module, task = name, "a task was dropped, as it did not end when asked to");
-                }
-            };
-            tokio::select! {
-                biased; // polls the task first, so that it can react to the end
-                done = task => if let Err(panic) = done {
-                    let message = crate::call::panic_text(&*panic);
-                    tracing::error!(%module, task = name, panic = message, "a task panicked");
-                },
-                () = ended => {}
-                // The node is gone.
-                () = end.cancelled() => {}
-            }
-        });
+        self.tasks.spawn(name, task.map(Ok).boxed());
     }
 
-    /// Waits until the node begins to stop, or the module begins to move to another node.
+    /// Waits until the node begins to stop, or the module begins to move or to restart.
     ///
     /// Calls in flight may still finish. Calls that never end by themselves, such as subscriptions, should end now: they
     /// use up the time that the other calls have.
     ///
     /// A move may be given up. A later call of this function then waits for the next move or stop.
     pub async fn draining(&self) {
-        want_time();
-        let mut draining = self.tasks.draining.subscribe();
-        // This can't fail: `self` holds the sender.
-        let _ = draining.wait_for(|draining| *draining).await;
+        self.tasks.draining().await;
     }
 
     /// Waits until the module should end. Calls in flight have finished by then, and no more calls will come.
     pub fn stopping(&self) -> WaitForCancellationFuture<'_> {
-        want_time();
-        self.tasks.stopping.cancelled()
+        self.tasks.stopping()
     }
 }
 
-tokio::task_local! {
-    /// Whether the task wants to finish its work when its instance ends.
-    static WANTS_TIME: Arc<AtomicBool>;
-}
-
-fn want_time() {
-    // Callers that are no task of a module lack the value.
-    let _ = WANTS_TIME.try_with(|wants_time| wants_time.store(true, Ordering::Relaxed));
+/// Lets each run of a task call the same function, even after the function has panicked.
+fn shared<T>(function: impl FnMut() -> T + Send) -> impl Fn() -> T + Clone + Send {
+    let function = Arc::new(Mutex::new(function));
+    move || function.lock().unwrap_or_else(PoisonError::into_inner)()
 }
 
 debug_fields!(Context { module });
@@ -248,8 +255,9 @@ pub(crate) struct Ownership {
 }
 
 impl Ownership {
+    /// Raises the epoch. A restart may have raised it further already.
     pub(crate) fn set(&self, epoch: Epoch) {
-        self.epoch.store(epoch.0, Ordering::SeqCst);
+        self.epoch.fetch_max(epoch.0, Ordering::SeqCst);
     }
 
     pub(crate) fn epoch(&self) -> Epoch {
@@ -259,6 +267,10 @@ impl Ownership {
     /// Returns whether the module has hooks to run before it serves.
     pub(crate) fn has_hooks(&self) -> bool {
         !self.hooks.lock().unwrap_or_else(PoisonError::into_inner).is_empty()
+    }
+
+    pub(crate) fn drop_hooks(&self) {
+        let _hooks = std::mem::take(&mut *self.hooks.lock().unwrap_or_else(PoisonError::into_inner));
     }
 
     /// Sets the epoch, and runs the hooks.
@@ -280,52 +292,3 @@ impl Ownership {
 }
 
 debug_fields!(Ownership { epoch });
-
-/// The tasks of one instance of a module.
-#[derive(Debug, Clone, Default)]
-pub(crate) struct Tasks {
-    tracker: TaskTracker,
-    draining: Arc<watch::Sender<bool>>,
-    stopping: CancellationToken,
-    end: CancellationToken,
-}
-
-impl Tasks {
-    /// Returns a guard. Dropping the guard drops all tasks at once, without asking them to end.
-    pub(crate) fn end_on_drop(&self) -> DropGuard {
-        self.end.clone().drop_guard()
-    }
-
-    /// Wakes the tasks that wait in [`Context::draining`].
-    pub(crate) fn drain(&self) {
-        self.draining.send_replace(true);
-    }
-
-    /// Takes [`Tasks::drain`] back: the module stays on this node.
-    pub(crate) fn stay(&self) {
-        self.draining.send_replace(false);
-    }
-
-    /// Spawns a task of the framework that belongs to the instance. The task is dropped when the instance begins to stop.
-    pub(crate) fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
-        let stopping = self.stopping.clone();
-        self.tracker.spawn(async move {
-            stopping.run_until_cancelled_owned(task).await;
-        });
-    }
-
-    /// Asks the tasks to end, waits for them for `grace`, and drops the rest. Returns how many were left.
-    pub(crate) async fn stop(&self, grace: Duration) -> usize {
-        self.drain();
-        self.stopping.cancel();
-        self.tracker.close();
-        if tokio::time::timeout(grace, self.tracker.wait()).await.is_ok() {
-            return 0;
-        }
-        let left = self.tracker.len();
-        self.end.cancel();
-        // A task that never yields can't be dropped. It ends with the process.
-        let _ = tokio::time::timeout(Duration::from_secs(1), self.tracker.wait()).await;
-        left
-    }
-}

@@ -5,7 +5,7 @@ use std::collections::{BTreeSet, HashMap};
 use outpost_proto::id::{BadModuleName, ModuleName};
 
 pub(crate) use crate::call::Graph;
-use crate::call::startup::path;
+use crate::{call::startup::path, placement::Budget};
 
 /// A dependency that a module declares.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -28,6 +28,7 @@ pub(crate) struct Declared<'a> {
     pub(crate) states: usize,
     /// Whether the module declares checkpoints.
     pub(crate) checkpointed: bool,
+    pub(crate) budget: Budget,
 }
 
 /// A reason why modules do not fit together.
@@ -64,6 +65,16 @@ pub enum ProgramError {
     /// A module declares checkpoints, but its factory has no `State` parameter.
     #[error("module `{0}` is checkpointed, and its factory has no `State` parameter to write; add one")]
     NoState(ModuleName),
+    /// A value of a module's budget is out of its range.
+    #[error("module `{module}` has an invalid `{key}`: {problem}")]
+    Budget {
+        /// The module.
+        module: ModuleName,
+        /// The name of the value.
+        key: &'static str,
+        /// The value, and its range.
+        problem: String,
+    },
     /// A module has a handle of a service that no module serves.
     #[error("module `{module}` depends on service `{service}`, which no registered module serves; the modules are: {}",
         .known.join(", "))]
@@ -123,6 +134,9 @@ impl Program {
             }
             if module.checkpointed && module.states == 0 {
                 errors.push(ProgramError::NoState(name.clone()));
+            }
+            for (key, problem) in module.budget.faults() {
+                errors.push(ProgramError::Budget { module: name.clone(), key, problem });
             }
             for service in module.services {
                 if let Some(first) = served.get(service) {
@@ -195,7 +209,15 @@ mod tests {
     }
 
     fn module<'a>(name: &'a str, services: &'a [&'static str], depends_on: &'a [Dependency]) -> Declared<'a> {
-        Declared { name, services, depends_on, state_on_several: false, states: 0, checkpointed: false }
+        Declared {
+            name,
+            services,
+            depends_on,
+            state_on_several: false,
+            states: 0,
+            checkpointed: false,
+            budget: Budget::default(),
+        }
     }
 
     #[test]

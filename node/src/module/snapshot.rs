@@ -453,6 +453,16 @@ impl Held {
         }
     }
 
+    /// Replaces another state by a copy of this one, as a move would.
+    ///
+    /// # Errors
+    /// The module's error. A panic counts as an error.
+    pub(crate) async fn copy_to(&self, other: &Self) -> Result<(), BoxError> {
+        let (mut out, chunks) = SnapshotWriter::new(u64::MAX);
+        let saved = gather(async move { self.hooks.snapshot(&mut out).await }, chunks).await?;
+        other.hooks.restore(&mut SnapshotReader::of(vec![saved])).await
+    }
+
     /// Returns the state as the module takes it, if its type is `T`.
     pub(crate) fn state<T: Snapshot>(&self) -> Option<State<T>> {
         Arc::clone(&self.typed).downcast().ok().map(State)

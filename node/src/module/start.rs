@@ -26,11 +26,12 @@ pub(crate) async fn start(
     let mut unfinished: Vec<usize> = factories.iter().map(|(index, ..)| *index).collect();
     for (index, factory, supply) in factories {
         let context = CallContext::of_start(Starting { index: index as u32, node: waits.node });
+        let tasks = supply.context.tasks.clone();
         let mut factory = Box::pin(async move { factory.build(supply).await });
         let limited = poll_fn(move |cx| limits.enter(|| factory.as_mut().poll(cx)));
         // The error is the module's own code, too, and its text may panic. So the task reads it.
-        let built = context.around(limited).map(move |built| (index, built.map_err(|error| with_causes(&*error))));
-        let task = running.spawn(built);
+        let built = limited.map(move |built| (index, built.map_err(|error| with_causes(&*error))));
+        let task = running.spawn(async move { tasks.execute(super::FACTORY, context, built).await });
         indices.insert(task.id(), index);
     }
 

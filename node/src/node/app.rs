@@ -62,6 +62,7 @@ impl App {
                 state_on_several: module.class().is_some() && module.kind != Kind::Exclusive,
                 states: module.states.len(),
                 checkpointed: module.class() == StateClass::Checkpointed,
+                budget: module.budget.clone(),
             })
             .collect();
         Program::check(&declared).map_err(StartError::Program)

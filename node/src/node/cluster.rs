@@ -6,7 +6,7 @@ use std::{
     net::SocketAddr,
     sync::{
         Arc,
-        atomic::{AtomicUsize, Ordering},
+        atomic::{AtomicU64, AtomicUsize, Ordering},
     },
     time::Duration,
 };
@@ -30,7 +30,7 @@ pub(crate) use crate::{
         Leader, Leadership, Log, Lost, known_addresses, lease_renewal, log,
         log::autopilot::{odd, usual_voters},
     },
-    machine::{Heart, LeaseEnd, Stuck, TcpListener, clock, disk, watchdog},
+    machine::{LeaseEnd, Runtimes, TcpListener, clock, disk, watchdog},
     membership::{Identity, Lifecycle, Load, Member, Members, Membership, Options, Seeds, identity, own_address},
     migration::{Offers, Source},
     module::StartError,
@@ -38,7 +38,7 @@ pub(crate) use crate::{
         Command, CommandRejected, Declared, Interface, Limits, Node as Record, Proposal, State, StateClass, Versions,
     },
     security::{Acceptor, Follows, GossipKeys, NodeTls, Shown},
-    server::{Front, MuxServer, Server, View},
+    server::{Facts, Front, MuxServer, Server, View, tree},
 };
 
 /// The time after which gossip knows which of the other nodes run.
@@ -103,6 +103,9 @@ pub enum Failure {
     /// The task that runs the node's modules has ended.
     #[error("the driver of this node's modules has panicked; the panic was printed before this message")]
     Modules,
+    /// A module does not give its thread back. Other nodes have all modules of this node by now.
+    #[error("module `{0}` is stuck, and only the end of the process frees its thread; restart the node")]
+    Stuck(ModuleName),
 }
 
 /// The parameters with which a node joins its cluster.
@@ -122,6 +125,10 @@ pub(crate) struct Joining<'a> {
     /// The listener for other nodes.
     pub(crate) listener: TcpListener,
     pub(crate) table: Arc<Table>,
+    pub(crate) facts: Arc<Facts>,
+    pub(crate) runtimes: Runtimes,
+    /// The last entry of the log that the gates reflect.
+    pub(crate) obeyed: Arc<AtomicU64>,
 }
 
 /// The membership of a node in its cluster.
@@ -160,6 +167,8 @@ pub(crate) struct Serving {
     pub(crate) admin: Option<SocketAddr>,
     pub(crate) calls: TaskTracker,
     pub(crate) connections: Arc<AtomicUsize>,
+    /// Cancelled when the node drains itself.
+    pub(crate) drain: CancellationToken,
 }
 
 fn cluster_error(error: impl fmt::Display) -> StartError {
@@ -167,7 +176,7 @@ fn cluster_error(error: impl fmt::Display) -> StartError {
 }
 
 impl Cluster {
-    /// Joins a cluster, or founds one, and registers this node.
+    /// Joins a cluster, or founds one, and registers this node. The current runtime must be that of the control threads.
     ///
     /// # Errors
     /// A data directory or an address that can't be used, or a cluster that refuses the node.
@@ -186,6 +195,9 @@ impl Cluster {
             followed,
             listener,
             table,
+            facts,
+            runtimes,
+            obeyed,
         } = joining;
         let (node, cluster) = (&settings.node, &settings.cluster);
         let data_dir = node.data_dir.clone();
@@ -217,6 +229,7 @@ impl Cluster {
             raft_id: identity.raft_id,
             persistent: identity.persistent,
             labels: node.labels.clone(),
+            budgets: true,
             trust: Shown::of(&trust, seal.as_ref(), &followed),
             ..Member::new(identity.generation, address)
         };
@@ -275,16 +288,17 @@ impl Cluster {
         let (consensus, placement) = log.services();
         let offers = Arc::new(Offers::default());
         let handoff = HandoffServer::new(Source::new(Arc::clone(&offers), log.cluster()));
-        let built_in = [built_in(consensus), built_in(placement), built_in(handoff)];
+        let built_in =
+            [built_in(consensus), built_in(placement), built_in(handoff), built_in(tree::server(facts, log.cluster()))];
         // The node's own services come last, so that no module can replace them.
-        let program = Arc::clone(&table);
+
         let slots = table.slots().filter(|slot| !slot.is_built_in()).cloned();
         let front = Front::for_nodes(Arc::new(Table::new(slots.chain(built_in)))).of_cluster(log.cluster());
         let table = front.table().slots().cloned();
         let carried = MuxServer::new(front.clone()).slot();
         let front = front.with(Arc::new(Table::new(table.chain([carried]))));
         let acceptor = Acceptor::for_nodes(&trust);
-        let server = Server::start(listener, acceptor, front.clone(), &settings.private_listener());
+        let server = Server::start(listener, acceptor, front.clone(), &settings.private_listener(), Some(runtimes));
 
         let limits = Limits { max_rebalancing: cluster.max_rebalancing, max_moves: cluster.max_moves };
         let versions = Arc::new(Versions::default());
@@ -324,22 +338,10 @@ impl Cluster {
         let (held_tx, lease) = watch::channel(None);
         let (superseded_tx, superseded) = watch::channel(None);
         let lease_end = Arc::new(LeaseEnd::default());
-        let heart = Arc::new(Heart::default());
-        let (members, leadership) = (membership.members(), log.leadership());
-        let (name, may_end) = (me.node.clone(), cluster.abort_when_stuck);
-        let stuck = Stuck {
-            after: cluster.lease.get() * 6 / 8,
-            ends: Box::new(move || {
-                let members = Arc::clone(&members.borrow());
-                may_end && others_go_on(&name, &members, &leadership.borrow())
-            }),
-            busy: Box::new(move || busy(&program)),
-        };
-        watchdog::watch(&lease_end, &heart, stuck).map_err(cluster_error)?;
-        tasks.spawn(heart.beat());
+        tasks.spawn(watchdog::watch(Arc::clone(&lease_end)));
         let (kept, term, end) = (log.clone(), cluster.lease.get(), Arc::clone(&lease_end));
         tasks.spawn(async move {
-            let generation = lease_renewal::keep(kept, term, held_tx, end).await;
+            let generation = lease_renewal::keep(kept, term, held_tx, end, obeyed).await;
             superseded_tx.send_replace(Some(generation));
             // Callers who wait for the generation must get it, and not the end of this task.
             std::future::pending::<()>().await;
@@ -529,7 +531,8 @@ impl Cluster {
                     _ = every.tick() => {}
                     Ok(()) = state.changed() => {}
                 }
-                let drains = state.borrow_and_update().nodes.get(&node).is_some_and(|record| record.draining);
+                let drains = state.borrow_and_update().nodes.get(&node).is_some_and(|record| record.draining)
+                    || serving.drain.is_cancelled();
                 if drains != std::mem::replace(&mut drained, drains) {
                     // Other nodes treat a drained node like one that is about to end.
                     membership.set_lifecycle(if drains { Lifecycle::Draining } else { Lifecycle::Ready });
@@ -689,30 +692,7 @@ impl Cluster {
     }
 
     fn proposal(&self, command: Command) -> Proposal {
-        Proposal { at: clock::wall(), by: self.me.node.to_string(), asked: None, command }
-    }
-}
-
-/// Whether the cluster would go on if this node ended: another node serves, and most voters are other live nodes.
-fn others_go_on(me: &NodeId, members: &Members, leadership: &Leadership) -> bool {
-    let there = |node: &NodeId| node != me && members.get(node).is_some_and(|member| member.alive);
-    let serves = members.iter().any(|(node, member)| there(node) && member.lifecycle == Lifecycle::Ready);
-    let votes = leadership.voters.values().filter(|node| there(node)).count();
-    serves && votes > leadership.voters.len() / 2
-}
-
-/// Returns the modules that may block a thread, such as `calls inside: cart 4, stock 1`.
-fn busy(table: &Table) -> String {
-    let mut inside: BTreeMap<&ModuleName, usize> = BTreeMap::new();
-    for slot in table.slots().filter(|slot| !slot.is_built_in()) {
-        inside.insert(slot.module(), slot.facts().counts.admitted().1);
-    }
-    let busy: Vec<String> =
-        inside.into_iter().filter(|(_, calls)| *calls > 0).map(|(module, calls)| format!("{module} {calls}")).collect();
-    if busy.is_empty() {
-        "no call is inside one, so it is a task".to_owned()
-    } else {
-        format!("calls inside: {}", busy.join(", "))
+        Proposal::new(clock::wall(), self.me.node.to_string(), command)
     }
 }
 
@@ -805,7 +785,7 @@ impl Newcomer<'_> {
             let (node, record) = (self.me.node.clone(), self.record.clone());
             let before = self.before.clone();
             let command = Command::Register { node, record, brings, compared, before };
-            let proposal = Proposal { at: clock::wall(), by: self.me.node.to_string(), asked: None, command };
+            let proposal = Proposal::new(clock::wall(), self.me.node.to_string(), command);
             let mut lost = log.lost();
             let proposed = tokio::select! {
                 proposed = log.propose(proposal) => proposed,
@@ -827,32 +807,5 @@ impl Newcomer<'_> {
             sleep(pause).await;
             pause = (pause * 2).min(Duration::from_secs(2));
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn cluster_goes_on_if_other_live_voters_are_a_majority() {
-        let names = ["a", "b", "c"].map(|name| NodeId::parse(name).unwrap());
-        let go_on = |there: &[&str], voters: &[&str]| {
-            let member = |name: &NodeId| Member {
-                alive: there.contains(&name.as_str()),
-                lifecycle: Lifecycle::Ready,
-                ..Member::new(1, "127.0.0.1:1".parse().unwrap())
-            };
-            let members = names.iter().map(|name| (name.clone(), member(name))).collect();
-            let voters = names.iter().filter(|name| voters.contains(&name.as_str())).cloned();
-            let voters = (1..).zip(voters).collect();
-            let mut leadership = Leadership::nobody();
-            leadership.voters = voters;
-            others_go_on(&names[0], &members, &leadership)
-        };
-        assert!(!go_on(&["a"], &["a"]), "nobody else is there");
-        assert!(!go_on(&["a", "b"], &["a"]), "the log would be gone");
-        assert!(!go_on(&["a", "b"], &["a", "b", "c"]), "one of three has no majority");
-        assert!(go_on(&["a", "b", "c"], &["a", "b", "c"]));
     }
 }

@@ -102,6 +102,7 @@ impl Source {
 #[serde(rename_all = "snake_case")]
 pub(crate) enum AssignmentChange {
     /// Assigns a first owner, or takes the module over. The proposer has made sure that the last owner no longer serves.
+    /// An owner that restarts the module assigns it to itself, for a new epoch.
     Assign(Incarnation),
     /// Sets the hosts of a replicated module.
     Replicate(BTreeSet<NodeId>),

@@ -75,6 +75,8 @@ pub(crate) struct NodeFacts {
     pub(crate) serves: BTreeSet<ModuleName>,
     /// Modules whose factory failed on the node lately, with the reason. The node serves none of them for now.
     pub(crate) failed: BTreeMap<ModuleName, String>,
+    /// Modules that have failed or stalled on the node lately, with the reason. They belong elsewhere, if they can go.
+    pub(crate) avoids: BTreeMap<ModuleName, String>,
     /// Modules whose version on the node does not fit earlier ones, with the reason. The node keeps those that it hosts.
     pub(crate) unfit: BTreeMap<ModuleName, String>,
     /// Whether the node runs the version of the program that came last. While some node does not, no module moves for
@@ -103,6 +105,7 @@ pub(crate) struct Observed {
     pub(crate) ends: bool,
     pub(crate) serves: BTreeSet<ModuleName>,
     pub(crate) failed: BTreeMap<ModuleName, String>,
+    pub(crate) avoids: BTreeMap<ModuleName, String>,
     pub(crate) unfit: BTreeMap<ModuleName, String>,
 }
 
@@ -178,6 +181,7 @@ impl<'a> Facts<'a> {
                 modules: record.modules.keys().cloned().collect(),
                 serves: seen.map(|seen| seen.serves.clone()).unwrap_or_default(),
                 failed: seen.map(|seen| seen.failed.clone()).unwrap_or_default(),
+                avoids: seen.map(|seen| seen.avoids.clone()).unwrap_or_default(),
                 unfit: seen.map(|seen| seen.unfit.clone()).unwrap_or_default(),
                 newest: true,
             };
@@ -213,6 +217,16 @@ impl<'a> Facts<'a> {
     fn incarnation(&self, node: &NodeId) -> Option<Incarnation> {
         self.nodes.get(node).map(|facts| Incarnation { node: node.clone(), generation: facts.generation })
     }
+}
+
+/// Returns a node where a module would belong if `host` had crashed.
+pub(crate) fn successor(mut facts: Facts<'_>, host: &Incarnation, module: &ModuleName) -> Option<Incarnation> {
+    facts.nodes.get_mut(&host.node)?.standing = Standing::Left;
+    facts.ended.insert(host.clone());
+    let survey = Survey::of(&facts);
+    let targets = Targets::find(&survey);
+    let mut nodes = targets.of(module).filter(|_| !targets.is_homeless(module));
+    nodes.find_map(|node| facts.incarnation(node).filter(|it| facts.runs(it)))
 }
 
 /// Returns the changes that should be made next.

@@ -8,7 +8,7 @@ use std::{
 use outpost_proto::id::{ModuleName, NodeId, Timestamp};
 use serde::{Deserialize, Serialize};
 
-use super::state::Declared;
+use super::{Budget, state::Declared};
 
 /// The rules of a placement document.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -36,6 +36,8 @@ pub(crate) struct Rules {
     pub(crate) apart: Option<BTreeSet<ModuleName>>,
     /// The node that the module is bound to. A default has none.
     pub(crate) pin: Option<Pin>,
+    #[serde(skip_serializing_if = "Budget::is_empty")]
+    pub(crate) budget: Budget,
 }
 
 /// A kind as a document asks for it, without the count.
@@ -156,11 +158,16 @@ pub(crate) enum Origin {
 }
 
 impl Spec {
+    /// Returns the budgets that the spec sets, by module. The default has no name.
+    pub(crate) fn budgets(&self) -> Vec<(Option<&ModuleName>, &Budget)> {
+        let modules = self.modules.iter().map(|(module, rules)| (Some(module), &rules.budget));
+        modules.chain([(None, &self.default.budget)]).filter(|(_, budget)| !budget.is_empty()).collect()
+    }
+
     /// Returns the rules that hold for a module now.
     pub(crate) fn effective(&self, module: &ModuleName, declared: &Declared, now: Timestamp) -> Effective {
-        static NONE: Rules =
-            Rules { kind: None, replicas: None, require: None, spread: None, with: None, apart: None, pin: None };
-        let own = self.modules.get(module).unwrap_or(&NONE);
+        let none = Rules::default();
+        let own = self.modules.get(module).unwrap_or(&none);
         let default = &self.default;
 
         let (asked, kind_from) = pick(own.kind.as_ref(), default.kind.as_ref());

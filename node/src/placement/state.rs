@@ -174,6 +174,13 @@ pub(crate) struct Event {
     pub(crate) text: String,
 }
 
+impl Event {
+    /// Returns whether the event comes from a [`Notice`].
+    pub(crate) fn is_notice(&self) -> bool {
+        self.kind.starts_with("task-") || self.kind.starts_with("module-")
+    }
+}
+
 /// A command, with its author and its time.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Proposal {
@@ -183,7 +190,33 @@ pub(crate) struct Proposal {
     /// The operator's request. `None` if no operator asked for the command.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) asked: Option<Asked>,
+    /// An event that takes the place of the command.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) notice: Option<Notice>,
     pub(crate) command: Command,
+}
+
+impl Proposal {
+    /// Returns a proposal that no operator has asked for.
+    pub(crate) fn new(at: Timestamp, by: String, command: Command) -> Self {
+        Self { at, by, asked: None, notice: None, command }
+    }
+
+    /// Returns a proposal that only adds an event. Earlier versions skip the notice, and reject the command, since no
+    /// assignment has this version. So they can read a log with notices, even after a rollback.
+    pub(crate) fn of_notice(at: Timestamp, node: &NodeId, notice: Notice) -> Self {
+        let (module, change) = (notice.module.clone(), AssignmentChange::AbortMove);
+        let nothing = Command::Assignment { module, expect: Version::MAX, change, why: String::new() };
+        Self { notice: Some(notice), ..Self::new(at, node.to_string(), nothing) }
+    }
+}
+
+/// An event of supervision on the node that proposes it. No decision depends on a notice.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Notice {
+    pub(crate) module: ModuleName,
+    pub(crate) kind: String,
+    pub(crate) text: String,
 }
 
 /// A request of an operator, in the words of the node that received it. So all versions of the program write the same audit
@@ -303,7 +336,12 @@ impl State {
     /// Applies the log entry with this index.
     pub(crate) fn apply(&mut self, index: u64, proposal: &Proposal) -> Outcome {
         self.index = index;
-        let applied = self.change(index, proposal);
+        let applied = match &proposal.notice {
+            Some(Notice { module, kind, text }) => {
+                Ok((kind.as_str(), Some(module.clone()), NodeId::parse(&proposal.by).ok(), text.clone()))
+            }
+            None => self.change(index, proposal),
+        };
         if let Ok(event) = applied {
             let (kind, module, node, text) = event;
             let Proposal { at, by, asked, .. } = proposal;
@@ -314,7 +352,10 @@ impl State {
             }
             self.events.push_back(Event { index, at: *at, kind: kind.to_owned(), module, node, by: by.clone(), text });
             if self.events.len() > EVENTS {
-                self.events.pop_front();
+                // A module that keeps failing must not push all other events out.
+                let crowded = self.events.iter().filter(|event| event.is_notice()).count() > EVENTS / 2;
+                let oldest = self.events.iter().position(|event| !crowded || event.is_notice());
+                self.events.remove(oldest.unwrap_or_default());
             }
             return Ok(index);
         }
@@ -601,7 +642,12 @@ impl State {
                     text = format!("{text}; {text_of_loss}");
                     lost = Some(loss(text_of_loss));
                 }
-                let assignment = Assignment { version: index, epoch, fence: epoch, hosting, chosen: false, lost };
+                // An owner that restarts its module lets its calls finish, so their answers count. Earlier versions reject
+                // such answers. No command depends on these two values.
+                let restarts =
+                    matches!(&assignment.hosting, Hosting::Exclusive { owner, from: None, .. } if owner == to);
+                let (fence, chosen) = if restarts { (assignment.fence, assignment.chosen) } else { (epoch, false) };
+                let assignment = Assignment { version: index, epoch, fence, hosting, chosen, lost };
                 self.assignments.insert(module.clone(), assignment);
                 return Ok(("assigned", Some(to.node.clone()), text));
             }

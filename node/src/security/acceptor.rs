@@ -6,6 +6,7 @@ use outpost_identity::{
     Role,
     mutual::{self, Credentials},
 };
+use tokio::io::{AsyncRead, AsyncWrite};
 use tokio_rustls::{TlsAcceptor, server};
 
 use super::{
@@ -18,10 +19,7 @@ use super::{
     operator_admission::OperatorAdmission,
     tls,
 };
-use crate::{
-    config::{ClientCertificates, TlsSettings},
-    machine::TcpStream,
-};
+use crate::config::{ClientCertificates, TlsSettings};
 
 /// The other end of an accepted connection.
 #[derive(Debug, Clone)]
@@ -96,10 +94,10 @@ impl Acceptor {
     ///
     /// # Errors
     /// An error of TLS, or a peer that may not connect here.
-    pub(crate) async fn accept(
+    pub(crate) async fn accept<S: AsyncRead + AsyncWrite + Unpin>(
         &self,
-        stream: TcpStream,
-    ) -> io::Result<(server::TlsStream<TcpStream>, Option<Accepted>, Until)> {
+        stream: S,
+    ) -> io::Result<(server::TlsStream<S>, Option<Accepted>, Until)> {
         let (files, tokens) = match &self.0 {
             Kind::Clients(config) => {
                 let (changes, now) = (config.changes(), Arc::clone(&config.now().config));

@@ -23,8 +23,8 @@ use outpost_proto::id::ModuleName;
 pub(crate) use super::tokens::BadToken;
 use super::{
     Exposed, TrustError,
+    caller_policy::{Policy, Verdict},
     client::Client,
-    client_policy::{Policy, Verdict},
     files::{File, Follows, FromFiles},
     tokens::Tokens,
 };

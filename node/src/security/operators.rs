@@ -51,7 +51,7 @@ impl Scope {
     /// Returns the scope that a method of the admin API needs. An unknown method needs the highest scope.
     pub(crate) fn of_method(method: &str) -> Self {
         match method {
-            "Describe" | "Watch" | "Explain" | "Events" | "Plan" | "History" | "Audit" => Self::Read,
+            "Describe" | "Watch" | "Explain" | "Tree" | "Events" | "Plan" | "History" | "Audit" => Self::Read,
             "Move" | "AbortMove" | "Scale" | "Pin" | "Unpin" | "Drain" | "Cordon" => Self::Operate,
             _ => Self::Admin,
         }

@@ -16,7 +16,7 @@ use outpost_proto::{
         self as proto, AbortMoveRequest, ApplyRequest, AuditRequest, AuditResponse, Changed, CordonRequest,
         DescribeRequest, DescribeResponse, DrainRequest, EventsRequest, ExplainRequest, ExplainResponse, ForgetRequest,
         HistoryRequest, HistoryResponse, MoveRequest, PinRequest, PlanRequest, PlanResponse, RollbackRequest,
-        ScaleRequest, SetVotersRequest, UnpinRequest, WatchRequest,
+        ScaleRequest, SetVotersRequest, TreeRequest, TreeResponse, UnpinRequest, WatchRequest,
         admin_server::{Admin, AdminServer},
     },
     id::{Incarnation, ModuleName, NodeId, Timestamp},
@@ -87,7 +87,11 @@ impl Operators {
                 return Err(AdminError::TooLong { what, bytes: text.len() });
             }
         }
-        Ok(self.view.log.propose(Proposal { at: clock::wall(), by, asked: Some(asked), command }).await??)
+        Ok(self
+            .view
+            .log
+            .propose(Proposal { asked: Some(asked), ..Proposal::new(clock::wall(), by, command) })
+            .await??)
     }
 
     fn module<'a>(&self, state: &'a State, name: &str) -> Result<(ModuleName, &'a Declared), AdminError> {
@@ -107,6 +111,21 @@ impl Operators {
         })
     }
 
+    /// Checks whether a document can be put in force now. A new budget must wait until every node can read it.
+    fn check(&self, state: &State, document: &Document) -> Result<(), AdminError> {
+        let faults = self.with_facts(state, &document.spec, |facts| document::check(document, facts));
+        if !faults.is_empty() {
+            return Err(AdminError::Faults(faults));
+        }
+        let (members, known) = (Arc::clone(&self.view.members.borrow()), state.spec().1.budgets());
+        let reads = |node, generation| members.get(node).is_some_and(|it| it.budgets && it.generation >= generation);
+        let older = state.nodes.iter().find(|(node, record)| !record.left && !reads(*node, record.generation));
+        match older.filter(|_| document.spec.budgets().iter().any(|budget| !known.contains(budget))) {
+            Some((node, _)) => Err(AdminError::NoBudgets(node.clone())),
+            None => Ok(()),
+        }
+    }
+
     /// Puts a changed spec in force, if it is valid.
     async fn change(
         &self,
@@ -122,10 +141,7 @@ impl Operators {
             return Err(AdminError::PlacementChanged { expected, current: version }.into());
         }
         let document = edit(&state, spec.clone())?;
-        let faults = self.with_facts(&state, &document.spec, |facts| document::check(&document, facts));
-        if !faults.is_empty() {
-            return Err(AdminError::Faults(faults).into());
-        }
+        self.check(&state, &document)?;
         if document.spec == *spec {
             return Ok(Response::new(Changed { index: state.index, placement: version, changed: false }));
         }
@@ -144,7 +160,8 @@ impl Operators {
         let state = states.wait_for(is_over).await.map_err(|_| ended())?;
         let mut since =
             state.events.iter().filter(|event| event.index > move_id && event.module.as_ref() == Some(module));
-        let end = since.find(|event| !["move-prepared", "move-unwanted"].contains(&event.kind.as_str()));
+        let end = since
+            .find(|event| !event.is_notice() && !["move-prepared", "move-unwanted"].contains(&event.kind.as_str()));
         let problem = match end {
             Some(event) if event.kind == "move-aborted" => return Ok(()),
             Some(event) => format!("it was too late: {}", event.text),
@@ -251,6 +268,10 @@ impl Admin for Operators {
         Ok(Response::new(render::explanation(&module, explained, cluster, &state)))
     }
 
+    async fn tree(&self, _: Request<TreeRequest>) -> Result<Response<TreeResponse>, Status> {
+        Ok(Response::new(super::tree::collect(&self.facts, &self.view).await))
+    }
+
     type EventsStream = Streamed<proto::Event>;
 
     async fn events(&self, request: Request<EventsRequest>) -> Result<Response<Self::EventsStream>, Status> {
@@ -293,10 +314,7 @@ impl Admin for Operators {
         let document = parse(request.into_inner().document)?;
         let state = self.state();
         let (version, spec) = state.spec();
-        let faults = self.with_facts(&state, &document.spec, |facts| document::check(&document, facts));
-        if !faults.is_empty() {
-            return Err(AdminError::Faults(faults).into());
-        }
+        self.check(&state, &document)?;
         let members = Arc::clone(&self.view.members.borrow());
         let View { versions, limits, .. } = &self.view;
         let (foreseen, rest) = view::foresee(&state, &document.spec, &members, versions, clock::wall(), *limits);

@@ -28,6 +28,8 @@ pub(crate) enum Phase {
     AwaitsVoters,
     /// The node knows where modules are, and takes calls.
     Serving,
+    /// A module keeps failing here and has not left, while another node does better.
+    Failing,
     /// The node's cluster is lost for good.
     Stranded {
         restart_helps: bool,
@@ -42,6 +44,7 @@ impl Phase {
             Self::Joining => Some("the node has not joined its cluster yet\n"),
             Self::Starting => Some("the node's modules are starting\n"),
             Self::AwaitsVoters => Some("the cluster is choosing its voters: see `outpost voters`\n"),
+            Self::Failing => Some("a module keeps failing on this node: see `outpost tree`\n"),
             Self::Serving => None,
             Self::Stranded { .. } => Some("the placement log of its cluster is lost: see `outpost status`\n"),
             Self::Stopping => Some("shutting down\n"),

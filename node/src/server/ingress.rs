@@ -29,7 +29,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::{
     config::IngressSettings,
-    machine::{TcpListener, TcpStream, net},
+    machine::{Runtimes, TcpListener, TcpStream, net},
     security::Acceptor,
 };
 use connection::Connection;
@@ -57,12 +57,14 @@ pub(crate) struct Server {
 debug_fields!(Server { address });
 
 impl Server {
-    /// Serves a listener that is already bound.
+    /// Serves a listener that is already bound, on the current runtime. With `runtimes`, that is the runtime for control,
+    /// and a connection moves to the workers with its first request for anything else.
     pub(crate) fn start(
         listener: TcpListener,
         tls: Option<Acceptor>,
         front: Front,
         settings: &IngressSettings,
+        runtimes: Option<Runtimes>,
     ) -> Self {
         let address = listener.local_addr().expect("a listening socket has an address");
         let (stopping, cut) = (CancellationToken::new(), CancellationToken::new());
@@ -75,6 +77,7 @@ impl Server {
             port_closed: CancellationToken::new(),
             cut: cut.clone(),
             refusals: Arc::default(),
+            runtimes,
         };
         let mut running = JoinSet::new();
         let most = settings.max_connections;

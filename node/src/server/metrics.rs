@@ -13,6 +13,7 @@
 //! because callers could then fill the memory of the monitoring.
 
 mod page;
+mod supervision;
 
 use std::{
     collections::BTreeMap,
@@ -43,7 +44,7 @@ use crate::{
     call::{CODES, Codes, Connections, Counts, Durations, Endings, Link, Links, ModuleFacts},
     consensus::Role,
     machine::{LeaseEnd, TcpListener, clock},
-    membership::{Hosted, Instance},
+    membership::Hosted,
     security::{Acceptor, CallPolicy, Datagrams, Follows, GossipKeys, NodeTls, Shown},
 };
 use page::{About, Page};
@@ -380,16 +381,7 @@ fn listed(cluster: &admin::Cluster) -> impl Iterator<Item = &admin::ClusterNode>
 fn hosted(page: &mut Page<'_>, hosting: &BTreeMap<ModuleName, Hosted>) -> fmt::Result {
     page.gauge(
         About("module_instance", "1 for an instance that this node has, by its state."),
-        hosting.iter().map(|(module, hosted)| {
-            let state = match hosted.state {
-                Instance::Starting => "starting",
-                Instance::Ready => "ready",
-                Instance::Serving => "serving",
-                Instance::Draining => "draining",
-                Instance::Failed => "failed",
-            };
-            ([("module", module.as_str()), ("state", state)], 1_u64)
-        }),
+        hosting.iter().map(|(module, hosted)| ([("module", module.as_str()), ("state", hosted.state.as_str())], 1_u64)),
     )?;
     page.gauge(
         About("module_epoch", "The epoch that an instance on this node serves at."),
@@ -466,6 +458,7 @@ impl Collector for Telemetry {
         self.policy(&mut page)?;
         self.trust(&mut page)?;
         hosted(&mut page, &self.facts.hosting())?;
+        supervision::write(&mut page, &self.facts.supervised())?;
         match self.joined.get() {
             None => Ok(()),
             Some(joined) => {

@@ -22,6 +22,7 @@ use crate::{
     consensus::{LeaseView, Log, leader},
     membership::{Hosted, Instance, Members},
     placement::{Limits, State, Versions},
+    supervision::Supervisor,
 };
 
 /// The facts about a node.
@@ -43,7 +44,7 @@ pub(crate) struct Facts {
 /// A module of the program, as operators see it.
 #[derive(Debug)]
 pub(crate) struct ModuleEntry {
-    pub(crate) shared: Arc<ModuleFacts>,
+    pub(crate) supervisor: Arc<Supervisor>,
     pub(crate) services: Vec<String>,
     /// The modules that it declares as its dependencies.
     pub(crate) calls: Vec<String>,
@@ -84,7 +85,24 @@ impl Facts {
 
     /// Returns the modules of the program.
     pub(crate) fn modules(&self) -> impl Iterator<Item = &ModuleFacts> {
-        self.modules.iter().map(|module| &*module.shared)
+        self.modules.iter().map(|module| &*module.supervisor.facts)
+    }
+
+    pub(crate) fn supervisors(&self) -> impl Iterator<Item = &Arc<Supervisor>> {
+        self.modules.iter().map(|module| &module.supervisor)
+    }
+
+    /// Describes the modules that run on this node or have a history here, in the order of their names.
+    pub(crate) fn supervised(&self) -> Vec<admin::SupervisedModule> {
+        let hosting = self.hosting();
+        let describe = |supervisor: &Arc<Supervisor>| {
+            let hosted = hosting.get(supervisor.module());
+            let module = supervisor.describe(hosted.map_or("elsewhere", |hosted| hosted.state.as_str()));
+            (hosted.is_some() || !module.history.is_empty() || module.refused + module.shed > 0).then_some(module)
+        };
+        let mut modules: Vec<_> = self.supervisors().filter_map(describe).collect();
+        modules.sort_by(|a, b| a.name.cmp(&b.name));
+        modules
     }
 
     /// Returns the modules that run on this node.
@@ -104,7 +122,7 @@ impl Facts {
 
     pub(crate) fn describe(&self) -> DescribeResponse {
         let hosting = self.hosting();
-        self.describe_as(|module| match hosting.get(&module.shared.name).map(|hosted| hosted.state) {
+        self.describe_as(|module| match hosting.get(&module.supervisor.facts.name).map(|hosted| hosted.state) {
             None => "elsewhere",
             Some(Instance::Starting) => "starting",
             Some(Instance::Failed) => "failed",
@@ -137,11 +155,11 @@ impl Facts {
             .modules
             .iter()
             .map(|module| admin::Module {
-                name: module.shared.name.to_string(),
+                name: module.supervisor.facts.name.to_string(),
                 state: state(module).to_owned(),
                 services: module.services.clone(),
                 dependencies: module.calls.clone(),
-                panics: module.shared.panics.load(Ordering::Relaxed),
+                panics: module.supervisor.facts.panics.load(Ordering::Relaxed),
             })
             .collect();
         modules.sort_by(|a, b| a.name.cmp(&b.name));

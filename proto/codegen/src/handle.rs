@@ -480,13 +480,17 @@ fn handle_function(method: &Method, codec: Option<&Expr>) -> proc_macro2::TokenS
         // The code is generated inline and calls no function of the route: each function on the way copies the request
         // or response once more.
         (None, _) => {
-            let elsewhere = format_ident!("{}", if codec.is_some_and(is_prost) { "message" } else { "unary" });
+            let elsewhere = if codec.is_some_and(is_prost) {
+                quote!(message::<dyn Local, _, _, _>(request, #codec, |service, request| service.#ident(request)))
+            } else {
+                quote!(unary(request, #codec))
+            };
             quote! {
                 let mut request = request.into_request();
                 let call = self.route.begin(#path, &mut request)?;
                 match call.local::<dyn Local>() {
                     Some(service) => call.direct(|| service.#ident(request)).await,
-                    None => call.#elsewhere(request, #codec).await,
+                    None => call.#elsewhere.await,
                 }
             }
         }

@@ -15,7 +15,7 @@ use crate::call::{CallContext, CallError, Slot};
 /// The module must guard the state that its calls share, as in any Rust server (a `Mutex` is poisoned).
 #[inline]
 pub(crate) fn run<T>(slot: &Slot, path: &str, context: CallContext, code: impl FnOnce() -> T) -> Result<T, CallError> {
-    context.within(slot.call_path()).enter(|| catch(slot, path, code))
+    slot.facts().site.at(path).enter(|| context.within(slot.call_path()).enter(|| catch(slot, path, code)))
 }
 
 #[inline]

@@ -39,6 +39,11 @@ impl Deliveries {
         self.0.load().as_ref().and_then(|methods| methods.get(path).copied()).unwrap_or(ONCE)
     }
 
+    /// Returns the paths of the known methods.
+    pub(crate) fn paths(&self) -> Vec<String> {
+        self.0.load().iter().flat_map(|methods| methods.keys().cloned()).collect()
+    }
+
     /// Returns whether instances keep the answers of some method.
     pub(crate) fn keep_answers(&self) -> bool {
         self.0.load().iter().flat_map(|methods| methods.values()).any(|method| method.delivery == Delivery::Dedupe)

@@ -15,6 +15,7 @@ use tokio::sync::watch;
 use tonic::transport::{Channel, Endpoint};
 
 use crate::{
+    machine::Threads,
     membership::{Member, Members},
     security::NodeTls,
 };
@@ -29,6 +30,8 @@ pub(crate) struct Peers {
     channels: Mutex<Channels>,
     connect_within: Duration,
     trust: NodeTls,
+    /// The threads of the log. Connections run there, whoever uses them first.
+    threads: Threads,
 }
 
 /// The connections, by address and by the node that should be there.
@@ -41,7 +44,7 @@ struct Channels {
 
 impl Peers {
     pub(crate) fn new(members: watch::Receiver<Arc<Members>>, connect_within: Duration, trust: NodeTls) -> Self {
-        Self { members, channels: Mutex::default(), connect_within, trust }
+        Self { members, channels: Mutex::default(), connect_within, trust, threads: Threads::current() }
     }
 
     pub(crate) fn members(&self) -> Arc<Members> {
@@ -75,7 +78,7 @@ impl Peers {
             .max_encoding_message_size(MAX_SIZE)
     }
 
-    fn channel(&self, address: SocketAddr, node: Option<&NodeId>) -> Channel {
+    pub(crate) fn channel(&self, address: SocketAddr, node: Option<&NodeId>) -> Channel {
         let mut channels = self.channels.lock().unwrap_or_else(PoisonError::into_inner);
         let changes = self.trust.changes();
         if channels.made_at != changes {
@@ -95,7 +98,8 @@ impl Peers {
             .http2_keep_alive_interval(Duration::from_secs(5))
             .keep_alive_timeout(Duration::from_secs(5))
             .keep_alive_while_idle(true);
-        let channel = endpoint.connect_with_connector_lazy(self.trust.connector(address, node.cloned()));
+        let connector = self.trust.connector(address, node.cloned());
+        let channel = self.threads.enter(|| endpoint.connect_with_connector_lazy(connector));
         channels.insert(key, channel.clone());
         channel
     }
@@ -105,8 +109,8 @@ impl Peers {
 mod tests {
     use super::*;
 
-    #[test]
-    fn a_member_is_dialled_by_the_name_in_the_log() {
+    #[tokio::test]
+    async fn a_member_is_dialled_by_the_name_in_the_log() {
         let [honest, liar] = ["a", "z"].map(|name| NodeId::parse(name).unwrap());
         let member = |generation, port| {
             let address = SocketAddr::from(([127, 0, 0, 1], port));

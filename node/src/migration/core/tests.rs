@@ -79,7 +79,7 @@ impl World {
     }
 
     fn log(&mut self, command: LogCommand) {
-        let proposal = Proposal { at: Timestamp(0), by: "test".to_owned(), asked: None, command };
+        let proposal = Proposal::new(Timestamp(0), "test".to_owned(), command);
         self.state.apply(self.state.index + 1, &proposal).unwrap();
     }
 
@@ -126,7 +126,7 @@ impl World {
             Command::Start { module, id } => vec![Event::Started { module, id, hooks: self.hooks }],
             Command::Propose { module, expect, change, why } => {
                 let command = LogCommand::Assignment { module: module.clone(), expect, change, why };
-                let proposal = Proposal { at: Timestamp(0), by: name.clone(), asked: None, command };
+                let proposal = Proposal::new(Timestamp(0), name.clone(), command);
                 let _ = self.state.apply(self.state.index + 1, &proposal);
                 vec![Event::Asked { module }]
             }

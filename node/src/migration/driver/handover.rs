@@ -9,9 +9,13 @@ use outpost_proto::{
     id::{Epoch, Incarnation, ModuleName},
     text::with_causes,
 };
-use tokio::time::{Instant, timeout};
+use tokio::{
+    runtime::Handle,
+    time::{Instant, timeout},
+};
+use tokio_util::task::AbortOnDropHandle;
 
-use super::{CUT_OFF, Closed, Driver};
+use super::{CUT_OFF, Closed, Driver, Opened};
 use crate::{
     call::{CallPath, Cut},
     machine::probes::{self, Rule},
@@ -42,7 +46,7 @@ impl Driver {
             from: from.node.clone(),
             address: source.address,
             trust: self.deps.trust.clone(),
-            state: instance.state.clone(),
+            state: instance.running.state.clone(),
             replies: Arc::clone(&instance.kept),
             progress: Arc::clone(&instance.filled),
             limit: self.deps.max_state,
@@ -72,7 +76,16 @@ impl Driver {
 
     pub(super) fn activate(&mut self, module: ModuleName, id: InstanceId, epoch: Epoch, restore: bool) {
         let Some(instance) = self.instances.get(&id) else { return };
-        let (ownership, state, kept) = (instance.ownership.clone(), instance.state.clone(), Arc::clone(&instance.kept));
+        if instance.down.is_some() {
+            // The restart runs the hooks, on an instance that works.
+            return self.work(
+                &module.clone(),
+                id,
+                async move { Event::Activated { module, id, restored: String::new() } },
+            );
+        }
+        let (hooks, state, kept) =
+            (instance.running.activate(epoch), instance.running.state.clone(), Arc::clone(&instance.kept));
         let (checkpoints, limit) = (self.deps.checkpoints.clone(), self.deps.start_timeout);
         self.work(&module.clone(), id, async move {
             let activated = timeout(limit, async {
@@ -83,7 +96,7 @@ impl Driver {
                     },
                     None => String::new(),
                 };
-                ownership.activate(epoch).await.map(|()| restored)
+                hooks.await.map(|()| restored)
             });
             let error = match activated.await {
                 Ok(Ok(restored)) => return Event::Activated { module, id, restored },
@@ -97,7 +110,8 @@ impl Driver {
         });
     }
 
-    pub(super) fn open(&mut self, module: &ModuleName, id: InstanceId, epoch: Epoch, own: Epoch, term: Option<u64>) {
+    pub(super) fn open(&mut self, module: &ModuleName, id: InstanceId, opened: Opened) {
+        let Opened { epoch, own, term } = opened;
         // Jobs for a move that was given up end here.
         self.stop_work(id);
         self.closed.remove(module);
@@ -109,16 +123,20 @@ impl Driver {
                 offer.over.cancel();
             }
             instance.cut = Arc::default();
-            instance.tasks.tasks.stay();
-            instance.ownership.set(own);
-            instance.gate.open(epoch, term.unwrap_or_default());
+            instance.opened = Some(opened);
+            instance.running.ownership.set(own);
+            if instance.down.is_some() {
+                return instance.running.gate.give_up();
+            }
+            instance.running.gate.open(epoch, term.unwrap_or_default());
+            instance.running.tasks.serve();
             tracing::debug!(%module, %epoch, "module is served here");
             if let Some(runnable) = self.modules.get(module)
-                && let Some(state) = instance.state.clone()
+                && let Some(state) = instance.running.state.clone()
                 && runnable.class == StateClass::Checkpointed
-                && !std::mem::replace(&mut instance.checkpointed, true)
+                && instance.checkpoints.is_none()
             {
-                let (ownership, every) = (instance.ownership.clone(), runnable.checkpoint_every);
+                let (ownership, every) = (instance.running.ownership.clone(), runnable.checkpoint_every);
                 let keep = self.deps.checkpoints.clone().keep(
                     module.clone(),
                     state,
@@ -126,27 +144,36 @@ impl Driver {
                     ownership,
                     every,
                 );
-                instance.tasks.tasks.spawn(keep);
+                instance.checkpoints = Some(AbortOnDropHandle::new(Handle::current().spawn(keep)));
             }
         }
         self.slots(module).iter().for_each(|slot| slot.opened());
     }
 
     pub(super) fn seal(&mut self, module: ModuleName, id: InstanceId, move_id: u64, term: Option<u64>) {
-        let Some(instance) = self.instances.get(&id) else { return };
-        let (gate, tasks, empty) = (Arc::clone(&instance.gate), instance.tasks.tasks.clone(), instance.empty.clone());
+        let Some(instance) = self.instances.get_mut(&id) else { return };
+        instance.opened = None;
+        let (gate, tasks, empty) =
+            (Arc::clone(&instance.running.gate), instance.running.tasks.clone(), instance.empty.clone());
         let (grace, limit, events) = (self.deps.stream_grace, self.deps.seal_timeout, self.events.0.clone());
         let (kept, cut, opening) = (Arc::clone(&instance.kept), Arc::clone(&instance.cut), gate.opening());
-        if !self.travels(&module) {
-            // Calls inside finish here, while others begin at the target.
-            gate.close();
-            empty.send_replace(move_id);
-            self.closed.insert(module, Closed::now());
-            return;
-        }
+        // Tasks and calls that go on by themselves should end, whether or not there is a stream.
+        tasks.drain();
+        let travels = self.travels(&module);
         self.work(&module.clone(), id, async move {
-            // Tasks and calls that go on by themselves should end, whether or not there is a stream.
-            tasks.drain();
+            // The gate is still open, so no caller waits for a task.
+            tasks.runs_ended(limit).await;
+            gate.during(opening, || tasks.interrupt());
+            if !travels {
+                // The driver must hear of the closed gate before the target asks for the release.
+                let _ = events.send(Event::Closed { module, id }).await;
+                // Calls inside finish here, while others begin at the target.
+                gate.during(opening, || {
+                    gate.close();
+                    empty.send_replace(move_id);
+                });
+                return Event::Look;
+            }
             if gate.streams() > 0 {
                 let _ = timeout(grace, gate.without_streams()).await;
                 cut.streams.store(gate.streams(), Ordering::Relaxed);
@@ -204,9 +231,12 @@ impl Driver {
     pub(super) fn retire(&mut self, module: ModuleName, id: InstanceId) {
         self.stop_work(id);
         let Some(instance) = self.instances.remove(&id) else { return };
-        instance.gate.give_up();
+        instance.running.gate.give_up();
         let (limit, grace) = (self.deps.drain_timeout, self.deps.stream_grace);
-        self.retiring.spawn(async move { instance.end(&module, limit, grace).await });
+        if let Some(runnable) = self.modules.get(&module) {
+            runnable.supervisor.module_left();
+        }
+        self.retiring.spawn(instance.end(limit, grace));
     }
 
     /// Offers the modules that move away from this node to their targets. Also tells every gate which modules, of any node,
@@ -235,7 +265,7 @@ impl Driver {
                 Arc::new(Offer::new(
                     (module.clone(), id),
                     (movement.id, movement.to.clone()),
-                    travels.then(|| (instance.state.clone(), Arc::clone(&instance.kept))),
+                    travels.then(|| (instance.running.state.clone(), Arc::clone(&instance.kept))),
                     instance.empty.subscribe(),
                     (self.events.0.clone(), self.installed.0.clone()),
                     self.deps.max_state,

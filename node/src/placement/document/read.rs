@@ -1,6 +1,9 @@
 //! Turns keys and values into a spec, and reports every fault of the schema.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
 use outpost_proto::id::{BadTimestamp, ModuleName, NodeId, Timestamp};
 
@@ -8,9 +11,27 @@ use super::{
     Document, Fault, MAX_MODULES, alike, clip,
     tree::{Item, Value},
 };
-use crate::placement::spec::{Count, KindName, Pin, Rules, Spec};
+use crate::placement::{
+    RestartLimit,
+    spec::{Count, KindName, Pin, Rules, Spec},
+};
 
-const RULES: [&str; 7] = ["kind", "replicas", "require", "spread", "with", "apart", "pin"];
+const RULES: [&str; 14] = [
+    "kind",
+    "replicas",
+    "require",
+    "spread",
+    "with",
+    "apart",
+    "pin",
+    "concurrency",
+    "queue",
+    "queue_timeout",
+    "queue_bytes",
+    "threads",
+    "restart",
+    "stopped_tasks",
+];
 /// The largest number of replicas that a document can ask for.
 const MAX_REPLICAS: u16 = 1000;
 /// The largest length of a label or a reason, in bytes.
@@ -128,8 +149,19 @@ impl Reader<'_> {
                 "with" => rules.with = self.names(item, &path),
                 "apart" => rules.apart = self.names(item, &path),
                 "pin" => rules.pin = self.pin(item, &path),
+                "concurrency" => rules.budget.concurrency = self.number(item, &path),
+                "queue" => rules.budget.queue = self.number(item, &path),
+                "queue_timeout" => rules.budget.queue_timeout = self.duration(item, &path),
+                "queue_bytes" => rules.budget.queue_bytes = self.size(item, &path),
+                "threads" => rules.budget.threads = self.number(item, &path),
+                "restart" => rules.budget.restart = self.restart(item, &path),
+                "stopped_tasks" => rules.budget.stopped_tasks = self.tasks(item, &path),
                 _ => self.unknown(item.line, &path, key, &RULES),
             }
+        }
+        for (key, problem) in rules.budget.faults() {
+            let rule = format!("{path}.{key}");
+            self.fault(self.lines.get(&rule).copied().unwrap_or(item.line), &rule, problem);
         }
         if rules.kind == Some(KindName::Exclusive) && rules.replicas.is_some() {
             let problem = "an exclusive module has one host; delete `replicas`, or let `kind` be \"replicated\"";
@@ -247,6 +279,58 @@ impl Reader<'_> {
             self.fault(item.line, path, "`reason` is missing; tell those who come later why it is bound");
         }
         None
+    }
+
+    fn number(&mut self, item: &Item, path: &str) -> Option<u64> {
+        let found = match &item.value {
+            Value::Number(number @ 0..) => return Some(number.unsigned_abs()),
+            Value::Number(number) => number.to_string(),
+            other => other.what().to_owned(),
+        };
+        self.fault(item.line, path, format!("{found} where a count belongs; write a whole number, such as 4"));
+        None
+    }
+
+    fn duration(&mut self, item: &Item, path: &str) -> Option<Duration> {
+        let text = self.text(item, path)?;
+        let problem = || format!("`{}` is not a time; write \"500ms\" or \"5s\"", clip(text));
+        humantime::parse_duration(text).map_err(|_| self.fault(item.line, path, problem())).ok()
+    }
+
+    fn size(&mut self, item: &Item, path: &str) -> Option<u64> {
+        let Value::Text(text) = &item.value else { return self.number(item, path) };
+        // TOML's numbers have 63 bits.
+        let size =
+            text.parse::<bytesize::ByteSize>().ok().map(|size| size.0).filter(|size| i64::try_from(*size).is_ok());
+        if size.is_none() {
+            self.fault(item.line, path, format!("`{}` is not a size; write \"16 MiB\"", clip(text).escape_debug()));
+        }
+        size
+    }
+
+    fn restart(&mut self, item: &Item, path: &str) -> Option<RestartLimit> {
+        if !matches!(item.value, Value::Table(_)) {
+            self.fault(item.line, path, "a restart limit is a table; write { max = 3, within = \"5s\" }");
+            return None;
+        }
+        let mut limit = RestartLimit::default();
+        for (path, key, item) in self.entries(item, path) {
+            match key {
+                "max" => limit.max = self.number(item, &path).unwrap_or(limit.max),
+                "within" => limit.within = self.duration(item, &path).unwrap_or(limit.within),
+                _ => self.unknown(item.line, &path, key, &["max", "within"]),
+            }
+        }
+        Some(limit)
+    }
+
+    fn tasks(&mut self, item: &Item, path: &str) -> Option<BTreeSet<String>> {
+        let Value::List(items) = &item.value else {
+            let problem = format!("{} where a list of tasks belongs; write [\"expire\"]", item.value.what());
+            self.fault(item.line, path, problem);
+            return None;
+        };
+        Some(items.iter().filter_map(|item| self.text(item, path).map(str::to_owned)).collect())
     }
 
     fn time(&mut self, item: &Item, path: &str) -> Option<Timestamp> {

@@ -89,6 +89,7 @@ fn values(rules: &Rules) -> Vec<(&'static str, String)> {
         }
         values.push(("pin", pin + " }"));
     }
+    values.extend(rules.budget.values());
     values
 }
 

@@ -274,6 +274,7 @@ impl Cluster {
         let modules = ["cart", "checkout", "gpu", "ledger", "payment"];
         let node = |name: &str, zone: &str, modules: &[&str]| {
             let facts = NodeFacts {
+                avoids: BTreeMap::new(),
                 generation: 1,
                 labels: [("zone".to_owned(), zone.to_owned())].into(),
                 cordoned: false,
@@ -544,7 +545,7 @@ prop_compose! {
         pin in proptest::option::of(pin()),
     ) -> Rules {
         let replicas = replicas.filter(|_| kind != Some(KindName::Exclusive));
-        Rules { kind, replicas, require, spread, with, apart, pin }
+        Rules { kind, replicas, require, spread, with, apart, pin, ..Rules::default() }
     }
 }
 
@@ -587,5 +588,30 @@ proptest! {
                 prop_assert!(faults.iter().all(|fault| fault.line > 0 && fault.line <= broken.lines().count() + 1));
             }
         }
+    }
+}
+
+#[test]
+fn budget_reads_back_as_it_is_written() {
+    let text = "[module.cart]\nconcurrency = 4\nqueue = 0\nqueue_timeout = \"1s 500ms\"\nqueue_bytes = 1024\nthreads = 2\n\
+                restart = { max = 9, within = \"1m\" }\nstopped_tasks = [\"expire\"]\n";
+    let spec = parse(&text.replace("1024", "\"1 KiB\""), Format::Toml, "p.toml").unwrap().spec;
+    assert_eq!(render(&spec), text);
+}
+
+#[test]
+fn invalid_budget_names_the_line_the_value_and_the_remedy() {
+    for (rule, fault) in [
+        ("concurrency = 0", "concurrency: 0 is out of range; use a number from 1 to 1000000"),
+        ("threads = -1", "threads: -1 where a count belongs"),
+        ("threads = 9999", "threads: 9999 is out of range"),
+        ("queue_timeout = \"soon\"", "queue_timeout: `soon` is not a time"),
+        ("queue_bytes = \"much\"", "queue_bytes: `much` is not a size"),
+        ("restart = 3", "restart: a restart limit is a table"),
+        ("restart = { within = \"0s\" }", "restart.within: 0s is out of range"),
+        ("stopped_tasks = 1", "stopped_tasks: a number where a list of tasks belongs"),
+    ] {
+        let faults = parse(&format!("[module.cart]\n{rule}"), Format::Toml, "p.toml").unwrap_err();
+        assert!(faults[0].to_string().starts_with(&format!("p.toml:2: module.cart.{fault}")), "{}", faults[0]);
     }
 }

@@ -24,6 +24,7 @@ const ZONES: [&str; 2] = ["a", "b"];
 
 /// An event in a cluster. An event that makes no sense at the time changes nothing.
 #[derive(Debug, Clone)]
+#[expect(clippy::large_enum_variant, reason = "a test has a few dozen of them")]
 enum Happening {
     Join(usize, Option<usize>),
     Leave(usize),
@@ -73,7 +74,7 @@ prop_compose! {
         let pin = pin.map(|name| Pin { node: node(name), reason: "a test".into(), expires: None });
         let require = zone.map(|zone| [("zone".to_owned(), zone.to_owned())].into());
         let (with, apart) = (with.filter(|_| tied), apart.filter(|_| tied));
-        Rules { kind, replicas, require, spread, with, apart, pin }
+        Rules { kind, replicas, require, spread, with, apart, pin, ..Rules::default() }
     }
 }
 

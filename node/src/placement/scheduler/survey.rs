@@ -58,6 +58,8 @@ pub(crate) enum Obstacle<'a> {
     Draining,
     /// The module failed to start on the node, for this reason.
     Failed(&'a str),
+    /// The module has failed or stalled on the node, and another node may host it.
+    Avoided(&'a str),
     Cordoned,
 }
 
@@ -72,7 +74,7 @@ impl fmt::Display for Obstacle<'_> {
                 write!(f, "it has no label {label}, and {label} = {wanted} is required")
             }
             Self::Left => f.write_str("it has left"),
-            Self::Unfit(problem) => f.write_str(problem),
+            Self::Unfit(problem) | Self::Avoided(problem) => f.write_str(problem),
             Self::Silent => f.write_str("it does not answer"),
             Self::Draining => f.write_str("it is draining"),
             Self::Failed(error) => {
@@ -161,6 +163,20 @@ impl<'a> Survey<'a> {
     /// Returns the obstacle that keeps a module off a node, wherever other modules are. `present` says whether the node has
     /// the module already.
     pub(crate) fn obstacle(&self, module: &ModuleName, node: &NodeId, present: bool) -> Option<Obstacle<'_>> {
+        self.firm_obstacle(module, node, present).or_else(|| {
+            let reason = self.facts.nodes.get(node)?.avoids.get(module)?;
+            // A bad node is better than none. A module that must share its node needs a better one for all of them.
+            let is_better = |(other, facts): (&NodeId, &NodeFacts)| {
+                let suits = |it| !facts.avoids.contains_key(it) && self.firm_obstacle(it, other, false).is_none();
+                let is_on_it = |it| self.assignment(it).is_some_and(|assignment| assignment.names(other));
+                suits(module) && self.companions(module).all(suits) && !self.apart(module).any(is_on_it)
+            };
+            self.facts.nodes.iter().any(is_better).then_some(Obstacle::Avoided(reason))
+        })
+    }
+
+    /// Returns an obstacle that holds even if the module can be nowhere else.
+    fn firm_obstacle(&self, module: &ModuleName, node: &NodeId, present: bool) -> Option<Obstacle<'_>> {
         let Some(facts) = self.facts.nodes.get(node) else { return Some(Obstacle::Unknown) };
         let standing = match facts.standing {
             Standing::Ready => None,

@@ -61,7 +61,7 @@ impl World {
     }
 
     pub(crate) fn command(&mut self, command: Command) {
-        let proposal = Proposal { at: self.now, by: "test".into(), asked: None, command };
+        let proposal = Proposal::new(self.now, "test".into(), command);
         let index = self.state.index + 1;
         self.state.apply(index, &proposal).unwrap_or_else(|refused| panic!("{refused}: {proposal:?}"));
     }
@@ -99,6 +99,7 @@ impl World {
             before: Vec::new(),
         });
         let observed = Observed {
+            avoids: BTreeMap::new(),
             standing: Standing::Ready,
             ends: false,
             serves: BTreeSet::new(),

@@ -15,7 +15,7 @@ struct World(State, u64);
 impl World {
     fn apply(&mut self, command: Command) -> Outcome {
         self.1 += 1;
-        self.0.apply(self.1, &Proposal { at: Timestamp(self.1), by: "test".to_owned(), asked: None, command })
+        self.0.apply(self.1, &Proposal::new(Timestamp(self.1), "test".to_owned(), command))
     }
 
     /// Registers a node with these modules. `before` are the starts that its data directory knows.
@@ -93,7 +93,7 @@ fn node_that_left_is_forgotten_when_it_leaves_again_later() {
         let command =
             Command::Leave(Incarnation { node: node(name), generation: world.0.nodes[&node(name)].generation });
         world.1 += 1;
-        let proposal = Proposal { at: Timestamp(at), by: "test".to_owned(), asked: None, command };
+        let proposal = Proposal::new(Timestamp(at), "test".to_owned(), command);
         world.0.apply(world.1, &proposal).unwrap();
         world.0.nodes.contains_key(&node(name))
     };
@@ -162,4 +162,21 @@ fn log_names_assignments_as_earlier_versions_do() {
     assert_eq!(written["part"]["expect"], 3, "{written}");
     assert_eq!(serde_json::from_value::<Command>(written).unwrap(), command);
     assert!(serde_json::to_value(State::default()).unwrap()["parts"].is_object());
+}
+
+#[test]
+fn notices_change_only_events_and_earlier_versions_skip_them() {
+    let mut state = State::default();
+    state.apply(1, &Proposal::new(Timestamp(1), String::new(), Command::Found { cluster: "c".to_owned() })).unwrap();
+    let notice =
+        Notice { module: ModuleName::parse("cart").unwrap(), kind: "task-failed".to_owned(), text: String::new() };
+    let proposal = Proposal::of_notice(Timestamp(2), &NodeId::parse("a").unwrap(), notice);
+    let mut earlier = state.clone();
+    for index in 2..1000 {
+        state.apply(index, &proposal).unwrap();
+        earlier.apply(index, &Proposal { notice: None, ..proposal.clone() }).unwrap_err();
+    }
+    assert_eq!((state.events.len(), state.events[0].kind.as_str()), (EVENTS, "cluster-founded"));
+    state.events.truncate(1);
+    assert_eq!(state, earlier);
 }

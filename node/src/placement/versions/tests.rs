@@ -91,7 +91,7 @@ fn record(generation: u64, version: &str, descriptors: &[u8]) -> (Node, BTreeMap
 }
 
 fn apply(state: &mut State, command: Command) -> Outcome {
-    let proposal = Proposal { at: Timestamp(0), by: "test".to_owned(), asked: None, command };
+    let proposal = Proposal::new(Timestamp(0), "test".to_owned(), command);
     state.apply(state.index + 1, &proposal)
 }
 

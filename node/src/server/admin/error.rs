@@ -45,6 +45,11 @@ pub(crate) enum AdminError {
     WouldLose { node: NodeId, modules: Vec<ModuleName> },
     #[error("node `{0}` is still running; stop it before you forget it")]
     StillAlive(NodeId),
+    #[error(
+        "the placement sets a budget, and node `{0}` is not known to run a version that reads budgets; upgrade the node \
+         first, or remove it with `outpost forget` if it is gone"
+    )]
+    NoBudgets(NodeId),
     #[error("{what} has {bytes} bytes, and 1024 are the most; write less")]
     TooLong { what: &'static str, bytes: usize },
     #[error("{0}")]
@@ -69,7 +74,8 @@ impl From<AdminError> for Status {
             AdminError::CannotMove { .. }
             | AdminError::CannotAbort { .. }
             | AdminError::WouldLose { .. }
-            | AdminError::StillAlive(_) => Code::FailedPrecondition,
+            | AdminError::StillAlive(_)
+            | AdminError::NoBudgets(_) => Code::FailedPrecondition,
             AdminError::CommandRejected(refused) => match refused {
                 CommandRejected::SpecChanged { .. }
                 | CommandRejected::PartChanged { .. }

@@ -15,7 +15,8 @@ use tonic::{
 use super::error::AdminError;
 use crate::{
     BoxError,
-    call::{CutOff, GrpcService, InFlight, IncomingCall, Request, Response, Slot, Table},
+    call::{CallContext, CutOff, Executor, GrpcService, InFlight, IncomingCall, Request, Response, Site, Slot, Table},
+    machine::Threads,
     security::{
         Forbidden, Operator, OperatorAdmission, Peer,
         callers::bearer,
@@ -60,13 +61,16 @@ struct Guarded {
 struct Program {
     slot: Arc<Slot>,
     in_flight: TaskTracker,
+    /// The shared workers. The listener runs on the control threads, and a module must not.
+    workers: Executor,
 }
 
 impl GrpcService for Program {
     fn call(&self, request: Request) -> BoxFuture<'static, Result<Response, BoxError>> {
         let in_flight = Some(InFlight::new(Some(self.in_flight.token()), CutOff::default()));
         let call = IncomingCall { in_flight, ..IncomingCall::new(Arc::clone(&self.slot), request) };
-        call.serve().map(Ok).boxed()
+        let (workers, answer) = (self.workers.clone(), call.serve().map(|response| Ok((response, ()))));
+        async move { workers.respond(Site::default(), CallContext::default(), answer).await }.boxed()
     }
 }
 
@@ -78,14 +82,16 @@ pub(crate) fn table(
     reflection: [Arc<Slot>; 2],
     admission: &OperatorAdmission,
     in_flight: &TaskTracker,
+    workers: &Threads,
 ) -> Table {
+    let workers = Executor::new(workers.clone(), workers.clone());
     let strangers = Arc::default();
     let guarded = |service: &str, right, served: Box<dyn GrpcService>| {
         let (admission, strangers) = (admission.clone(), Arc::clone(&strangers));
         Arc::new(Slot::built_in(service, Box::new(Guarded { service: served, right, admission, strangers })))
     };
     let of_program = |slot: &Arc<Slot>, right| {
-        let program = Program { slot: Arc::clone(slot), in_flight: in_flight.clone() };
+        let program = Program { slot: Arc::clone(slot), in_flight: in_flight.clone(), workers: workers.clone() };
         guarded(slot.service(), right, Box::new(program))
     };
     let modules = program.slots().filter(|slot| !slot.is_built_in());

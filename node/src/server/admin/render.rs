@@ -72,6 +72,7 @@ pub(crate) fn cluster(view: &View, state: &State, members: &Members, leadership:
                 expires_ms: pin.expires.map_or(0, |expires| expires.0),
             }),
             problems: problems.remove(module).unwrap_or_default(),
+            troubles: troubles(module, members),
             lost: assignment
                 .and_then(|assignment| assignment.lost.as_ref())
                 .filter(|lost| now.0.saturating_sub(lost.at.0) < TOLD_MS)
@@ -127,6 +128,13 @@ pub(crate) fn cluster(view: &View, state: &State, members: &Members, leadership:
         problems: faults,
         crashed,
     }
+}
+
+/// Returns what live nodes report about the failures and stalls of a module.
+fn troubles(module: &ModuleName, members: &Members) -> Vec<String> {
+    let alive = members.iter().filter(|(_, member)| member.alive);
+    let troubles = alive.filter_map(|(node, member)| Some((node, member.troubles.get(module)?)));
+    troubles.flat_map(|(node, trouble)| trouble.texts.iter().map(move |text| format!("on {node}, {text}"))).collect()
 }
 
 fn voter(raft_id: RaftId, node: &NodeId, leadership: &Leadership, members: &Members) -> proto::Voter {
@@ -186,7 +194,9 @@ fn hosts(module: &ModuleName, assignment: &Assignment, members: &Members) -> Vec
     let hosts = assignment.hosts().into_iter().map(|node| {
         let member = members.get(node);
         let hosted = member.filter(|member| member.alive).and_then(|member| member.hosting.get(module));
+        let down = member.and_then(|member| member.troubles.get(module)).filter(|trouble| trouble.down);
         let state = match hosted.map(|hosted| hosted.state) {
+            Some(Instance::Starting) if down.is_some() => "restarting",
             Some(Instance::Starting) => "starting",
             Some(Instance::Failed) => "failed",
             Some(Instance::Serving) => "serving",
@@ -275,6 +285,7 @@ fn module_state(
     match &assignment.hosting {
         Hosting::Exclusive { .. } if assignment.movement().is_some() => "moving",
         Hosting::Exclusive { owner, .. } if members.get(&owner.node).is_none_or(|member| !member.alive) => "degraded",
+        _ if hosts.iter().any(|host| host.state == "restarting") => "degraded",
         Hosting::Exclusive { .. } if assignment.is_settled() => "serving",
         Hosting::Exclusive { .. } => "starting",
         Hosting::Replicated { hosts: none } if none.is_empty() => "unplaced",

@@ -1,7 +1,7 @@
 //! Serves one connection: the TLS handshake, HTTP, and the reasons why the connection ends.
 //!
 //! A rule about the address of a client belongs here: the address is known before TLS. Rules about names are in
-//! `security::client_policy`.
+//! `security::caller_policy`.
 
 use std::{
     future::poll_fn,
@@ -30,7 +30,10 @@ use super::{
 use crate::{
     call::{CONNECTION_WINDOW, CutOff, MAX_FORGOTTEN, MAX_HEADERS, MAX_IN_A_FRAME, STREAM_WINDOW},
     config::IngressSettings,
-    machine::{CoalescedWrites, ConnectionTask, PollLoop, StreamExecutor, TcpStream, YieldOnce},
+    machine::{
+        CoalescedWrites, ConnectionTask, MovableStream, PollLoop, Relocation, Runtimes, StreamExecutor, TcpStream,
+        YieldOnce,
+    },
     security::{Accepted, Acceptor, Passes, Until},
 };
 
@@ -78,6 +81,8 @@ pub(super) struct Connection {
     pub(super) port_closed: CancellationToken,
     pub(super) cut: CancellationToken,
     pub(super) refusals: Arc<Mutex<Seldom>>,
+    /// The runtimes, if connections begin on the control threads.
+    pub(super) runtimes: Option<Runtimes>,
 }
 
 impl Connection {
@@ -86,11 +91,21 @@ impl Connection {
         if stream.set_nodelay(true).is_err() {
             return;
         }
+        let relocation = self.runtimes.clone().map(Relocation::new);
+        let (stream, streams) =
+            (MovableStream::new(stream, relocation.clone()), StreamExecutor::following(relocation.clone()));
+        match relocation {
+            Some(relocation) => relocation.run(self.serve_tls(stream, streams)).await,
+            None => self.serve_tls(stream, streams).await,
+        }
+    }
+
+    async fn serve_tls(self, stream: MovableStream, streams: StreamExecutor) {
         let peer_address = stream.connect_info().remote_addr();
-        let Some(acceptor) = &self.tls else { return self.serve_http(stream, None, Until::default()).await };
+        let Some(acceptor) = &self.tls else { return self.serve_http(stream, streams, None, Until::default()).await };
         let handshake = tokio::time::timeout(self.settings.handshake_timeout.get(), acceptor.accept(stream));
         match self.cut.run_until_cancelled(handshake).await {
-            Some(Ok(Ok((stream, accepted, until)))) => self.serve_http(stream, accepted, until).await,
+            Some(Ok(Ok((stream, accepted, until)))) => self.serve_http(stream, streams, accepted, until).await,
             Some(Ok(Err(error))) if error.kind() == io::ErrorKind::PermissionDenied => {
                 let may_log = self.refusals.lock().unwrap_or_else(PoisonError::into_inner).may_log();
                 let peer = peer_address.map(tracing::field::display);
@@ -104,12 +119,11 @@ impl Connection {
         }
     }
 
-    async fn serve_http<S>(self, stream: S, accepted: Option<Accepted>, mut until: Until)
+    async fn serve_http<S>(self, stream: S, streams: StreamExecutor, accepted: Option<Accepted>, mut until: Until)
     where
         S: AsyncRead + AsyncWrite + Connected + Unpin + Send + 'static,
     {
-        let (ending, streams, turn, calls) =
-            (Ending::default(), StreamExecutor::default(), YieldOnce::default(), CutOff::of_connection());
+        let (ending, turn, calls) = (Ending::default(), YieldOnce::default(), CutOff::of_connection());
         let service = self.front.for_connection(
             stream.connect_info(),
             accepted,

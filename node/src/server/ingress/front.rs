@@ -11,7 +11,10 @@ use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode, Versio
 use http_body::Frame;
 use http_body_util::StreamBody;
 use hyper::body::Incoming;
-use outpost_proto::{cluster::v1::CarriedCall, keys::metadata as keys};
+use outpost_proto::{
+    cluster::v1::{CarriedCall, consensus_server, placement_server, supervision_server},
+    keys::metadata as keys,
+};
 use tokio::sync::watch;
 use tokio_util::task::TaskTracker;
 use tonic::{Status, body::Body};
@@ -35,6 +38,10 @@ type Web = Cors<GrpcWebService<Calls>>;
 
 /// The size from which an error's fields are sent as trailers. nginx takes no headers of more than 4,000 bytes.
 const LONG_ERROR: usize = 2 << 10;
+
+/// The services that the control threads serve. They run no code of a module, and have connections of their own.
+const CONTROL: [&str; 3] =
+    [consensus_server::SERVICE_NAME, placement_server::SERVICE_NAME, supervision_server::SERVICE_NAME];
 
 /// The services of a listener, and the rules for their callers. Cheap to clone.
 #[derive(Clone)]
@@ -180,6 +187,9 @@ impl<I: Clone + Send + Sync + 'static> hyper::service::Service<Request<Incoming>
         if self.front.callers() == Callers::Nodes {
             let mut request = request.map(Body::new);
             request.extensions_mut().insert(self.ending.clone());
+            if !request.uri().path().split('/').nth(1).is_some_and(|service| CONTROL.contains(&service)) {
+                self.streams.leave_control();
+            }
             if request.uri().path() == CARRY {
                 self.streams.next_stays();
                 self.turn.skip();

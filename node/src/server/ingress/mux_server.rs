@@ -35,7 +35,7 @@ use super::front::{Ending, Front};
 use crate::{
     BoxError,
     call::{CARRY, CallError, GrpcService, Outbox, PARCELS, Slot, link::frame},
-    machine::PollLoop,
+    machine::{PollLoop, requeue},
 };
 
 /// Maximum number of calls of one stream that run at a time. Further calls are not read.
@@ -331,22 +331,10 @@ async fn serve(mut calls: Streaming<CarryRequest>, front: Arc<Front>, mut quick:
             () = ending.given(), if !told => {}
         }
         if quick.is_full() {
-            once_more().await;
+            // Lets answers go out. The loop that polls the connection decides when other tasks have their turn.
+            requeue().await;
         }
     }
-}
-
-/// Lets answers go out by yielding once. The loop that polls the connection decides when other tasks have their turn.
-async fn once_more() {
-    let mut yielded = false;
-    poll_fn(|cx| {
-        if std::mem::replace(&mut yielded, true) {
-            return Poll::Ready(());
-        }
-        cx.waker().wake_by_ref();
-        Poll::Pending
-    })
-    .await;
 }
 
 /// Logs a panic outside of a module, whose own panics are caught earlier. The stream ends with it, so the caller learns
@@ -600,7 +588,7 @@ mod tests {
         }
         let listener = TcpListener::bind(SocketAddr::from((Ipv4Addr::LOCALHOST, 0))).await.unwrap();
         let acceptor = Acceptor::for_nodes(theirs);
-        let server = Server::start(listener, acceptor, front.clone(), &Settings::default().private_listener());
+        let server = Server::start(listener, acceptor, front.clone(), &Settings::default().private_listener(), None);
         let links = Links::new(ours, String::new());
         let link = links.to(&NodeId::parse("peer").unwrap(), server.address);
         Peer { server, front, held, links, link }
@@ -851,7 +839,7 @@ mod tests {
             for id in 1..=3 {
                 begins.store(id, Ordering::Relaxed);
                 to.put(carry_response::Frame::Last(id));
-                once_more().await;
+                requeue().await;
             }
         };
         let mut answers = Answers::new(outgoing, serving.boxed());

@@ -35,6 +35,17 @@ impl<'a> Page<'a> {
         })
     }
 
+    /// Writes a time that only grows. The name gets the suffix `_seconds_total`.
+    pub(crate) fn seconds<'v, const N: usize>(
+        &mut self,
+        about: About,
+        values: impl IntoIterator<Item = (Labels<'v, N>, f64)>,
+    ) -> fmt::Result {
+        self.family(&about, Some(&Unit::Seconds), MetricType::Counter, values, |mut encoder, value| {
+            encoder.encode_counter::<NoLabelSet, _, u64>(&value, None)
+        })
+    }
+
     pub(crate) fn gauge<'v, const N: usize, V: EncodeGaugeValue>(
         &mut self,
         about: About,

@@ -51,8 +51,7 @@ fn memory_store_passes_openraft_suite() {
 
 fn entry(index: u64, term: Option<u64>) -> Entry<Types> {
     let command = Command::Found { cluster: "c".to_owned() };
-    let request =
-        Request { proposal: Some(Proposal { at: Timestamp(1), by: "test".to_owned(), asked: None, command }), term };
+    let request = Request { proposal: Some(Proposal::new(Timestamp(1), "test".to_owned(), command)), term };
     Entry { log_id: blank_ent::<Types>(3, 7, index).log_id, payload: EntryPayload::Normal(request) }
 }
 

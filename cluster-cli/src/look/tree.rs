@@ -1,0 +1,216 @@
+//! `tree`: shows the modules and tasks of each node, with their restarts and errors.
+
+use std::{io::IsTerminal as _, time::Duration};
+
+use outpost_proto::admin::v1::{SupervisedModule, SupervisedNode, SupervisedTask, TreeRequest, TreeResponse};
+use serde_json::json;
+
+use crate::{
+    admin::Admin,
+    args::{TreeArgs, TreeOutput},
+    error::CliError,
+    names,
+    output::{self, Output},
+    status::printable,
+    text::{count, time},
+};
+
+const FOLLOW_INTERVAL: Duration = Duration::from_secs(1);
+/// The control sequence that empties a terminal.
+const CLEAR: &str = "\u{1b}[H\u{1b}[2J";
+
+pub(crate) async fn run(args: &TreeArgs, out: &mut Output) -> Result<(), CliError> {
+    let admin = Admin::connect(&args.node).await?;
+    if let Some(module) = &args.module {
+        names::module(&admin.cluster().await?, module)?;
+    }
+    let redraws = args.follow && args.output == TreeOutput::Text && std::io::stdout().is_terminal();
+    let (mut last, mut closed) = (None, std::pin::pin!(output::closed()));
+    loop {
+        let tree = admin.ask("the question for the tree", admin.client().tree(TreeRequest {})).await?;
+        let shown = render(tree, args);
+        if last.as_ref() != Some(&shown) {
+            let before = match (redraws, &last, args.output) {
+                (true, ..) => CLEAR,
+                (_, None, _) | (.., TreeOutput::Json) => "",
+                _ => "\n",
+            };
+            out.print(&format!("{before}{shown}")).await?;
+        }
+        if !args.follow {
+            return Ok(());
+        }
+        last = Some(shown);
+        if tokio::time::timeout(FOLLOW_INTERVAL, &mut closed).await.is_ok() {
+            return Err(CliError::StdoutClosed);
+        }
+    }
+}
+
+fn render(mut tree: TreeResponse, args: &TreeArgs) -> String {
+    if let Some(module) = &args.module {
+        tree.nodes.iter_mut().for_each(|node| node.modules.retain(|it| it.name == *module));
+        tree.nodes.retain(|node| !node.modules.is_empty() || !node.error.is_empty());
+    }
+    let nodes: Vec<Branch> = tree.nodes.iter().map(|it| node(it, args.module.is_some())).collect();
+    match args.output {
+        TreeOutput::Json if args.follow => json!(tree).to_string(),
+        TreeOutput::Json => format!("{:#}", json!(tree)),
+        TreeOutput::Text if nodes.is_empty() => "no node hosts the module; `outpost why` tells the reason".to_owned(),
+        TreeOutput::Text => printable(&text(&nodes)),
+        TreeOutput::Mermaid => printable(&mermaid(&nodes)),
+    }
+}
+
+/// A node, a module or a task, in words.
+#[derive(Default)]
+struct Branch {
+    name: String,
+    facts: Vec<String>,
+    /// Errors, stalls and history, a line each.
+    notes: Vec<String>,
+    fails: bool,
+    children: Vec<Self>,
+}
+
+fn node(node: &SupervisedNode, history: bool) -> Branch {
+    Branch {
+        name: node.name.clone(),
+        facts: labelled("unknown", &node.error).collect(),
+        fails: !node.error.is_empty(),
+        children: node.modules.iter().map(|it| module(it, history)).collect(),
+        ..Branch::default()
+    }
+}
+
+fn module(module: &SupervisedModule, history: bool) -> Branch {
+    let counts = [
+        (module.restarts, "restart"),
+        (module.panics, "panic"),
+        (module.queued, "queued call"),
+        (module.refused + module.shed, "refused call"),
+    ];
+    let stalls = module.stalls.iter().map(|stall| {
+        let (stalls, longest) = (count(stall.count as usize, "stall"), Duration::from_millis(stall.longest_ms));
+        format!("{stalls} of a shared thread, up to {longest:.1?}: {}", stall.by)
+    });
+    let incidents = module.history.iter().filter(|_| history).map(|it| format!("{} {}", time(it.at_ms), it.text));
+    Branch {
+        name: module.name.clone(),
+        facts: [module.state.clone()].into_iter().chain(counted(counts)).chain(module.budget.clone()).collect(),
+        notes: labelled("last error", &module.last_error).chain(stalls).chain(incidents).collect(),
+        fails: fails(&module.state),
+        children: module.tasks.iter().map(task).collect(),
+    }
+}
+
+fn task(task: &SupervisedTask) -> Branch {
+    let counts = counted([(task.restarts, "restart"), (task.failures, "failure")]);
+    Branch {
+        name: task.name.clone(),
+        facts: [task.state.clone()].into_iter().chain(counts).chain(labelled("restart", &task.restart)).collect(),
+        notes: labelled("last error", &task.last_error).collect(),
+        fails: fails(&task.state),
+        children: Vec::new(),
+    }
+}
+
+fn fails(state: &str) -> bool {
+    matches!(state, "failed" | "restarting")
+}
+
+fn labelled(label: &str, text: &str) -> impl Iterator<Item = String> {
+    (!text.is_empty()).then(|| format!("{label}: {text}")).into_iter()
+}
+
+fn counted<const N: usize>(counts: [(u64, &str); N]) -> impl Iterator<Item = String> {
+    counts.into_iter().filter(|(number, _)| *number > 0).map(|(number, what)| count(number as usize, what))
+}
+
+fn text(nodes: &[Branch]) -> String {
+    /// Adds the rows of a branch. Its first row begins with `first`, and the others with `rest`.
+    fn add(branch: &Branch, first: &str, rest: &str, rows: &mut Vec<(String, String)>) {
+        rows.push((format!("{first}{}", branch.name), branch.facts.join(", ")));
+        let stem = if branch.children.is_empty() { "" } else { "│" };
+        rows.extend(branch.notes.iter().map(|note| (format!("{rest}{stem}"), note.clone())));
+        for (index, child) in branch.children.iter().enumerate() {
+            let (fork, stem) =
+                if index + 1 == branch.children.len() { ("└─ ", "   ") } else { ("├─ ", "│  ") };
+            add(child, &format!("{rest}{fork}"), &format!("{rest}{stem}"), rows);
+        }
+    }
+    let mut rows = Vec::new();
+    nodes.iter().for_each(|node| add(node, "", "", &mut rows));
+    let width = rows.iter().map(|(left, _)| left.chars().count()).max().unwrap_or_default();
+    rows.iter().map(|(left, right)| format!("{left:width$}  {right}").trim_end().to_owned() + "\n").collect()
+}
+
+fn mermaid(nodes: &[Branch]) -> String {
+    fn add(branches: &[Branch], parent: Option<&str>, chart: &mut String) {
+        for (index, branch) in branches.iter().enumerate() {
+            let (id, facts) = (format!("{}_{index}", parent.unwrap_or("n")), branch.facts.join(", "));
+            let lines = [&branch.name, &facts].into_iter().chain(&branch.notes).filter(|line| !line.is_empty());
+            let label = lines.map(|line| escape(line)).collect::<Vec<_>>().join("<br>");
+            let from = parent.map(|parent| format!("{parent} --> ")).unwrap_or_default();
+            *chart += &format!("    {from}{id}[\"{label}\"]{}\n", if branch.fails { ":::fails" } else { "" });
+            add(&branch.children, Some(&id), chart);
+        }
+    }
+    let mut chart = "flowchart LR\n    classDef fails stroke:#d33,stroke-width:3px\n".to_owned();
+    add(nodes, None, &mut chart);
+    chart
+}
+
+/// Replaces the characters that have a meaning in a Mermaid label by their entity codes.
+fn escape(text: &str) -> String {
+    text.chars()
+        .map(|it| if "\"#&<>`%".contains(it) { format!("#{};", u32::from(it)) } else { it.to_string() })
+        .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn nodes() -> Vec<Branch> {
+        let expire = SupervisedTask {
+            name: "expire".into(),
+            restart: "always".into(),
+            state: "restarting".into(),
+            restarts: 3,
+            last_error: "no \"db\"".into(),
+            ..SupervisedTask::default()
+        };
+        let plain =
+            |name: &str| SupervisedModule { name: name.into(), state: "serving".into(), ..SupervisedModule::default() };
+        let cart =
+            SupervisedModule { restarts: 1, last_error: "too often".into(), tasks: vec![expire], ..plain("cart") };
+        let images = SupervisedModule { budget: vec!["threads = 2".into()], ..plain("images") };
+        let one = SupervisedNode { name: "node-1".into(), modules: vec![cart, images], error: String::new() };
+        let two = SupervisedNode { name: "node-2".into(), modules: Vec::new(), error: "the node is dead".into() };
+        vec![node(&one, false), node(&two, false)]
+    }
+
+    #[test]
+    fn text_shows_both_counts_and_the_last_errors() {
+        let wanted = "\
+node-1
+├─ cart       serving, 1 restart
+│  │          last error: too often
+│  └─ expire  restarting, 3 restarts, restart: always
+│             last error: no \"db\"
+└─ images     serving, threads = 2
+node-2        unknown: the node is dead
+";
+        assert_eq!(text(&nodes()), wanted);
+    }
+
+    #[test]
+    fn mermaid_escapes_errors_and_marks_failures() {
+        let chart = mermaid(&nodes());
+        assert!(
+            chart.contains("n_0_0 --> n_0_0_0[\"expire<br>") && chart.contains("no #34;db#34;\"]:::fails\n"),
+            "{chart}"
+        );
+    }
+}

@@ -1,0 +1,58 @@
+//! Makes a handle's unary call of a module that is here and has a budget. The messages are not encoded.
+//!
+//! The type of the response is erased, so that this code is compiled once and not for each method.
+
+use std::any::Any;
+
+use futures_util::future::BoxFuture;
+use tonic::{Extensions, Response};
+
+use super::{Call, CallFuture};
+use crate::call::{Applicant, Bulkhead, CallError, Crossing, Local, Origin, Pass};
+
+type Erased = Box<dyn Any + Send>;
+
+pub(super) fn erase<T: Send + 'static>(message: T) -> Erased {
+    Box::new(message)
+}
+
+pub(super) fn restore<T: 'static>(message: Erased) -> T {
+    *message.downcast().expect("a call returns the message of its own method")
+}
+
+impl Call<'_> {
+    /// Waits for the turn of a request of `size` bytes: see [`Bulkhead::admit`].
+    pub(super) fn admit<'c>(
+        &'c self,
+        local: &'c Local,
+        bulkhead: &'c Bulkhead,
+        size: usize,
+    ) -> BoxFuture<'c, Result<Option<Pass>, CallError>> {
+        self.step_out();
+        let call = Applicant { slot: self.slot, context: self.context, origin: Origin::Here, unary: true };
+        Box::pin(bulkhead.admit(&local.gate, call, move |_| size))
+    }
+
+    /// Runs an admitted call, on the module's threads if it has some.
+    pub(super) fn run<'c>(
+        &'c self,
+        bulkhead: &'c Bulkhead,
+        pass: Pass,
+        work: CallFuture<'static, Erased>,
+    ) -> CallFuture<'c, Erased> {
+        Box::pin(async move {
+            let Some(executor) = &bulkhead.executor else { return self.direct(|| work).await };
+            let crossing = Crossing::new(self.slot, self.context, &pass);
+            let crossed = executor.run(self.slot.facts().site.at(self.path), crossing.context, async move {
+                // A refusal travels as a response: a status would count as the module's own, and lose its outcome.
+                match crossing.arrive() {
+                    Ok(()) => Ok(work.await?.map(Ok)),
+                    Err(refused) => Ok(Response::new(Err(refused))),
+                }
+            });
+            let (metadata, message, _) = self.direct(|| Box::pin(crossed)).await?.into_parts();
+            let message = message.map_err(tonic::Status::from).inspect_err(|status| self.slot.failed(status.code()))?;
+            Ok(Response::from_parts(metadata, message, Extensions::default()))
+        })
+    }
+}

@@ -1,0 +1,126 @@
+//! The log under crashes, partitions and failing disks.
+
+use super::*;
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn isolated_leader_grants_no_lease_and_commits_nothing() {
+    let gossip = Gossip::default();
+    let dirs = dirs::<3>().await;
+    let nodes = cluster(&gossip, &dirs).await;
+    let all: Vec<&Running> = nodes.iter().collect();
+    let alone = leader_of(&all).unwrap();
+    let rest: Vec<&Running> = all.iter().copied().filter(|node| node.node != alone.node).collect();
+    assert!(matches!(alone.log.renew(0).await, Ok(Renewed::Granted { .. })));
+    gossip.cut(&[&alone.node]);
+    assert!(alone.log.renew(0).await.is_err(), "a majority has to confirm it");
+    let term = alone.leadership().term;
+    let command = Command::Cordon { node: alone.node.clone(), cordoned: true };
+    let proposal = Proposal::new(Timestamp(1), "test".to_owned(), command);
+    let mut writes = JoinSet::new();
+    let log = alone.log.clone();
+    writes.spawn(async move { log.propose_in_term(term, proposal).await });
+    wait("it knows that it leads no more", &all, || !alone.leadership().is_me).await;
+    wait("the others have a leader", &rest, || leader_of(&rest).is_some()).await;
+    rest[0].cordon(true).await;
+    gossip.cut(&[]);
+    let written = writes.join_next().await.unwrap().unwrap();
+    assert!(matches!(written, Err(ProposeError::LostLead | ProposeError::Unknown { .. })), "{written:?}");
+    wait("all agree", &all, || all.iter().all(|node| node.state() == rest[0].state())).await;
+    assert!(!alone.state().nodes[&alone.node].cordoned, "what it proposed alone is void");
+}
+
+/// A generator of the same numbers for the same seed.
+struct Dice(u64);
+
+impl Dice {
+    fn roll(&mut self, sides: usize) -> usize {
+        self.0 = self.0.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
+        (self.0 >> 33) as usize % sides
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn acknowledged_writes_survive_crashes_and_partitions() {
+    let seed = std::env::var("SEED").ok().and_then(|seed| seed.parse().ok()).unwrap_or(7);
+    let rounds = std::env::var("ROUNDS").ok().and_then(|rounds| rounds.parse().ok()).unwrap_or(8);
+    let mut dice = Dice(seed);
+    let gossip = Gossip::default();
+    let dirs = dirs::<5>().await;
+    let mut nodes: Vec<Option<Running>> = cluster(&gossip, &dirs).await.into_iter().map(Some).collect();
+
+    let acknowledged: Arc<Mutex<Vec<ModuleName>>> = Arc::default();
+    let logs: Arc<Mutex<Vec<Option<Log>>>> =
+        Arc::new(Mutex::new(nodes.iter().map(|node| node.as_ref().map(|node| node.log.clone())).collect()));
+    let mut writers = JoinSet::new();
+    for writer in 0..3 {
+        let (acknowledged, logs) = (acknowledged.clone(), logs.clone());
+        writers.spawn(async move {
+            for turn in 0usize.. {
+                let log = logs.lock().unwrap()[(turn + writer) % 5].clone();
+                let Some(log) = log else {
+                    sleep(Duration::from_millis(5)).await;
+                    continue;
+                };
+                let module = ModuleName::parse(&format!("m-{writer}-{turn}")).unwrap();
+                let change = AssignmentChange::Replicate([name("a")].into());
+                let command = Command::Assignment { module: module.clone(), expect: 0, change, why: String::new() };
+                let proposal = Proposal::new(Timestamp(1), "test".to_owned(), command);
+                // A refusal means that a first attempt was applied, and its answer was lost.
+                if log.propose(proposal).await.is_ok() {
+                    acknowledged.lock().unwrap().push(module);
+                }
+                sleep(Duration::from_millis(3)).await;
+            }
+        });
+    }
+
+    for round in 0..rounds {
+        let at = dice.roll(5);
+        let pause = Duration::from_millis(100 + dice.roll(600) as u64);
+        if dice.roll(2) == 0 {
+            let gone = nodes[at].take().unwrap();
+            let (node, raft_id) = (gone.node.clone(), gone.log.inner.shared.me());
+            logs.lock().unwrap()[at] = None;
+            gone.kill().await;
+            sleep(pause).await;
+            let (dir, initial_voters, generation) = (Some(dirs[at].path()), &["a", "b", "c"], 2 + round);
+            let setup = Setup { dir, generation, initial_voters, seeds: true, ..Setup::new(node.as_str(), raft_id) };
+            let back = setup.start(&gossip).await;
+            logs.lock().unwrap()[at] = Some(back.log.clone());
+            nodes[at] = Some(back);
+        } else {
+            let node = nodes[at].as_ref().unwrap().node.clone();
+            gossip.cut(&[&node]);
+            sleep(pause).await;
+            gossip.cut(&[]);
+        }
+    }
+    writers.shutdown().await;
+    let all: Vec<&Running> = nodes.iter().flatten().collect();
+    wait("a leader", &all, || leader_of(&all).is_some()).await;
+    leader_of(&all).unwrap().cordon(true).await;
+    wait("one state", &all, || all.iter().all(|node| node.state() == all[0].state())).await;
+    let acknowledged = acknowledged.lock().unwrap();
+    let state = all[0].state();
+    assert!(!acknowledged.is_empty());
+    let lost: Vec<&ModuleName> =
+        acknowledged.iter().filter(|module| !state.assignments.contains_key(*module)).collect();
+    assert!(lost.is_empty(), "seed {seed}: {lost:?} of {} were lost", acknowledged.len());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_disk_that_fails_ends_the_log() {
+    let gossip = Gossip::default();
+    let [dir] = dirs::<1>().await;
+    let a = Setup { dir: Some(dir.path()), ..Setup::new("a", 11) }.start(&gossip).await;
+    a.register(1).await;
+    // This is as good as a disk that is gone: nothing can be written any more.
+    a.log.inner.shared.store.close().await;
+    let command = Command::Cordon { node: a.node.clone(), cordoned: true };
+    let proposal = Proposal::new(Timestamp(1), "test".to_owned(), command);
+    let answer = a.log.propose(proposal).await;
+    assert!(matches!(answer, Err(ProposeError::Ended(_) | ProposeError::Unknown { .. })), "{answer:?}");
+    let reason = timeout(PATIENCE, a.log.ended()).await.unwrap();
+    assert!(reason.contains("closed"), "{reason}");
+    assert!(a.log.status().contains("has ended"), "{}", a.log.status());
+}

@@ -1,0 +1,106 @@
+//! Provides threads beside the shared workers: for the node's control plane, and for modules that compute.
+
+use std::{future::poll_fn, io, pin::pin, sync::Arc, time::Duration};
+
+use tokio::runtime::{Handle, Runtime};
+
+/// The number of control threads. A long answer to an operator takes one of them, and leaves the other to the lease.
+const CONTROL_THREADS: usize = 2;
+
+/// A tokio runtime. The runtime ends with its last clone, and does not wait for tasks that block. Cheap to clone.
+#[derive(Debug, Clone)]
+pub(crate) struct Threads {
+    handle: Handle,
+    _owned: Arc<Owned>,
+}
+
+#[derive(Debug)]
+struct Owned(Option<Runtime>);
+
+impl Drop for Owned {
+    fn drop(&mut self) {
+        if let Some(runtime) = self.0.take() {
+            runtime.shutdown_background();
+        }
+    }
+}
+
+impl Threads {
+    /// Returns the runtime of the calling task, which somebody else owns.
+    pub(crate) fn current() -> Self {
+        Self::borrowed(Handle::current())
+    }
+
+    fn borrowed(handle: Handle) -> Self {
+        Self { handle, _owned: Arc::new(Owned(None)) }
+    }
+
+    /// Starts the threads for consensus, leases, gossip, probes and operators. No code of a module runs on them.
+    ///
+    /// # Errors
+    /// The system can't start the runtime.
+    pub(crate) fn for_control() -> io::Result<Self> {
+        #[cfg(feature = "simulation")]
+        if let Some(handle) = super::simulated::machine().control() {
+            return Ok(Self::borrowed(handle));
+        }
+        Self::start("outpost-control", CONTROL_THREADS, || {})
+    }
+
+    /// Starts the threads of a module. On Linux, the system prefers all other threads of the node to them.
+    ///
+    /// # Errors
+    /// The system can't start the runtime.
+    pub(crate) fn for_module(name: &str, count: usize) -> io::Result<Self> {
+        Self::start(name, count, lower_priority)
+    }
+
+    fn start(name: &str, count: usize, prepare: fn()) -> io::Result<Self> {
+        // A simulation has one thread.
+        if cfg!(feature = "simulation") {
+            return Ok(Self::current());
+        }
+        let build = || {
+            let mut builder = tokio::runtime::Builder::new_multi_thread();
+            builder.thread_name(name).worker_threads(count).on_thread_start(prepare).enable_all().build()
+        };
+        // tokio panics if the system refuses a thread.
+        let runtime =
+            std::panic::catch_unwind(build).map_err(|_| io::Error::other("the system has no more threads"))??;
+        Ok(Self { handle: runtime.handle().clone(), _owned: Arc::new(Owned(Some(runtime))) })
+    }
+
+    pub(crate) fn handle(&self) -> &Handle {
+        &self.handle
+    }
+
+    /// Returns the time that each worker has worked; `None` for one that sleeps. The time stands still during a poll.
+    pub(crate) fn worked(&self) -> Vec<Option<Duration>> {
+        let metrics = self.handle.metrics();
+        let is_awake = |worker| metrics.worker_park_unpark_count(worker).is_multiple_of(2);
+        (0..metrics.num_workers()).map(|it| is_awake(it).then(|| metrics.worker_total_busy_duration(it))).collect()
+    }
+
+    /// Runs `body` on the calling thread. The tasks, timers and sockets that `body` creates belong to these threads.
+    pub(crate) fn enter<T>(&self, body: impl FnOnce() -> T) -> T {
+        let _entered = self.handle.enter();
+        body()
+    }
+
+    /// Runs a future in the calling task. The tasks, timers and sockets that the future creates belong to these threads.
+    pub(crate) async fn around<F: Future>(&self, future: F) -> F::Output {
+        let mut future = pin!(future);
+        poll_fn(|cx| self.enter(|| future.as_mut().poll(cx))).await
+    }
+}
+
+/// Lowers the priority of the calling thread. Only Linux has a nice value for each thread.
+fn lower_priority() {
+    /// A thread with this value gets a tenth of a core that a normal thread wants too.
+    const NICE: i32 = 10;
+    if cfg!(target_os = "linux")
+        && let Err(error) = rustix::process::nice(NICE)
+    {
+        tracing::debug!(%error, "can't lower the priority of a module's thread");
+    }
+}

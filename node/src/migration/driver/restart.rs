@@ -1,0 +1,165 @@
+//! Restarts a failed module on its node. A restart is a move that stays in the process. An exclusive module gets a new
+//! epoch from the log, so that its own store can fence off what the failed instance still writes.
+//!
+//! ```text
+//! close the gate ─▶ calls inside finish ─▶ tasks end ─▶ pause ─▶ factory ─▶ copy the state ─▶ hooks ─▶ open a new gate
+//! ```
+//!
+//! The core does not see a restart: the instance keeps its id, and the old state until the new one is whole.
+//!
+//! **Invariant:** a restart runs only while the core wants the gate open and no move is under way. So a move always reads
+//! the state that has answered calls, and can take a module that is down.
+
+use std::{sync::Arc, time::Duration};
+
+use futures_util::FutureExt as _;
+use outpost_proto::{
+    id::{Epoch, ModuleName},
+    text::with_causes,
+};
+use tokio::{
+    runtime::Handle,
+    sync::oneshot,
+    time::{Instant, sleep_until, timeout},
+};
+use tokio_util::task::AbortOnDropHandle;
+
+use super::{Driver, Running, finish_calls};
+use crate::{
+    migration::core::InstanceId,
+    module::Built,
+    placement::{AssignmentChange, Version},
+};
+
+/// The time after which the log is asked again for a new epoch.
+const ASK_AGAIN: Duration = Duration::from_secs(1);
+
+/// The result of a restart: the new life of the instance, or an error for people.
+type Restarted = Result<(Running, Vec<Built>), String>;
+
+/// The state of an instance that has failed.
+#[derive(Debug)]
+pub(super) struct Down {
+    /// The end of the pause.
+    due: Instant,
+    /// The last request for a new epoch: the version of the assignment that it has expected, and its time.
+    asked: Option<(Version, Instant)>,
+    job: Option<(AbortOnDropHandle<()>, oneshot::Receiver<Restarted>)>,
+}
+
+impl Down {
+    fn after(pause: Duration) -> Self {
+        Self { due: Instant::now() + pause, asked: None, job: None }
+    }
+}
+
+impl Driver {
+    /// Fails the instances whose calls keep panicking.
+    pub(super) fn count_panics(&self) {
+        for instance in self.instances.values().filter(|instance| instance.down.is_none()) {
+            if let Some(reason) = self.modules.get(&instance.module).and_then(|runnable| runnable.supervisor.panics()) {
+                instance.running.tasks.fail(reason);
+            }
+        }
+    }
+
+    /// Takes the next step of each restart.
+    pub(super) fn restart_failed(&mut self) {
+        let failed = self.instances.iter().filter(|(_, instance)| instance.running.tasks.failure().is_some());
+        for (module, id) in failed.map(|(id, instance)| (instance.module.clone(), *id)).collect::<Vec<_>>() {
+            self.step(&module, id);
+        }
+    }
+
+    fn step(&mut self, module: &ModuleName, id: InstanceId) {
+        let (Some(instance), Some(runnable)) = (self.instances.get_mut(&id), self.modules.get(module)) else { return };
+        let supervisor = Arc::clone(&runnable.supervisor);
+        let Some(opened) = instance.opened.filter(|_| !self.deps.offers.now().contains_key(module)) else {
+            instance.down.iter_mut().for_each(|down| down.job = None);
+            return;
+        };
+        let Running { gate, tasks, ownership, .. } = &instance.running;
+        let down = instance.down.get_or_insert_with(|| {
+            gate.give_up();
+            tasks.drain();
+            Down::after(supervisor.module_failed(tasks.failure().unwrap_or_default()))
+        });
+        if opened.term.is_some() && opened.epoch <= ownership.epoch() {
+            // The node assigns the module to itself once more, unless the module has begun to leave.
+            let state = Arc::clone(&self.state.borrow());
+            if let Some(assignment) = state.assignments.get(module)
+                && assignment.epoch == opened.epoch
+                && assignment.movement().is_none()
+                && down.asked.is_none_or(|(version, at)| version != assignment.version || at.elapsed() >= ASK_AGAIN)
+            {
+                down.asked = Some((assignment.version, Instant::now()));
+                let again = AssignmentChange::Assign(self.deps.me.clone());
+                self.propose(module.clone(), assignment.version, again, "it restarts".to_owned());
+            }
+            return;
+        }
+        match down.job.as_mut().map(|(_, result)| result.try_recv()) {
+            None => {}
+            Some(Err(_)) => return,
+            Some(Ok(Err(error))) => *down = Down::after(supervisor.module_failed(&error)),
+            Some(Ok(Ok((running, built)))) => {
+                supervisor.facts.counts.watch(&running.gate);
+                let old = instance.replace(running, built);
+                // The module's destructors may block or panic.
+                self.retiring.spawn(async move {
+                    drop(old);
+                    0
+                });
+                self.routes.remove(module);
+                self.open(module, id, opened);
+                return supervisor.module_restarted();
+            }
+        }
+        let due = down.due;
+        let (restart, (done, result)) = (self.restart(module, id, opened.epoch, due), oneshot::channel());
+        let job = Handle::current().spawn(async move {
+            let restarted = std::panic::AssertUnwindSafe(restart).catch_unwind().await;
+            // The driver may have given the restart up.
+            let _ = done.send(restarted.unwrap_or_else(|_| Err("the restart panicked".to_owned())));
+            supervisor.driver.notify_one();
+        });
+        if let Some(down) = self.instances.get_mut(&id).and_then(|instance| instance.down.as_mut()) {
+            down.job = Some((AbortOnDropHandle::new(job), result));
+        }
+    }
+
+    /// Ends the old life of an instance, and prepares a new one at `due`.
+    fn restart(
+        &self,
+        module: &ModuleName,
+        id: InstanceId,
+        epoch: Epoch,
+        due: Instant,
+    ) -> impl Future<Output = Restarted> + use<> {
+        let (instance, deps) = (&self.instances[&id], &self.deps);
+        let Running { gate, tasks, state, .. } = &instance.running;
+        let (gate, tasks, state) = (Arc::clone(gate), tasks.clone(), state.clone());
+        let (kept, build, module) = (Arc::clone(&instance.kept), self.build(module), module.clone());
+        let (seal_timeout, start_timeout) = (deps.seal_timeout, deps.start_timeout);
+        async move {
+            // Callers wait already, so streams get no time.
+            let calls = finish_calls(&module, &gate, &kept, seal_timeout, Duration::ZERO);
+            tokio::join!(calls, tasks.runs_ended(seal_timeout));
+            tasks.interrupt();
+            tasks.stop(seal_timeout).await;
+            sleep_until(due).await;
+            let (running, built) = build.await.map_err(|error| error.to_string())?;
+            let activate = async {
+                if let Some((old, new)) = state.as_ref().zip(running.state.as_ref()) {
+                    old.copy_to(new).await?;
+                }
+                running.activate(epoch).await
+            };
+            match timeout(start_timeout, activate).await {
+                Ok(Ok(())) => Ok((running, built)),
+                Ok(Err(error)) => Err(with_causes(&*error)),
+                Err(_) => Err("the module was not activated within node.start_timeout".to_owned()),
+            }
+        }
+    }
+}

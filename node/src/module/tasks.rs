@@ -1,0 +1,385 @@
+//! Runs the tasks of one instance of a module, and restarts them.
+//!
+//! ```text
+//!               the instance serves            ends, and its rule says so
+//! waiting ─────────────────────────▶ running ────────────────────────────▶ restarting ─▶ waiting
+//!    ▲    a move, a lost lease, or      │                                      └─▶ over the limit: the module fails
+//!    └─── an operator interrupts it ────┴─▶ ended, or failed
+//! ```
+//!
+//! **Invariant:** a supervised task is polled only inside the gate of an instance that may answer calls. So it runs on
+//! one node at a time, and a move carries all that it has written.
+
+use std::{
+    future::{pending, poll_fn},
+    panic::AssertUnwindSafe,
+    pin::pin,
+    sync::{
+        Arc, Mutex, OnceLock, PoisonError,
+        atomic::{AtomicBool, Ordering},
+    },
+    task::Poll,
+    time::Duration,
+};
+
+use futures_util::{FutureExt as _, future::BoxFuture};
+use tokio::{
+    sync::watch,
+    time::{sleep, timeout},
+};
+use tokio_util::{
+    sync::{CancellationToken, DropGuard, WaitForCancellationFuture},
+    task::TaskTracker,
+};
+
+use crate::{
+    call::{CallContext, CallPath, Gate, panic_text},
+    supervision::{Incident, Supervisor, TaskState},
+};
+
+/// The rule that says whether a task starts again after it has ended. An error and a panic are both failures.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Restart {
+    /// The task starts again however it ends. OTP calls such a child permanent.
+    Always,
+    /// The task starts again after a failure, and not after `Ok`. OTP calls such a child transient.
+    OnFailure,
+    /// The task does not start again. Its failure is reported, and touches nothing else. OTP calls such a child temporary.
+    Never,
+}
+
+impl Restart {
+    fn as_str(self) -> &'static str {
+        match self {
+            Self::Always => "always",
+            Self::OnFailure => "on-failure",
+            Self::Never => "never",
+        }
+    }
+}
+
+/// A run of a task. The error is a text for people.
+pub(super) type Run = BoxFuture<'static, Result<(), String>>;
+
+/// A time in which an instance serves without a break.
+#[derive(Debug, Clone)]
+struct Shift {
+    /// Asks the runs to end.
+    ending: CancellationToken,
+    /// Drops the runs.
+    over: CancellationToken,
+}
+
+/// The tasks of one instance of a module. Cheap to clone.
+#[derive(Debug, Clone)]
+pub(crate) struct Tasks(Arc<Shared>);
+
+#[derive(Debug)]
+struct Shared {
+    supervisor: Arc<Supervisor>,
+    gate: Arc<Gate>,
+    tracker: TaskTracker,
+    /// The runs of supervised tasks.
+    runs: TaskTracker,
+    shift: watch::Sender<Option<Shift>>,
+    draining: watch::Sender<bool>,
+    stopping: CancellationToken,
+    end: CancellationToken,
+    /// Ends the supervised tasks that hooks and calls have started; `None` until the hooks first run.
+    late: Mutex<Option<CancellationToken>>,
+    /// The reason why the instance must be replaced.
+    failure: OnceLock<String>,
+}
+
+impl Tasks {
+    pub(crate) fn new(supervisor: Arc<Supervisor>, gate: Arc<Gate>) -> Self {
+        supervisor.instance_begins();
+        let runs = TaskTracker::new();
+        // A closed tracker still takes runs, and `wait` returns whenever it has none.
+        runs.close();
+        Self(Arc::new(Shared {
+            supervisor,
+            gate,
+            tracker: TaskTracker::new(),
+            runs,
+            shift: watch::Sender::default(),
+            draining: watch::Sender::default(),
+            stopping: CancellationToken::new(),
+            end: CancellationToken::new(),
+            late: Mutex::default(),
+            failure: OnceLock::new(),
+        }))
+    }
+
+    /// Returns a guard. Dropping the guard drops all tasks at once, without asking them to end.
+    pub(crate) fn end_on_drop(&self) -> DropGuard {
+        self.0.end.clone().drop_guard()
+    }
+
+    /// Lets supervised tasks run: the instance serves. Takes [`Tasks::drain`] back.
+    pub(crate) fn serve(&self) {
+        self.0.draining.send_replace(false);
+        self.0.shift.send_modify(|shift| {
+            if let Some(last) = shift.take_if(|shift| shift.ending.is_cancelled()) {
+                last.over.cancel();
+            }
+            let over = self.0.end.child_token();
+            shift.get_or_insert(Shift { ending: over.child_token(), over });
+        });
+    }
+
+    /// Asks supervised tasks to end their runs, and wakes all who wait in [`Context::draining`](super::Context::draining).
+    pub(crate) fn drain(&self) {
+        self.0.shift.borrow().iter().for_each(|shift| shift.ending.cancel());
+        self.0.draining.send_replace(true);
+    }
+
+    /// Drops the runs of supervised tasks. No poll of them begins after this.
+    pub(crate) fn interrupt(&self) {
+        self.0.shift.borrow().iter().for_each(|shift| shift.over.cancel());
+    }
+
+    /// Ends the supervised tasks that were started since the last call, so that hooks which run again start no task twice.
+    pub(crate) fn end_late_tasks(&self) {
+        let last = self.0.late.lock().unwrap_or_else(PoisonError::into_inner).replace(self.0.end.child_token());
+        last.iter().for_each(CancellationToken::cancel);
+    }
+
+    /// Waits until no supervised task runs, for `limit` at most.
+    pub(crate) async fn runs_ended(&self, limit: Duration) {
+        if timeout(limit, self.0.runs.wait()).await.is_err() {
+            tracing::warn!(module = %self.0.supervisor.module(), "tasks did not end within cluster.seal_timeout");
+        }
+    }
+
+    /// Asks the tasks to end, waits for them for `grace`, and drops the rest. Returns how many were left.
+    pub(crate) async fn stop(&self, grace: Duration) -> usize {
+        let Shared { tracker, stopping, end, .. } = &*self.0;
+        self.drain();
+        stopping.cancel();
+        tracker.close();
+        if timeout(grace, tracker.wait()).await.is_ok() {
+            return 0;
+        }
+        let left = tracker.len();
+        end.cancel();
+        // A task that never yields can't be dropped. It ends with the process.
+        let _ = timeout(Duration::from_secs(1), tracker.wait()).await;
+        left
+    }
+
+    /// Reports that the module has failed. Returns whether the instance will be replaced.
+    pub(crate) fn fail(&self, reason: String) -> bool {
+        let restarts = self.0.supervisor.restarts_after(&reason);
+        if restarts && self.0.failure.set(reason).is_ok() {
+            self.0.supervisor.driver.notify_one();
+        }
+        restarts
+    }
+
+    /// Returns the reason why the instance must be replaced, if it must.
+    pub(crate) fn failure(&self) -> Option<&str> {
+        self.0.failure.get().map(String::as_str)
+    }
+
+    pub(super) async fn draining(&self) {
+        want_time();
+        // This can't fail: `self` holds the sender.
+        let _ = self.0.draining.subscribe().wait_for(|draining| *draining).await;
+    }
+
+    pub(super) fn stopping(&self) -> WaitForCancellationFuture<'_> {
+        want_time();
+        self.0.stopping.cancelled()
+    }
+
+    /// Starts a task that runs once, whether or not the instance serves.
+    pub(super) fn spawn(&self, name: &'static str, run: Run) {
+        let (this, mut listed) = (self.clone(), Listed::new(self, name, ""));
+        listed.set(TaskState::Running);
+        self.0.tracker.spawn(async move {
+            let run = until_asked(run, this.0.stopping.clone(), this.0.end.clone());
+            if let Some(Err(error)) = this.execute(name, CallContext::default(), run).await {
+                this.0.supervisor.task_failed(name, &error);
+                listed.finish(Err(error));
+            }
+        });
+    }
+
+    /// Starts a task that runs while the instance serves. `start` must run no code of the module before its first poll.
+    pub(super) fn supervise(&self, name: &'static str, restart: Restart, start: impl FnMut() -> Run + Send + 'static) {
+        let (this, listed) = (self.clone(), Listed::new(self, name, restart.as_str()));
+        let end = self.0.late.lock().unwrap_or_else(PoisonError::into_inner).as_ref().unwrap_or(&self.0.end).clone();
+        self.0.tracker.spawn(async move { end.run_until_cancelled(this.keep(listed, restart, start)).await });
+    }
+
+    async fn keep(&self, mut listed: Listed, restart: Restart, mut start: impl FnMut() -> Run) {
+        let (Shared { supervisor, stopping, .. }, name) = (&*self.0, listed.name);
+        let mut pause = Duration::ZERO;
+        while let Some(shift) = stopping.run_until_cancelled(self.turn(&mut listed, std::mem::take(&mut pause))).await {
+            listed.set(TaskState::Running);
+            let Some(ended) = self.run(name, shift, start()).await else { continue };
+            if let Err(error) = &ended {
+                supervisor.task_failed(name, error);
+            }
+            if let (Restart::Never, _) | (Restart::OnFailure, Ok(())) = (restart, &ended) {
+                return listed.finish(ended);
+            }
+            let (reason, limit) =
+                (ended.err().unwrap_or_else(|| "the task has returned".to_owned()), supervisor.limit());
+            let too_often =
+                || format!("task `{name}` is over the limit of {} restarts in {:?}: {reason}", limit.max, limit.within);
+            listed.set(TaskState::Restarting);
+            pause = match supervisor.may_restart_task() {
+                Some(pause) => pause,
+                None if self.fail(too_often()) => return stopping.cancelled().await,
+                None => limit.within,
+            };
+            supervisor.task_restarts(name, &reason);
+        }
+    }
+
+    /// Waits for `pause`, and then until the task may run.
+    async fn turn(&self, listed: &mut Listed, pause: Duration) -> Shift {
+        if !pause.is_zero() {
+            sleep(pause).await;
+        }
+        let (mut shifts, mut terms) = (self.0.shift.subscribe(), self.0.supervisor.terms());
+        loop {
+            let stopped = terms.borrow_and_update().budget.stops(listed.name);
+            match shifts.borrow_and_update().clone() {
+                _ if stopped => listed.set(TaskState::Stopped),
+                Some(shift) if !shift.ending.is_cancelled() && self.0.gate.may_answer().is_ok() => return shift,
+                _ => listed.set(TaskState::Waiting),
+            }
+            // `self` holds both senders.
+            tokio::select! {
+                _ = shifts.changed() => {}
+                _ = terms.changed() => {}
+            }
+        }
+    }
+
+    /// Runs a supervised task once. Returns `None` if the run was interrupted.
+    async fn run(&self, name: &'static str, shift: Shift, run: Run) -> Option<Result<(), String>> {
+        let (gate, counted, mut terms) = (Arc::clone(&self.0.gate), self.0.runs.token(), self.0.supervisor.terms());
+        let inside = async move {
+            let _counted = counted;
+            // A run that is counted too late for a move must not begin.
+            if shift.ending.is_cancelled() {
+                return None;
+            }
+            let mut run = pin!(until_asked(run, shift.ending.clone(), shift.over));
+            let ended = tokio::select! {
+                biased;
+                _ = terms.wait_for(|terms| terms.budget.stops(name)) => None,
+                ended = poll_fn(|cx| gate.visit(|| run.as_mut().poll(cx)).unwrap_or(Poll::Ready(None))) => ended,
+            };
+            // A task that returns because it was asked to has not done its work.
+            ended.filter(|ended| ended.is_err() || !shift.ending.is_cancelled())
+        };
+        let context = CallContext::default().within(CallPath::of(self.0.supervisor.module().as_str()));
+        // The destructors of an interrupted run are the module's code too.
+        let ended = AssertUnwindSafe(self.execute(name, context, inside)).catch_unwind().await;
+        ended.unwrap_or_else(|panic| Some(Err(panicked(&*panic))))
+    }
+
+    /// Runs code of the module on the module's threads, and follows them when the budget changes. A panic of the code
+    /// continues in the caller.
+    pub(crate) async fn execute<T: Send + 'static>(
+        &self,
+        name: &str,
+        context: CallContext,
+        work: impl Future<Output = T> + Send + 'static,
+    ) -> T {
+        let (site, mut work) = (self.0.supervisor.facts.site.at(name), work.boxed());
+        loop {
+            let mut terms = self.0.supervisor.terms();
+            let executor = terms.borrow_and_update().executor.clone();
+            let stretch = async move {
+                tokio::select! {
+                    biased;
+                    done = &mut work => Ok(done),
+                    Ok(()) = terms.changed() => Err(work),
+                }
+            };
+            let ended = match executor {
+                Some(executor) => executor.run(site, context, stretch).await,
+                None => {
+                    let mut stretch = pin!(context.around(stretch));
+                    poll_fn(|cx| site.enter(|| stretch.as_mut().poll(cx))).await
+                }
+            };
+            match ended {
+                Ok(done) => return done,
+                Err(rest) => work = rest,
+            }
+        }
+    }
+}
+
+/// Runs a task until it ends or is `asked` to. A task that wants time may go on until `over`. A panic becomes an error.
+async fn until_asked(run: Run, asked: CancellationToken, over: CancellationToken) -> Option<Result<(), String>> {
+    let wants_time = Arc::new(AtomicBool::new(false));
+    let run = WANTS_TIME.scope(Arc::clone(&wants_time), AssertUnwindSafe(run).catch_unwind());
+    let dropped = async {
+        asked.cancelled().await;
+        if wants_time.load(Ordering::Relaxed) {
+            pending::<()>().await;
+        }
+    };
+    tokio::select! {
+        biased; // polls the task before `dropped`, so that it can react
+        () = over.cancelled() => None,
+        ended = run => Some(ended.unwrap_or_else(|panic| Err(panicked(&*panic)))),
+        () = dropped => None,
+    }
+}
+
+fn panicked(panic: &(dyn std::any::Any + Send)) -> String {
+    format!("panic: {}", panic_text(panic))
+}
+
+tokio::task_local! {
+    /// Whether the task wants to finish its work when it is asked to end.
+    static WANTS_TIME: Arc<AtomicBool>;
+}
+
+fn want_time() {
+    // Callers that are no task of a module lack the value.
+    let _ = WANTS_TIME.try_with(|wants_time| wants_time.store(true, Ordering::Relaxed));
+}
+
+/// A task in its supervisor's list. Dropping this takes the task off the list.
+struct Listed {
+    supervisor: Arc<Supervisor>,
+    name: &'static str,
+    rule: &'static str,
+    state: Option<TaskState>,
+}
+
+impl Listed {
+    fn new(tasks: &Tasks, name: &'static str, rule: &'static str) -> Self {
+        Self { supervisor: Arc::clone(&tasks.0.supervisor), name, rule, state: None }
+    }
+
+    fn set(&mut self, state: TaskState) {
+        self.supervisor.task_changes(self.name, self.rule, self.state.replace(state), Some(state));
+    }
+
+    /// Reports that the task has ended for good.
+    fn finish(mut self, ended: Result<(), String>) {
+        let (state, incident, text) = match ended {
+            Ok(()) => (TaskState::Ended, Incident::TaskEnded, "has ended without an error".to_owned()),
+            Err(error) => (TaskState::Failed, Incident::TaskFailed, format!("has failed for good: {error}")),
+        };
+        self.supervisor.task_changes(self.name, self.rule, self.state.take(), Some(state));
+        self.supervisor.note(incident, self.name, &format!("task `{}` {text}", self.name));
+    }
+}
+
+impl Drop for Listed {
+    fn drop(&mut self) {
+        self.supervisor.task_changes(self.name, self.rule, self.state, None);
+    }
+}

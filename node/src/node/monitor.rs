@@ -1,0 +1,148 @@
+//! Watches the modules from the control threads: samples who holds a thread, and reports troubles to the cluster.
+
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
+
+use outpost_proto::{id::ModuleName, text::names};
+use tokio::{
+    sync::{mpsc, watch},
+    task::JoinSet,
+    time::{MissedTickBehavior, interval},
+};
+
+use super::stuck::{self, Evacuation};
+use crate::{
+    call::{Site, Table, context::marks},
+    config::SupervisionSettings,
+    machine::{Lag, Threads, clock},
+    membership::{Lifecycle, Membership, Trouble},
+    module::{ACTIVATION, FACTORY},
+    placement::{Notice, Proposal},
+    server::{Facts, Phase, View},
+    supervision::{Incident, SAMPLE_INTERVAL, Stall, Stalls, Supervisor},
+};
+
+/// Troubles are published with every so many samples.
+const PUBLISH_EVERY: u64 = 5;
+/// A module is ejected once its stalls of one minute add up to this many times `supervision.stall`.
+const EJECT_AFTER: u32 = 4;
+
+pub(super) struct Monitor {
+    pub(super) facts: Arc<Facts>,
+    pub(super) table: Arc<Table>,
+    pub(super) view: View,
+    pub(super) membership: Membership,
+    pub(super) phase: watch::Sender<Phase>,
+    pub(super) workers: Threads,
+    pub(super) lag: Arc<Lag>,
+    pub(super) settings: SupervisionSettings,
+    /// The means to end a node with a stuck module; `None` if the node only reports such a module.
+    pub(super) evacuation: Option<Evacuation>,
+}
+
+impl Monitor {
+    /// Watches until the future is dropped.
+    pub(super) async fn run(self) {
+        let modules: BTreeMap<Site, &Arc<Supervisor>> =
+            self.facts.supervisors().map(|it| (it.facts.site, it)).collect();
+        let (mut stalls, mut jobs) = (Stalls::new(self.settings.stall.get()), JoinSet::new());
+        let mut ticks = interval(SAMPLE_INTERVAL);
+        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let stuck_after = self.settings.stuck.get();
+        let mut reported = false;
+        for sample in 0.. {
+            ticks.tick().await;
+            while jobs.try_join_next().is_some() {}
+            // The probe also wakes an idle worker, which takes over the sockets and timers from a blocked one.
+            let probed = self.lag.begin();
+            if probed {
+                let lag = Arc::clone(&self.lag);
+                jobs.spawn_on(async move { lag.probe().await }, self.workers.handle());
+            }
+            let mut holds = marks::sample(sample, |site| modules.contains_key(&site));
+            let shares = |site: Site| modules[&site.module()].threads() == 0;
+            let horizon = stalls.horizon(sample, self.workers.worked());
+            holds.retain(|hold| hold.since >= horizon || !shares(hold.site));
+            let began = holds.iter().any(|hold| hold.since + 1 == sample && shares(hold.site));
+            let mut by_module: BTreeMap<Site, Vec<Stall>> = BTreeMap::new();
+            for stall in stalls.look(sample, holds) {
+                by_module.entry(stall.site.module()).or_default().push(stall);
+            }
+            for (module, stalls) in &by_module {
+                self.judge(modules[module], stalls, &mut jobs);
+            }
+            let stands = stalls.standstill(sample, probed || began) >= stuck_after;
+            if stands {
+                let blamed = names(by_module.keys().filter(|site| shares(**site)).map(|site| modules[site].module()));
+                stuck::all_workers(&self.view, &blamed, self.evacuation.is_some(), reported);
+            }
+            reported = stands;
+            if sample % PUBLISH_EVERY == 0 {
+                self.publish();
+            }
+        }
+    }
+
+    /// Acts on the polls of one module that hold their threads now.
+    fn judge(&self, supervisor: &Arc<Supervisor>, stalls: &[Stall], jobs: &mut JoinSet<()>) {
+        let threads = supervisor.threads();
+        if threads == 0 {
+            // A module that is alone on its node disturbs nobody.
+            let ejects = self.settings.eject && self.facts.hosting().len() > 1;
+            for stall in stalls {
+                let starts = [FACTORY, ACTIVATION].iter().any(|name| supervisor.facts.site.at(name) == stall.site);
+                let eject_after = (ejects && !starts).then(|| self.settings.stall.get() * EJECT_AFTER);
+                supervisor.stalled(&self.name(supervisor, stall.site), *stall, eject_after);
+            }
+        }
+        // A module may hold its own threads, as long as one of them moves on.
+        let stuck: Vec<&Stall> = stalls.iter().filter(|stall| stall.held >= self.settings.stuck.get()).collect();
+        let is_due = |stall: &&&Stall| stall.held.as_secs() > stall.reported.as_secs();
+        if let Some(stall) = stuck.iter().find(is_due).filter(|_| stuck.len() as u64 >= threads) {
+            let (by, held) = (self.name(supervisor, stall.site), Duration::from_secs(stall.held.as_secs()));
+            let consequence = match &self.evacuation {
+                None => "the node stays up (cluster.abort_when_stuck = false)",
+                Some(evacuation) if evacuation.begin(supervisor, jobs) => {
+                    "another node takes the module over, and this node ends once its other modules have left"
+                }
+                Some(_) => "the node stays up, since no other node could take over",
+            };
+            let text = format!("the module is stuck: {by} has held its thread for {held:?}; {consequence}");
+            supervisor.report(Incident::ModuleStuck, consequence, &text);
+        }
+    }
+
+    /// Returns the name of the method or task at a site. The name comes from the program, and never from a caller.
+    fn name(&self, supervisor: &Supervisor, site: Site) -> String {
+        let slots = self.table.slots().filter(|slot| slot.facts().site == site.module());
+        let known = slots.flat_map(|slot| slot.deliveries.paths()).chain([FACTORY, ACTIVATION].map(str::to_owned));
+        let mut names: Vec<String> = known.filter(|name| site.module().at(name) == site).collect();
+        names.extend(supervisor.task_at(site).map(|task| format!("task `{task}`")));
+        names.sort();
+        if names.is_empty() { "a call".to_owned() } else { names.join(" or ") }
+    }
+
+    /// Tells other nodes the troubles of the modules here, and sets whether this node is ready.
+    fn publish(&self) {
+        let hosting = self.facts.hosting();
+        let of = |it: &Arc<Supervisor>| Some((it.module().clone(), it.trouble(hosting.contains_key(it.module()))?));
+        let troubles: BTreeMap<ModuleName, Trouble> = self.facts.supervisors().filter_map(of).collect();
+        let fails = |troubles: &BTreeMap<ModuleName, Trouble>| troubles.values().any(|trouble| trouble.exhausted);
+        // If no node does better, clients still need this one for the other modules.
+        let unready = fails(&troubles)
+            && self.view.members.borrow().iter().any(|(node, other)| {
+                *node != self.view.me && other.alive && other.lifecycle == Lifecycle::Ready && !fails(&other.troubles)
+            });
+        let (from, to) = if unready { (Phase::Serving, Phase::Failing) } else { (Phase::Failing, Phase::Serving) };
+        self.phase.send_if_modified(|phase| *phase == from && std::mem::replace(phase, to) == from);
+        self.membership.set_troubles(troubles);
+    }
+}
+
+/// Writes the supervisors' notices into the cluster's events, until the future is dropped.
+pub(super) async fn announce(view: View, mut notices: mpsc::Receiver<Notice>) {
+    while let Some(notice) = notices.recv().await {
+        if let Err(error) = view.log.propose(Proposal::of_notice(clock::wall(), &view.me, notice)).await {
+            tracing::debug!(%error, "the placement log did not take an event");
+        }
+    }
+}

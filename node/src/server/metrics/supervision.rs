@@ -1,0 +1,41 @@
+//! Writes the metrics of supervision: restarts, tasks, budgets and stalls.
+
+use std::fmt;
+
+use outpost_proto::admin::v1::SupervisedModule;
+
+use super::page::{About, Page};
+
+pub(super) fn write(page: &mut Page<'_>, modules: &[SupervisedModule]) -> fmt::Result {
+    let each = |value: fn(&SupervisedModule) -> u64| modules.iter().map(move |it| ([("module", &*it.name)], value(it)));
+    page.counter(About("module_restarts", "Restarts of a module on this node."), each(|it| it.restarts))?;
+    let about = About("module_failures_in_a_row", "Failures of a module on this node since it was last healthy.");
+    page.gauge(about, each(|it| it.failures_in_a_row))?;
+    page.gauge(About("module_calls_queued", "Calls that wait for room in the module's budget."), each(|it| it.queued))?;
+    page.counter(
+        About("module_calls_refused", "Calls that were refused for the module's budget, or in an overload."),
+        modules.iter().flat_map(|it| {
+            [("over-budget", it.refused), ("overloaded", it.shed)]
+                .map(|(reason, calls)| ([("module", &*it.name), ("reason", reason)], calls))
+        }),
+    )?;
+
+    let tasks = || {
+        modules.iter().flat_map(|it| it.tasks.iter().map(|task| ([("module", &*it.name), ("task", &*task.name)], task)))
+    };
+    page.gauge(
+        About("task_state", "1 for a task of a module, by its state."),
+        tasks().map(|([module, name], task)| ([module, name, ("state", &*task.state)], 1_u64)),
+    )?;
+    page.counter(About("task_restarts", "Restarts of a task."), tasks().map(|(labels, task)| (labels, task.restarts)))?;
+    let about = About("task_failures", "Runs of a task that ended in an error or a panic.");
+    page.counter(about, tasks().map(|(labels, task)| (labels, task.failures)))?;
+
+    let stalls = || {
+        modules.iter().flat_map(|it| it.stalls.iter().map(|stall| ([("module", &*it.name), ("by", &*stall.by)], stall)))
+    };
+    let about = About("module_stalls", "How often a method or task held a shared thread for too long.");
+    page.counter(about, stalls().map(|(labels, stall)| (labels, stall.count)))?;
+    let about = About("module_stalled", "How long those stalls took together.");
+    page.seconds(about, stalls().map(|(labels, stall)| (labels, stall.total_ms as f64 / 1e3)))
+}

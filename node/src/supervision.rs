@@ -1,0 +1,19 @@
+//! Decides what follows from a module's failures, and remembers them for operators.
+//!
+//! ```text
+//! tasks, health check, panics, factory ─▶ supervisor ─▶ escalation (pure): task, module, other node, not ready
+//! marks of threads ─▶ stalls (pure) ─────────┘  └─▶ history: events, `outpost tree`, metrics, gossip
+//! ```
+//! `module::tasks` runs the tasks, `migration::driver::restart` restarts modules, and `node::monitor` samples threads.
+//!
+//! **Invariant (INV-9):** each failure is counted, and leads to a restart or to a report. The failures of one module
+//! never count for another.
+
+mod escalation;
+mod history;
+mod stalls;
+mod supervisor;
+
+pub(crate) use history::{Incident, TaskState};
+pub(crate) use stalls::{SAMPLE_INTERVAL, Stall, Stalls};
+pub(crate) use supervisor::Supervisor;

@@ -1,0 +1,338 @@
+//! Defines [`Supervisor`], which each module has on each node. A supervisor outlives the module's instances.
+
+use std::{
+    sync::{Arc, Mutex, MutexGuard, PoisonError, atomic::Ordering},
+    time::Duration,
+};
+
+use outpost_proto::{admin::v1 as admin, id::ModuleName};
+use tokio::{
+    sync::{Notify, mpsc, watch},
+    time::Instant,
+};
+
+use super::{
+    Incident, Stall, TaskState,
+    escalation::{Escalation, Tick},
+    history::{History, clip, times},
+};
+use crate::{
+    call::{Executor, Limiter, ModuleFacts, Patience, Site},
+    machine::{Threads, clock},
+    membership::Trouble,
+    placement::{Budget, Notice, RestartLimit, Spec, StateClass},
+};
+
+/// The budget in force, and the means that enforce it.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Terms {
+    pub(crate) budget: Budget,
+    /// Whether the module may be started anew. A module that would lose its state must ask for that by name (INV-11).
+    restarts: bool,
+    pub(crate) limiter: Option<Arc<Limiter>>,
+    pub(crate) executor: Option<Executor>,
+}
+
+#[derive(Debug)]
+pub(crate) struct Supervisor {
+    pub(crate) facts: Arc<ModuleFacts>,
+    class: StateClass,
+    registered: Budget,
+    terms: watch::Sender<Terms>,
+    record: Mutex<Record>,
+    notices: mpsc::Sender<Notice>,
+    /// Wakes the driver, which restarts modules.
+    pub(crate) driver: Arc<Notify>,
+    began: Instant,
+}
+
+#[derive(Debug, Default)]
+struct Record {
+    escalation: Escalation,
+    history: History,
+    /// Whether the module waits for its restart.
+    down: bool,
+    /// The reason why the module should be on another node.
+    avoided_for: String,
+    /// The start of the minute in which stalls are added up, and their sum.
+    stalled: (Tick, Duration),
+}
+
+impl Supervisor {
+    pub(crate) fn new(
+        facts: Arc<ModuleFacts>,
+        class: StateClass,
+        registered: Budget,
+        notices: mpsc::Sender<Notice>,
+        driver: Arc<Notify>,
+    ) -> Arc<Self> {
+        let (terms, record, began) = (watch::Sender::default(), Mutex::default(), Instant::now());
+        Arc::new(Self { facts, class, registered, terms, record, notices, driver, began })
+    }
+
+    /// Returns a supervisor outside of any node. It restarts tasks, and no module.
+    pub(crate) fn detached(module: ModuleName) -> Arc<Self> {
+        Self::new(ModuleFacts::plain(module), StateClass::Fixed, Budget::default(), mpsc::channel(1).0, Arc::default())
+    }
+
+    pub(crate) fn module(&self) -> &ModuleName {
+        &self.facts.name
+    }
+
+    /// Locks the record. The time is read under the lock, so it never goes back.
+    fn record(&self) -> (MutexGuard<'_, Record>, Tick) {
+        (self.record.lock().unwrap_or_else(PoisonError::into_inner), self.began.elapsed())
+    }
+
+    /// Returns the terms, as they change.
+    pub(crate) fn terms(&self) -> watch::Receiver<Terms> {
+        self.terms.subscribe()
+    }
+
+    pub(crate) fn limit(&self) -> RestartLimit {
+        self.terms.borrow().budget.restart.unwrap_or_default()
+    }
+
+    /// Returns the number of the module's own threads; 0 if it uses the shared workers.
+    pub(crate) fn threads(&self) -> u64 {
+        let terms = self.terms.borrow();
+        terms.executor.as_ref().and(terms.budget.threads).unwrap_or_default()
+    }
+
+    /// Puts the budget of a placement in force. Returns whether the terms have changed. Must run on a shared worker.
+    pub(crate) fn apply(&self, spec: &Spec) -> bool {
+        let own = spec.modules.get(self.module()).map(|rules| rules.budget.clone()).unwrap_or_default();
+        let restarts = self.class != StateClass::Fixed || own.restart.or(self.registered.restart).is_some();
+        let budget = own.or(&spec.default.budget).or(&self.registered);
+        let before = self.terms.borrow().clone();
+        if (&before.budget, before.restarts) == (&budget, restarts) {
+            return false;
+        }
+        let size = |number: u64| usize::try_from(number).unwrap_or(usize::MAX);
+        let usual = self.facts.patience;
+        let patience = Patience {
+            wait: budget.queue_timeout.unwrap_or(usual.wait),
+            most: budget.queue.map_or(usual.most, size),
+            most_bytes: budget.queue_bytes.map_or(usual.most_bytes, size),
+        };
+        let limiter = budget.concurrency.map(size).map(|concurrency| {
+            let same = before.limiter.filter(|limiter| limiter.limits() == (concurrency, patience));
+            same.unwrap_or_else(|| Limiter::new(concurrency, patience))
+        });
+        let executor = match budget.threads.map(size) {
+            None | Some(0) => None,
+            Some(_) if before.budget.threads == budget.threads => before.executor,
+            Some(count) => Threads::for_module(self.module().as_str(), count)
+                .inspect_err(|error| {
+                    self.report_failure(&format!("can't start {count} threads, and shares the workers: {error}"))
+                })
+                .ok()
+                .map(|threads| Executor::new(threads, Threads::current())),
+        };
+        self.terms.send_replace(Terms { budget, restarts, limiter, executor });
+        true
+    }
+
+    /// Keeps an incident in the history, and tells the cluster unless it has just heard of the same `subject`. Returns
+    /// whether the incident is news.
+    pub(crate) fn note(&self, incident: Incident, subject: &str, text: &str) -> bool {
+        let ((mut record, now), text) = (self.record(), clip(text));
+        let is_news = record.history.add(now, clock::wall(), incident, subject, &text);
+        if is_news {
+            // The queue is full while the log has no leader. The history and the metrics still have the incident.
+            let _ =
+                self.notices.try_send(Notice { module: self.module().clone(), kind: incident.kind().to_owned(), text });
+        }
+        is_news
+    }
+
+    /// Notes that a task changes its state. `None` stands for a task that does not exist.
+    pub(crate) fn task_changes(
+        &self,
+        name: &'static str,
+        rule: &'static str,
+        from: Option<TaskState>,
+        to: Option<TaskState>,
+    ) {
+        let (mut record, _) = self.record();
+        let task = record.history.tasks.entry(name).or_default();
+        task.rule = rule;
+        if let Some(from) = from {
+            *task.live.entry(from).or_default() -= 1;
+        }
+        match to {
+            Some(end @ (TaskState::Failed | TaskState::Ended)) => task.end = task.end.into_iter().chain([end]).min(),
+            Some(to) => *task.live.entry(to).or_default() += 1,
+            None => {}
+        }
+    }
+
+    /// Counts a failure of a task.
+    pub(crate) fn task_failed(&self, name: &'static str, error: &str) {
+        tracing::error!(module = %self.module(), task = name, error, "a task failed");
+        let (mut record, now) = self.record();
+        let task = record.history.tasks.entry(name).or_default();
+        task.failures += 1;
+        task.last_error = Some((now, clip(error)));
+    }
+
+    /// Counts a restart of a task against the limit. Returns the pause before it, or `None` if the limit is used up.
+    pub(crate) fn may_restart_task(&self) -> Option<Duration> {
+        let (limit, (mut record, now)) = (self.limit(), self.record());
+        record.escalation.restart_task(now, limit)
+    }
+
+    pub(crate) fn task_restarts(&self, name: &'static str, reason: &str) {
+        self.record().0.history.tasks.entry(name).or_default().restarts += 1;
+        self.note(Incident::TaskRestarted, name, &format!("task `{name}` restarts: {reason}"));
+    }
+
+    /// Notes that a new instance begins, with new tasks.
+    pub(crate) fn instance_begins(&self) {
+        self.record().0.history.tasks.values_mut().for_each(|task| task.end = None);
+    }
+
+    /// Returns the reason why the module has failed, if most of its recent calls have panicked.
+    pub(crate) fn panics(&self) -> Option<String> {
+        let (calls, panics) = (self.facts.counts.admitted().0.iter().sum(), self.facts.panics.load(Ordering::Relaxed));
+        let (limit, (mut record, now)) = (self.limit(), self.record());
+        let panics = record.escalation.panics(now, limit, calls, panics)?;
+        Some(format!("{panics} calls have panicked, more than half of all"))
+    }
+
+    /// Returns whether a failure of the module leads to a restart. If not, reports the failure.
+    pub(crate) fn restarts_after(&self, reason: &str) -> bool {
+        let restarts = self.terms.borrow().restarts;
+        if !restarts {
+            self.report_failure(&format!(
+                "has failed, and serves on, since a restart would lose its memory (allow that with `restart`): {reason}"
+            ));
+        }
+        restarts
+    }
+
+    /// Reports a failure of the module. `text` follows the words "the module".
+    pub(crate) fn report_failure(&self, text: &str) {
+        self.report(Incident::ModuleFailed, "", &format!("the module {text}"));
+    }
+
+    /// Reports an incident that `outpost status` shows too.
+    pub(crate) fn report(&self, incident: Incident, subject: &str, text: &str) {
+        if self.note(incident, subject, text) {
+            tracing::error!(module = %self.module(), "{text}");
+        }
+        let (mut record, now) = self.record();
+        record.history.last_failure = Some((now, clip(text)));
+    }
+
+    /// Counts a failure of the module, which is down now. Returns the pause before its restart.
+    pub(crate) fn module_failed(&self, reason: &str) -> Duration {
+        let (limit, (mut record, now)) = (self.limit(), self.record());
+        let pause = record.escalation.restart_module(now, limit);
+        let failures = record.escalation.failures(now, limit);
+        record.down = true;
+        let row = if failures > 1 { " in a row" } else { "" };
+        if failures > limit.max {
+            record.avoided_for = format!("the module has failed there {}{row}", times(failures));
+        }
+        drop(record);
+        let loss = if self.class == StateClass::Fixed { ", and loses its memory" } else { "" };
+        let text = format!("the module has failed {}{row}{loss}: {reason}", times(failures));
+        self.report(Incident::ModuleFailed, &failures.min(5).to_string(), &text);
+        if failures == limit.max + 1 {
+            self.note(
+                Incident::ModuleEscalated,
+                "",
+                "restarts do not help: the module moves, if another node may take it",
+            );
+        }
+        pause
+    }
+
+    /// Notes that the module serves again.
+    pub(crate) fn module_restarted(&self) {
+        self.module_left();
+        self.record().0.history.restarts += 1;
+        let text = match self.class {
+            StateClass::None => "the module has restarted",
+            StateClass::Fixed => "the module has restarted; what it had in memory is lost",
+            _ => "the module has restarted with its state",
+        };
+        tracing::warn!(module = %self.module(), "{text}");
+        self.note(Incident::ModuleRestarted, "", text);
+    }
+
+    /// Notes that the module's instance is gone.
+    pub(crate) fn module_left(&self) {
+        let (mut record, now) = self.record();
+        record.down = false;
+        record.escalation.recovered(now);
+    }
+
+    /// Returns the task of this module that has this site.
+    pub(crate) fn task_at(&self, site: Site) -> Option<&'static str> {
+        self.record().0.history.tasks.keys().copied().find(|name| self.facts.site.at(name) == site)
+    }
+
+    /// Counts a stall of a shared thread `by` a method or task. If the stalls of one minute add up to `eject_after`, asks
+    /// for another node.
+    pub(crate) fn stalled(&self, by: &str, stall: Stall, eject_after: Option<Duration>) {
+        let (mut record, now) = self.record();
+        record.history.stalled(now, by, stall);
+        if now - record.stalled.0 > Duration::from_secs(60) {
+            record.stalled = (now, Duration::ZERO);
+        }
+        record.stalled.1 += stall.held - stall.reported;
+        if self.class != StateClass::Fixed && eject_after.is_some_and(|limit| record.stalled.1 >= limit) {
+            record.escalation.avoid(now);
+            "the module has held the shared threads there (supervision.eject)".clone_into(&mut record.avoided_for);
+        }
+        drop(record);
+        if stall.reported.is_zero() {
+            let text = format!("{by} has held a shared thread for {:.0?} or more; {}", stall.held, self.advice());
+            if self.note(Incident::ModuleStalled, by, &text) {
+                tracing::warn!(module = %self.module(), "{text}");
+            }
+        }
+    }
+
+    fn advice(&self) -> String {
+        format!("set `threads = 1` in [module.{}] of the placement, or move the module", self.module())
+    }
+
+    /// Returns what other nodes should know of the module, if anything. `hosted` says whether it has an instance here.
+    pub(crate) fn trouble(&self, hosted: bool) -> Option<Trouble> {
+        let (limit, shares, (record, now)) = (self.limit(), self.threads() == 0, self.record());
+        let stall =
+            record.history.worst_stall(now).filter(|_| shares).map(|stall| format!("{stall}; {}", self.advice()));
+        let trouble = Trouble {
+            texts: if hosted { record.history.troubles(now).chain(stall).collect() } else { Vec::new() },
+            down: record.down,
+            avoid: record.escalation.is_avoided(now).then(|| record.avoided_for.clone()),
+            exhausted: hosted && record.escalation.is_exhausted(now, limit),
+        };
+        (trouble != Trouble::default()).then_some(trouble)
+    }
+
+    /// Describes the module for operators. `state` is the state of its instance, apart from supervision.
+    pub(crate) fn describe(&self, state: &str) -> admin::SupervisedModule {
+        let terms = self.terms.borrow().clone();
+        let (limit, (record, now)) = (self.limit(), self.record());
+        let state = match (record.down, record.escalation.is_exhausted(now, limit)) {
+            (true, true) => "failed",
+            (true, false) => "restarting",
+            (false, _) => state,
+        };
+        admin::SupervisedModule {
+            name: self.module().to_string(),
+            state: state.to_owned(),
+            failures_in_a_row: record.escalation.failures(now, limit),
+            panics: self.facts.panics.load(Ordering::Relaxed),
+            budget: terms.budget.values().into_iter().map(|(key, value)| format!("{key} = {value}")).collect(),
+            queued: terms.limiter.map_or(0, |limiter| limiter.waiting() as u64),
+            refused: self.facts.counts.over_budget.load(Ordering::Relaxed),
+            shed: self.facts.counts.shed.load(Ordering::Relaxed),
+            ..record.history.report()
+        }
+    }
+}

@@ -1,0 +1,59 @@
+//! Moves that do not succeed.
+
+use super::*;
+
+/// A program whose `kinds` starts on `n1` only; on others its factory answers with an error, or never.
+fn starts_on_n1(book: &Arc<Book>, error: Option<&'static str>) -> impl Fn(&str) -> App + Send + Sync + use<> {
+    let book = Arc::clone(book);
+    let factory = move || async move {
+        match error {
+            Some(error) => Err::<KindsServer<Obedient>, BoxError>(error.into()),
+            None => std::future::pending().await,
+        }
+    };
+    move |node| {
+        let kinds = match node {
+            "n1" => witness::kinds(node, &book, &Obedient::default()),
+            _ => Module::new("kinds", factory).stateless(),
+        };
+        App::new("kinds", "1.0.0").with(kinds).with(Module::new("relay", relay).stateless())
+    }
+}
+
+/// Moves `kinds` to `n2`, where it does not start, under load. Returns the event that ends the attempt.
+async fn move_in_vain(cluster: &TestCluster, book: &Book) -> String {
+    let load = Load::start(cluster, &cluster.names());
+    let (home, epoch) = cluster.wait_until("kinds to serve", |view| settled(view, "kinds")).await;
+    assert_eq!(home, "n1");
+    cluster.begin_move("kinds", "n2").await.unwrap();
+    let stays = |view: &admin::Cluster| match settled(view, "kinds")? {
+        (host, now) if host == home && now == epoch => Ok(()),
+        other => Err(format!("{other:?}")),
+    };
+    cluster.wait_until("the move to be given up", stays).await;
+    load.more(100).await;
+    assert_once(&load.stop().await, book);
+    assert_eq!(book.admitted_by("n2"), 0);
+    let explained =
+        cluster.any_admin().explain(ExplainRequest { module: "kinds".to_owned() }).await.unwrap().into_inner();
+    let aborted = explained.events.iter().find(|event| event.kind == "move-aborted").expect("the abort is told");
+    assert_eq!(aborted.node, "n2");
+    aborted.text.clone()
+}
+
+#[tokio::test]
+async fn module_stays_when_it_fails_to_start_at_the_target() {
+    let book = Arc::new(Book::default());
+    let cluster = nodes(2).start(starts_on_n1(&book, Some("the disk is full"))).await;
+    let told = move_in_vain(&cluster, &book).await;
+    assert!(told.contains("kinds stays on n1") && told.contains("the disk is full"), "{told}");
+}
+
+#[tokio::test]
+async fn module_stays_when_its_start_at_the_target_times_out() {
+    let book = Arc::new(Book::default());
+    let setup = nodes(2).with("cluster.move_timeout", "1s");
+    let cluster = setup.start(starts_on_n1(&book, None)).await;
+    let told = move_in_vain(&cluster, &book).await;
+    assert!(told.contains("kinds stays on n1") && told.contains("cluster.move_timeout"), "{told}");
+}

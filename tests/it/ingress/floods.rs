@@ -1,0 +1,94 @@
+//! Clients that send too much.
+
+use super::*;
+
+/// An honest client, who must not notice what others do.
+struct Honest {
+    client: KindsClient<Channel>,
+    sender: mpsc::Sender<Ask>,
+    answers: Streaming<Answer>,
+}
+
+impl Honest {
+    async fn new(fixture: &Fixture) -> Self {
+        let mut client = fixture.client();
+        let (sender, answers) = open_call(&mut client).await;
+        Self { client, sender, answers }
+    }
+
+    async fn assert_unharmed(&mut self, by: &str) {
+        self.sender.send(ask(Deed::Unspecified)).await.unwrap();
+        let answer = self.answers.message().await.unwrap_or_else(|status| panic!("after {by}: {status:?}"));
+        assert_eq!(answer.unwrap().text, "hello", "after {by}");
+        self.client.unary(ask(Deed::Unspecified)).await.unwrap_or_else(|status| panic!("after {by}: {status:?}"));
+    }
+}
+
+/// Sends frames without end, and reads none of the answers if `deaf`; the node must end the connection, and no other.
+async fn flood(fixture: &Fixture, name: &str, deaf: bool, begin: &[u8], next: impl Fn(u32) -> Vec<u8>) {
+    let mut honest = Honest::new(fixture).await;
+    let (mut raw, _) = Raw::connect(fixture.address()).await.unwrap();
+    raw.send(begin).await.unwrap();
+    let (mut read, mut write) = raw.into_inner().into_split();
+    let sending = async {
+        for turn in 0.. {
+            // Many frames at a time: a flood.
+            let frames: Vec<u8> = (turn * 64..(turn + 1) * 64).flat_map(&next).collect();
+            if write.write_all(&frames).await.is_err() {
+                return;
+            }
+        }
+    };
+    let reading = async {
+        let mut bytes = vec![0; 64 << 10];
+        while !deaf && read.read(&mut bytes).await.is_ok_and(|read| read > 0) {}
+        if deaf {
+            std::future::pending::<()>().await;
+        }
+    };
+    let ended = async {
+        tokio::select! {
+            () = sending => {}
+            () = reading => {}
+        }
+    };
+    within(&format!("the node to end a flood of {name}"), ended).await;
+    drop((read, write));
+    honest.assert_unharmed(name).await;
+    until("the connection to be gone", async || match fixture.node.describe().node.unwrap() {
+        node if (node.calls_in_flight, node.connections) == (1, 1) => Ok(()),
+        node => Err(format!("after {name}: {node:?}")),
+    })
+    .await;
+    drop(honest);
+    fixture.seen.running(0).await;
+}
+
+#[tokio::test]
+async fn http2_flood_ends_only_its_own_connection() {
+    const CANCEL: u32 = 8;
+    // An honest client answers by then, on a machine that has much else to do.
+    let settings = [("ingress.keepalive_interval", "200ms"), ("ingress.keepalive_timeout", "1s")];
+    let fixture = Fixture::new(&settings).await;
+    let call = grpc_headers("/kinds.v1.Kinds/Unary");
+
+    let calls_that_are_reset = |turn: u32| {
+        let stream = turn * 2 + 1;
+        let mut frames = frame(kind::HEADERS, END_HEADERS, stream, &call);
+        frames.extend(frame(kind::RST_STREAM, 0, stream, &CANCEL.to_be_bytes()));
+        frames
+    };
+    flood(&fixture, "calls that are reset", false, &[], calls_that_are_reset).await;
+
+    let begun = frame(kind::HEADERS, 0, 1, &call);
+    let field = [&[0, 1, b'a', 100][..], &[b'x'; 100]].concat();
+    flood(&fixture, "CONTINUATION", false, &begun, |_| frame(kind::CONTINUATION, 0, 1, &field)).await;
+    flood(&fixture, "empty CONTINUATION", false, &begun, |_| frame(kind::CONTINUATION, 0, 1, &[])).await;
+
+    let open = frame(kind::HEADERS, END_HEADERS, 1, &grpc_headers("/kinds.v1.Kinds/ClientStream"));
+    flood(&fixture, "empty DATA", false, &open, |_| frame(kind::DATA, 0, 1, &[])).await;
+
+    // Who takes the answers to these pays as much; who does not is held by the full socket, then closed for his pings.
+    flood(&fixture, "SETTINGS", true, &[], |_| frame(kind::SETTINGS, 0, 0, &[])).await;
+    flood(&fixture, "PING", true, &[], |_| frame(kind::PING, 0, 0, b"are you?")).await;
+}

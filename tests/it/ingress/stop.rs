@@ -1,0 +1,202 @@
+//! Calls and connections while a node stops.
+
+use super::*;
+
+#[tokio::test]
+async fn a_stop_waits_for_calls_and_admits_no_connection() {
+    let fixture = Fixture::new(&[]).await;
+    let address = fixture.address();
+    let mut client = fixture.client();
+    let (tx, mut answers) = open_call(&mut client).await;
+    let mut stopping = JoinSet::new();
+    stopping.spawn(fixture.node.stop());
+    until("connections to be refused", async || match TcpStream::connect(address).await {
+        Err(error) if error.kind() == std::io::ErrorKind::ConnectionRefused => Ok(()),
+        other => Err(format!("{other:?}")),
+    })
+    .await;
+    for _ in 0..3 {
+        tx.send(ask(Deed::Unspecified)).await.unwrap();
+        assert_eq!(answers.message().await.expect("the call goes on").unwrap().text, "hello");
+    }
+    assert!(stopping.try_join_next().is_none(), "the stop waits");
+    drop(tx);
+    assert_eq!(answers.message().await.expect("the call ends well"), None);
+    let stopped = within("the stop", stopping.join_next()).await.unwrap().unwrap();
+    assert_eq!(stopped, Stopped { calls_cut: 0, tasks_cut: 0 });
+}
+
+/// What it sends may be on its way, and it could not know whether that was executed.
+#[tokio::test]
+async fn client_connected_before_stop_is_served_then_sent_goaway() {
+    let fixture = Fixture::new(&[]).await;
+    let address = fixture.address();
+    let silent = TcpStream::connect(address).await.unwrap();
+    let (tx, mut answers) = open_call(&mut fixture.client()).await;
+    let (mut told, _) = Raw::connect(address).await.unwrap();
+    let mut stopping = JoinSet::new();
+    stopping.spawn(fixture.node.stop());
+    let goes = |frame: &frames::Frame| frame.kind == kind::GOAWAY;
+    within("it to be told", told.find(goes)).await.unwrap();
+    let refused = TcpStream::connect(address).await.expect_err("who is told to go would come back");
+    assert_eq!(refused.kind(), std::io::ErrorKind::ConnectionRefused);
+
+    let (mut late, _) = within("the settings", Raw::begin(silent)).await.expect("it is served");
+    late.send(&frame(kind::HEADERS, END_HEADERS, 1, &grpc_headers("/kinds.v1.Kinds/Unary"))).await.unwrap();
+    late.send(&frame(kind::DATA, END_STREAM, 1, &framed(&ask(Deed::Unspecified)))).await.unwrap();
+    let answer = within("the answer", late.find(|frame| frame.kind == kind::DATA)).await.unwrap();
+    assert_eq!(Answer::decode(&answer.payload[5..]).unwrap().text, "hello");
+
+    drop(tx);
+    assert_eq!(answers.message().await.expect("the call ends well"), None);
+    drop((told, late));
+    let stopped = within("the stop", stopping.join_next()).await.unwrap().unwrap();
+    assert_eq!(stopped, Stopped { calls_cut: 0, tasks_cut: 0 });
+}
+
+/// Clients that hear of a stop connect anew at once, while the port closes. What is reset then might have been executed.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn call_during_a_stop_is_served_or_known_to_be_unread() {
+    for round in 0..10 {
+        let fixture = Fixture::new(&[]).await;
+        let connected = Arc::new(Barrier::new(50 + 1));
+        let clients = tokio::task::spawn_blocking({
+            let (address, connected) = (fixture.address(), Arc::clone(&connected));
+            move || call_until_refused(address, 50, &connected)
+        });
+        within("all to have called", connected.wait()).await;
+        let stopped = within("the stop", fixture.node.stop()).await;
+        assert_eq!(stopped, Stopped { calls_cut: 0, tasks_cut: 0 });
+        for status in within("the clients", clients).await.unwrap() {
+            assert!(was_not_read(&status), "round {round}: {status:?}");
+        }
+    }
+}
+
+/// Calls with many clients, each until its first error, and gives the errors.
+///
+/// All clients share one thread. With several, hyper can lose a call that one thread sends while another ends the connection:
+/// that call would wait for ever (hyperium/hyper#4122).
+fn call_until_refused(address: SocketAddr, clients: usize, connected: &Arc<Barrier>) -> Vec<Status> {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+    runtime.block_on(async {
+        let calls = (0..clients).map(|_| async {
+            let mut client = KindsClient::new(channel(address));
+            client.unary(ask(Deed::Unspecified)).await.unwrap();
+            connected.wait().await;
+            loop {
+                if let Err(status) = client.unary(ask(Deed::Unspecified)).await {
+                    return status;
+                }
+            }
+        });
+        futures_util::future::join_all(calls).await
+    })
+}
+
+/// A client that reads slowly says so all the time, and a connection is reset where that comes after its end.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn stopping_node_sends_whole_answer_to_a_slow_reader() {
+    let fixture = Fixture::new(&[]).await;
+    let proxy = Proxy::before(fixture.address()).await;
+    let mut client = KindsClient::new(channel(proxy.address));
+    let stop = async {
+        proxy.slow_answers(32 << 10).await;
+        fixture.node.stop().await
+    };
+    let (answer, stopped) = within("the answer", async { tokio::join!(client.unary(sized(3 << 20)), stop) }).await;
+    assert_eq!(answer.map(|answer| answer.into_inner().payload.len()).unwrap(), 3 << 20);
+    assert_eq!(stopped, Stopped { calls_cut: 0, tasks_cut: 0 });
+}
+
+#[tokio::test]
+async fn a_stop_lets_a_call_end_at_its_own_deadline() {
+    let fixture = Fixture::new(&[]).await;
+    let mut client = fixture.client();
+    let mut calls = JoinSet::new();
+    calls.spawn(async move {
+        let mut request = Request::new(ask(Deed::Hang));
+        request.set_timeout(std::time::Duration::from_secs(1));
+        client.unary(request).await
+    });
+    fixture.seen.running(1).await;
+    let stopped = within("the stop", fixture.node.stop()).await;
+    assert_eq!(stopped, Stopped { calls_cut: 0, tasks_cut: 0 });
+    let status = calls.join_next().await.unwrap().unwrap().unwrap_err();
+    assert!(matches!(status.code(), Code::DeadlineExceeded | Code::Cancelled), "{status:?}");
+}
+
+#[tokio::test]
+async fn calls_open_at_the_stop_timeout_are_cut_and_counted() {
+    let fixture = Fixture::new(&[("node.stop_timeout", "300ms"), ("ingress.preface_timeout", "60s")]).await;
+    let _silent = TcpStream::connect(fixture.address()).await.unwrap();
+    let (_deaf, _) = Raw::connect(fixture.address()).await.unwrap();
+    let mut calls = JoinSet::new();
+    for _ in 0..2 {
+        let mut client = fixture.client();
+        calls.spawn(async move { client.unary(ask(Deed::Hang)).await });
+    }
+    let mut client = fixture.client();
+    let (tx, mut answers) = open_call(&mut client).await;
+    fixture.seen.running(3).await;
+    let stopped = within("the stop", fixture.node.stop()).await;
+    assert_eq!(stopped, Stopped { calls_cut: 3, tasks_cut: 0 });
+    let assert_told = |status: &Status| {
+        assert_eq!(status.code(), Code::Unavailable, "{status:?}");
+        assert_eq!(status.metadata().get("outpost-outcome").unwrap(), "unknown");
+        assert_eq!(status.metadata().get("outpost-reason").unwrap(), "node-stops");
+    };
+    while let Some(call) = calls.join_next().await {
+        assert_told(&call.unwrap().unwrap_err());
+    }
+    let end = within("the stream's end", answers.message()).await;
+    assert_told(&end.expect_err("a call that was cut did not end well"));
+    fixture.seen.running(0).await;
+    drop(tx);
+}
+
+#[tokio::test]
+async fn silent_clients_do_not_hold_up_a_stop() {
+    // The stop's timeout is longer than the test waits.
+    let fixture = Fixture::new(&[("ingress.preface_timeout", "60s"), ("node.stop_timeout", "60s")]).await;
+    let _silent = TcpStream::connect(fixture.address()).await.unwrap();
+    let mut half = TcpStream::connect(fixture.address()).await.unwrap();
+    half.write_all(&PREFACE[..12]).await.unwrap();
+    let (_deaf, _) = Raw::connect(fixture.address()).await.unwrap();
+    let admin = TcpStream::connect(fixture.node.admin_address().unwrap()).await.unwrap();
+    until("all connections to be there", async || match fixture.node.describe().node.unwrap().connections {
+        3 => Ok(()),
+        count => Err(format!("{count}")),
+    })
+    .await;
+    let stopped = within("the stop", fixture.node.stop()).await;
+    assert_eq!(stopped, Stopped { calls_cut: 0, tasks_cut: 0 });
+    drop(admin);
+}
+
+#[tokio::test]
+async fn dropping_a_node_ends_its_calls() {
+    let fixture = Fixture::new(&[]).await;
+    let mut client = fixture.client();
+    let mut calls = JoinSet::new();
+    calls.spawn(async move { client.unary(ask(Deed::Hang)).await });
+    fixture.seen.running(1).await;
+    drop(fixture.node);
+    fixture.seen.running(0).await;
+    within("the call's end", calls.join_next()).await.unwrap().unwrap().unwrap_err();
+}
+
+/// No name that a module may have changes what a stop does.
+#[tokio::test]
+async fn stop_waits_for_calls_of_a_module_named_outpost() {
+    let node = App::new("kinds", "1")
+        .module("outpost", || async { Ok::<_, BoxError>(KindsServer::new(Obedient::default())) })
+        .start(&sources(&[("node.stop_timeout", "300ms")]))
+        .await
+        .unwrap();
+    let mut client = KindsClient::new(channel(node.ingress_address()));
+    let _open = open_call(&mut client).await;
+    assert_eq!(node.describe().node.unwrap().calls_in_flight, 1);
+    let stopped = within("the stop", node.stop()).await;
+    assert_eq!(stopped, Stopped { calls_cut: 1, tasks_cut: 0 });
+}

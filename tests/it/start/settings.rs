@@ -1,0 +1,189 @@
+//! Settings from files, variables and flags, and their errors.
+
+use super::*;
+
+#[test]
+fn unknown_setting_is_named_with_place_and_suggestion() {
+    let meant = "did you mean `modules.front-desk.greeting`?";
+    let text = config_error(&flag("modules.front-desk.greting", "\"hi\""));
+    assert_says(&text, &["flag --set modules.front-desk.greting", "`modules.front-desk.greting`", meant]);
+    let text = config_error(&variable("OUTPOST_MODULES__FRONT_DESK__GRETING", "hi"));
+    assert_says(&text, &["variable OUTPOST_MODULES__FRONT_DESK__GRETING", "`modules.front-desk.greting`", meant]);
+    let file = File::new("[log]\nfilter = \"warn\"\n\n[modules.front-desk]\nseats = 2\ngreting = \"hi\"\n");
+    let text = config_error(&file.sources());
+    assert_says(&text, &[&file.line(6), "`modules.front-desk.greting`", meant]);
+
+    let text = config_error(&variable("OUTPOST_INGRESS__LISTN", "127.0.0.1:0"));
+    assert_says(&text, &["OUTPOST_INGRESS__LISTN", "`ingress.listn`", "did you mean `ingress.listen`?"]);
+    let text = config_error(&variable("OUTPOST_NONSENSE", "1"));
+    assert_says(&text, &["OUTPOST_NONSENSE", "`nonsense`"]);
+}
+
+#[test]
+fn an_unknown_table_is_named_with_its_own_line() {
+    let file = File::new("[ingres]\nlisten = \"127.0.0.1:0\"\nreflection = false\n");
+    assert_says(&config_error(&file.sources()), &[&file.line(1), "`ingres`", "did you mean `ingress`?"]);
+}
+
+#[test]
+fn invalid_setting_value_is_named_with_its_place() {
+    let text = config_error(&flag("modules.front-desk.seats", "many"));
+    assert_says(&text, &["flag --set modules.front-desk.seats", "`modules.front-desk.seats`", "u8"]);
+    let text = config_error(&flag("modules.front-desk.seats", "300"));
+    assert_says(&text, &["`modules.front-desk.seats`", "u8"]);
+    let text = config_error(&variable("OUTPOST_MODULES__FRONT_DESK__PATIENCE", "soon"));
+    assert_says(&text, &["OUTPOST_MODULES__FRONT_DESK__PATIENCE", "`modules.front-desk.patience`", "\"10s\""]);
+    let file = File::new("[node]\nstart_timeout = 5\n");
+    assert_says(&config_error(&file.sources()), &[&file.line(2), "`node.start_timeout = 5`", "\"10s\""]);
+    let file = File::new("[ingress]\n\nmax_connections = -1\n");
+    assert_says(&config_error(&file.sources()), &[&file.line(3), "`ingress.max_connections"]);
+    let file = File::new("[node]\nstart_timeout = \"1s\n");
+    assert_says(&config_error(&file.sources()), &[&file.line(2)]);
+    let absent = Sources { file: Some("/nowhere/absent.toml".into()), ..Sources::on_free_ports() };
+    assert_says(&config_error(&absent), &["/nowhere/absent.toml"]);
+}
+
+#[test]
+fn out_of_range_settings_are_refused() {
+    for (key, value) in [
+        ("node.start_timeout", "\"0s\""),
+        ("ingress.keepalive_interval", "\"0s\""),
+        ("ingress.preface_timeout", "\"0s\""),
+        ("ingress.max_connections", "0"),
+        ("ingress.max_concurrent_streams", "0"),
+        ("ingress.max_message_size", "0"),
+        ("ingress.max_header_list_size", "10"),
+        ("ingress.grpc_web_origins", "[\"shop.example\"]"),
+        ("ingress.grpc_web_origins", "[\"https://shop.example/\"]"),
+        ("log.filter", "shop=loud"),
+        ("log.format", "xml"),
+    ] {
+        let text = config_error(&flag(key, value));
+        assert_says(&text, &[&format!("flag --set {key}"), &format!("`{key}")]);
+    }
+}
+
+#[test]
+fn all_configuration_errors_are_reported_at_once() {
+    let sources =
+        flag("modules.front-desk.seats", "many").set("node.start_timeout", "\"0s\"").set("modules.nobody.a", "1");
+    let text: Vec<String> = config_errors(&sources).iter().map(ToString::to_string).collect();
+    assert_eq!(text.len(), 3, "{text:?}");
+    for key in ["modules.front-desk.seats", "node.start_timeout", "modules.nobody"] {
+        assert!(text.iter().any(|text| text.contains(&format!("`{key}"))), "{key}: {text:?}");
+    }
+}
+
+#[test]
+fn settings_for_module_without_configuration_are_refused() {
+    let text = config_error(&flag("modules.kinds.greeting", "\"hi\""));
+    assert_says(&text, &["--set modules.kinds.greeting", "`kinds` takes no configuration"]);
+    let text = config_error(&flag("modules.front-dsk.greeting", "\"hi\""));
+    assert_says(&text, &["--set modules.front-dsk.greeting", "did you mean `modules.front-desk`?"]);
+    let text = config_error(&flag("modules", "5"));
+    assert_says(&text, &["--set modules", "[modules.NAME]"]);
+}
+
+#[tokio::test]
+async fn flag_overrides_environment_which_overrides_file() {
+    let file = File::new("[modules.front-desk]\ngreeting = \"file\"\nseats = 1\npatience = \"1s\"\n");
+    let mut sources = file.sources().set("modules.front-desk.greeting", "flag");
+    for (name, value) in [("GREETING", "environment"), ("SEATS", "2")] {
+        sources.environment.push((format!("OUTPOST_MODULES__FRONT_DESK__{name}"), value.to_owned()));
+    }
+    let loaded = with_desk().load(&sources).unwrap();
+    let entry = |key: &str| {
+        let entry = loaded.entries().iter().find(|entry| entry.key == format!("modules.front-desk.{key}")).unwrap();
+        (entry.value.clone(), entry.origin.clone())
+    };
+    let told = |value: &str, origin: &str| (value.to_owned(), origin.to_owned());
+    assert_eq!(entry("greeting"), told("\"flag\"", "flag --set modules.front-desk.greeting"));
+    assert_eq!(entry("seats"), told("2", "environment variable OUTPOST_MODULES__FRONT_DESK__SEATS"));
+    assert_eq!(entry("patience"), told("\"1s\"", file.line(4).trim_end_matches(':')));
+    assert_eq!(entry("password"), told("\"\"", "default"));
+
+    let node = with_desk().start(&sources).await.unwrap();
+    let relay: RelayHandle = node.handle().unwrap();
+    assert_eq!(relay.unary(Ask::default()).await.unwrap().get_ref().text, "flag 2 ");
+}
+
+#[test]
+fn value_set_by_an_inline_table_shows_its_origin() {
+    let loaded = with_desk().load(&flag("modules.front-desk", "{ seats = 2 }")).unwrap();
+    let seats = loaded.entries().iter().find(|entry| entry.key == "modules.front-desk.seats").unwrap();
+    assert_eq!((seats.value.as_str(), seats.origin.as_str()), ("2", "flag --set modules.front-desk"));
+    let loaded = with_desk().load(&variable("OUTPOST_LOG", "{ filter = \"warn\" }")).unwrap();
+    let filter = loaded.entries().iter().find(|entry| entry.key == "log.filter").unwrap();
+    assert_eq!((filter.value.as_str(), filter.origin.as_str()), ("\"warn\"", "environment variable OUTPOST_LOG"));
+}
+
+#[test]
+fn a_secret_is_never_shown() {
+    const PASSWORD: &str = "hunter2-correct-horse";
+    let file = File::new(&format!("[modules.front-desk]\npassword = \"{PASSWORD}\"\nvault.token = \"{PASSWORD}\"\n"));
+    for sources in [
+        file.sources(),
+        variable("OUTPOST_MODULES__FRONT_DESK__PASSWORD", PASSWORD),
+        flag("modules.front-desk.password", PASSWORD),
+    ] {
+        let loaded = with_desk().load(&sources).unwrap();
+        let shown = format!("{loaded:?} {}", serde_json::to_string(loaded.entries()).unwrap());
+        assert!(!shown.contains("hunter2"), "{shown}");
+        let entry = loaded.entries().iter().find(|entry| entry.key == "modules.front-desk.password").unwrap();
+        assert_eq!(entry.value, "\"***\"", "that there is one is shown");
+        assert!(
+            !format!("{:?}", Config::new(Desk { password: Secret::new(PASSWORD), ..Desk::default() }))
+                .contains("hunter2")
+        );
+    }
+    for broken in [format!("password = {PASSWORD}"), format!("password = \"{PASSWORD}"), format!("\"{PASSWORD}\"")] {
+        let file = File::new(&format!("[modules.front-desk]\n{broken}\n"));
+        let shown = format!("{:?}", config_errors(&file.sources()));
+        assert!(!shown.contains("hunter2"), "{broken}: {shown}");
+    }
+    // Every way to set it wrongly: none may put it into the error.
+    for wrong in [
+        format!("password = [\"{PASSWORD}\"]"),
+        format!("password = {{ value = \"{PASSWORD}\" }}"),
+        format!("password.value = \"{PASSWORD}\""),
+        format!("pasword = \"{PASSWORD}\""),
+        format!("seats = \"{PASSWORD}\""),
+        format!("patience = \"{PASSWORD}\""),
+        format!("vault = \"{PASSWORD}\""),
+        format!("vault.token = [\"{PASSWORD}\"]"),
+        format!("vault.tokn = \"{PASSWORD}\""),
+    ] {
+        let file = File::new(&format!("[modules.front-desk]\n{wrong}\n"));
+        let mut by_flag = Sources::on_free_ports();
+        let (key, value) = wrong.split_once(" = ").unwrap();
+        by_flag = by_flag.set(&format!("modules.front-desk.{key}"), value);
+        for sources in [file.sources(), by_flag] {
+            // A flag's value may be taken as text where text belongs.
+            let Err(error) = with_desk().load(&sources) else { continue };
+            let shown = format!("{error:?} {error}");
+            assert!(!shown.contains("hunter2"), "{wrong}: {shown}");
+        }
+        assert!(with_desk().load(&file.sources()).is_err(), "{wrong}");
+    }
+}
+
+#[test]
+fn a_secret_in_the_place_of_its_table_is_not_shown() {
+    let shown = ["modules.front-desk", "modules.front-desk.vault"].map(|key| {
+        let errors = config_errors(&flag(key, "hunter2-correct-horse"));
+        format!("{errors:?} {}", StartError::Config(errors.clone()))
+    });
+    let shown: Vec<&String> = shown.iter().filter(|shown| shown.contains("hunter2")).collect();
+    assert!(shown.is_empty(), "{shown:#?}");
+}
+
+#[tokio::test]
+async fn text_setting_takes_environment_value_verbatim() {
+    for password in ["123456", "true", "1e5", "2026-01-01", "[x]"] {
+        let sources = variable("OUTPOST_MODULES__FRONT_DESK__PASSWORD", password);
+        let node = with_desk().start(&sources).await.unwrap_or_else(|error| panic!("{password}: {error}"));
+        let relay: RelayHandle = node.handle().unwrap();
+        let heard = relay.unary(Ask::default()).await.unwrap().into_inner().text;
+        assert_eq!(heard, format!("hello 4 {password}"));
+    }
+}

@@ -1,0 +1,218 @@
+//! INV-9, "a failure stays where it is": a module that fails as each test tells it to, beside one that must not notice.
+
+mod budgets;
+mod restarts;
+mod stalls;
+mod tasks;
+
+use std::{
+    future::pending,
+    ops::Deref,
+    sync::{
+        Arc, Mutex,
+        atomic::{AtomicUsize, Ordering::SeqCst},
+    },
+    time::Duration,
+};
+
+use outpost::{App, BoxError, Context, Json, Module, Restart, State};
+use outpost_proto::admin::v1::{ExplainRequest, SupervisedModule, TreeRequest};
+use outpost_tests::{
+    Obedient,
+    cluster::{Setup, TestCluster, nodes},
+    v1::{
+        Answer, Ask, KindsHandle, RelayHandle,
+        kinds_server::KindsServer,
+        relay_client::RelayClient,
+        relay_server::{Relay, RelayServer},
+    },
+    wait::{until, within},
+};
+use tokio::sync::{Semaphore, watch};
+use tonic::{Code, Request, Response, Status};
+
+const MS: Duration = Duration::from_millis(1);
+/// No test lasts as long as this.
+const LONG: Duration = Duration::from_secs(600);
+
+/// The means by which a test steers all instances of the module `patient`.
+struct Script {
+    /// A task that waits in [`Script::crash`] fails once for each permit.
+    crashes: Semaphore,
+    /// The runs of the factory.
+    starts: AtomicUsize,
+    /// The calls that have begun to wait or to block.
+    held: AtomicUsize,
+    released: watch::Sender<bool>,
+    notes: Mutex<Vec<String>>,
+}
+
+impl Script {
+    async fn crash(self: Arc<Self>) -> Result<(), BoxError> {
+        self.crashes.acquire().await?.forget();
+        Err("the database is away".into())
+    }
+
+    /// Holds the thread until the test releases it.
+    fn block(&self) {
+        self.held.fetch_add(1, SeqCst);
+        while !*self.released.borrow() {
+            std::thread::sleep(MS);
+        }
+    }
+
+    fn note(&self, note: impl ToString) {
+        self.notes.lock().unwrap().push(note.to_string());
+    }
+
+    fn notes(&self) -> Vec<String> {
+        self.notes.lock().unwrap().clone()
+    }
+}
+
+/// An instance of the module. Each call adds one to its state, and answers with the sum and the name of its thread.
+#[derive(Clone)]
+struct Patient {
+    node: String,
+    ctx: Context,
+    sum: State<Json<i64>>,
+    script: Arc<Script>,
+}
+
+impl Patient {
+    fn supervise<F>(&self, name: &'static str, restart: Restart, task: fn(Self) -> F)
+    where
+        F: Future<Output = Result<(), BoxError>> + Send + 'static,
+    {
+        let this = self.clone();
+        self.ctx.supervise(name, restart, move || task(this.clone()));
+    }
+
+    /// Starts the task `work`, which fails when the test says so.
+    fn works(&self) {
+        self.supervise("work", Restart::OnFailure, |it| it.script.crash());
+    }
+}
+
+fn thread() -> String {
+    std::thread::current().name().unwrap_or_default().to_owned()
+}
+
+#[tonic::async_trait]
+impl Relay for Patient {
+    async fn unary(&self, request: Request<Ask>) -> Result<Response<Answer>, Status> {
+        match request.get_ref().text.as_str() {
+            "panic" => panic!("the test asks for it"),
+            "block" => self.script.block(),
+            "compute" => std::thread::sleep(20 * MS),
+            "wait" => {
+                self.script.held.fetch_add(1, SeqCst);
+                let _ = self.script.released.subscribe().wait_for(|released| *released).await;
+            }
+            _ => {}
+        }
+        let mut sum = self.sum.write();
+        *sum += 1;
+        Ok(Response::new(Answer { number: *sum, text: thread(), ..Answer::default() }))
+    }
+}
+
+/// A cluster with the modules `patient` and `neighbour`, both on `n1` at first.
+struct Ward {
+    cluster: TestCluster,
+    script: Arc<Script>,
+}
+
+impl Deref for Ward {
+    type Target = TestCluster;
+
+    fn deref(&self) -> &TestCluster {
+        &self.cluster
+    }
+}
+
+impl Drop for Ward {
+    fn drop(&mut self) {
+        self.release();
+    }
+}
+
+fn ask(text: &str) -> Ask {
+    Ask { text: text.to_owned(), ..Ask::default() }
+}
+
+impl Ward {
+    /// `register` completes the registration of `patient`, and its factory calls `begin`.
+    async fn start(setup: Setup, register: fn(Module) -> Module, begin: fn(&Patient)) -> Self {
+        let (crashes, starts, held) = (Semaphore::new(0), AtomicUsize::new(0), AtomicUsize::new(0));
+        let script =
+            Arc::new(Script { crashes, starts, held, released: watch::Sender::new(false), notes: Mutex::default() });
+        let shared = Arc::clone(&script);
+        let app = move |node: &str| {
+            let (node, script) = (node.to_owned(), Arc::clone(&shared));
+            let patient = move |ctx: Context, sum: State<Json<i64>>| {
+                script.starts.fetch_add(1, SeqCst);
+                let patient = Patient { node: node.clone(), ctx, sum, script: Arc::clone(&script) };
+                begin(&patient);
+                async { Ok::<_, BoxError>(RelayServer::new(patient)) }
+            };
+            let neighbour = || async { Ok::<_, BoxError>(KindsServer::new(Obedient::default())) };
+            App::new("ward", "1.0.0")
+                .with(register(Module::new("patient", patient)))
+                .with(Module::new("neighbour", neighbour).stateless())
+        };
+        Self { cluster: setup.with("health.listen", "127.0.0.1:0").start(app).await, script }
+    }
+
+    fn call(&self, node: &str, text: &str) -> impl Future<Output = Result<Answer, Status>> + use<> {
+        let (handle, ask) = (self.handle::<RelayHandle>(node), ask(text));
+        async move { handle.unary(ask).await.map(Response::into_inner) }
+    }
+
+    fn release(&self) {
+        self.script.released.send_replace(true);
+    }
+
+    async fn neighbour_answers(&self) {
+        within("the neighbour", self.handle::<KindsHandle>("n1").unary(Ask::default())).await.unwrap();
+    }
+
+    async fn script_shows(&self, fact: impl Fn(&Script) -> bool) {
+        until("the module", async || fact(&self.script).then_some(()).ok_or(format!("{:?}", self.script.notes())))
+            .await;
+    }
+
+    /// Waits until the tree shows a fact about `patient` on a node. The last node is asked.
+    async fn tree_shows(&self, node: &str, fact: impl Fn(&SupervisedModule) -> bool) -> SupervisedModule {
+        let mut admin = self.admin(&self.names().pop().unwrap());
+        until("the tree", async || {
+            let tree = admin.tree(TreeRequest {}).await.unwrap().into_inner();
+            let mut modules = tree.nodes.iter().filter(|it| it.name == node).flat_map(|it| &it.modules);
+            modules.find(|it| it.name == "patient" && fact(it)).cloned().ok_or_else(|| format!("{tree:#?}"))
+        })
+        .await
+    }
+
+    /// Waits until `why patient` has a trouble with this text.
+    async fn why_says(&self, text: &str) {
+        until(text, async || {
+            let why = self.any_admin().explain(ExplainRequest { module: "patient".to_owned() }).await.unwrap();
+            let troubles = why.into_inner().module.unwrap().troubles.join("\n");
+            if troubles.contains(text) { Ok(()) } else { Err(troubles) }
+        })
+        .await;
+    }
+
+    /// Waits for an event of `patient` with this kind and text.
+    async fn event(&self, kind: &str, text: &str) {
+        until(kind, async || {
+            let events = self.events("patient").await;
+            events.iter().any(|it| it.0 == kind && it.1.contains(text)).then_some(()).ok_or(format!("{events:#?}"))
+        })
+        .await;
+    }
+}
+
+fn states(module: &SupervisedModule) -> Vec<&str> {
+    module.tasks.iter().map(|task| task.state.as_str()).collect()
+}

@@ -1,0 +1,122 @@
+//! Limits of calls, threads of a module's own, and overload.
+
+use futures_util::future::join_all;
+use tokio::task::JoinSet;
+
+use super::*;
+
+fn assert_refused(status: &Status, reason: &str, text: &str) {
+    let told = |key| status.metadata().get(key).map(|value| value.to_str().unwrap());
+    assert_eq!(
+        (status.code(), told("outpost-reason"), told("outpost-outcome")),
+        (Code::ResourceExhausted, Some(reason), Some("not-executed")),
+        "{status:?}"
+    );
+    assert!(status.message().contains(text), "{status:?}");
+}
+
+#[tokio::test]
+async fn each_part_of_a_budget_refuses_by_its_name_on_every_path() {
+    for (rule, text) in
+        [("queue = 0", "`queue = 0`"), ("queue_timeout = \"10ms\"", "\"10ms\"`"), ("queue_bytes = 8", "= 8`")]
+    {
+        let ward = Ward::start(nodes(2), |it| it.concurrency(1), |_| {}).await;
+        ward.apply(&format!("[module.patient]\n{rule}")).await.unwrap();
+        ward.tree_shows("n1", |it| it.budget == ["concurrency = 1", rule]).await;
+        let running = JoinSet::from_iter([ward.call("n1", "wait")]);
+        ward.script_shows(|it| it.held.load(SeqCst) == 1).await;
+        for node in ["n1", "n2"] {
+            let text = format!("{text}); change the budget in [module.patient]");
+            assert_refused(&ward.call(node, "a long request").await.unwrap_err(), "over-budget", &text);
+            let mut client = RelayClient::new(ward.client(node));
+            assert_refused(&client.unary(ask("a long request")).await.unwrap_err(), "over-budget", &text);
+        }
+        ward.neighbour_answers().await;
+        ward.release();
+        assert_eq!(running.join_all().await.remove(0).unwrap().number, 1);
+        ward.tree_shows("n1", |it| it.refused == 4 && it.queued == 0).await;
+    }
+}
+
+#[tokio::test]
+async fn queued_calls_follow_a_module_that_moves() {
+    let ward = Ward::start(nodes(2), |it| it.stateless().concurrency(1).queue_timeout(LONG), |_| {}).await;
+    let _running = JoinSet::from_iter([ward.call("n1", "wait")]);
+    ward.script_shows(|it| it.held.load(SeqCst) == 1).await;
+    let queued = JoinSet::from_iter(["n1", "n2", "n1", "n2"].map(|node| ward.call(node, "")));
+    ward.tree_shows("n1", |it| it.queued == 4).await;
+    ward.move_module("patient", "n2").await;
+    let answers = within("the queued calls", queued.join_all()).await;
+    assert_eq!(answers.into_iter().map(|answer| answer.unwrap().number).sum::<i64>(), 1 + 2 + 3 + 4);
+}
+
+/// The test has one shared thread, so it would hang if the module blocked that one.
+#[tokio::test]
+async fn module_that_blocks_its_own_threads_delays_nobody_and_keeps_its_permit() {
+    let ward = Ward::start(nodes(1), |it| it.threads(2).concurrency(2).queue(0), |it| it.script.note(thread())).await;
+    assert_eq!(ward.script.notes(), ["patient"], "the factory runs there too");
+    let mut blocked = JoinSet::from_iter([ward.call("n1", "block")]);
+    let mut client = RelayClient::new(ward.client("n1"));
+    blocked.spawn(async move { client.unary(ask("block")).await.map(Response::into_inner) });
+    ward.script_shows(|it| it.held.load(SeqCst) == 2).await;
+    blocked.shutdown().await;
+    ward.neighbour_answers().await;
+    assert_refused(&ward.call("n1", "").await.unwrap_err(), "over-budget", "queue is full");
+}
+
+#[tokio::test]
+async fn placement_gives_and_takes_threads_without_a_restart() {
+    let begin = |patient: &Patient| {
+        let script = Arc::clone(&patient.script);
+        patient.ctx.every("note", 5 * MS, move || {
+            script.note(thread());
+            async {}
+        });
+    };
+    let ward = Ward::start(nodes(2), |it| it, begin).await;
+    for (threads, name) in [(1, "patient".to_owned()), (0, thread())] {
+        ward.apply(&format!("[module.patient]\nthreads = {threads}")).await.unwrap();
+        ward.script_shows(|it| it.notes().last() == Some(&name)).await;
+        for node in ["n1", "n2"] {
+            assert_eq!(ward.call(node, "").await.unwrap().text, name);
+        }
+        let operator = outpost_tests::cluster::connection(ward.node("n1").admin_address().unwrap());
+        assert_eq!(RelayClient::new(operator).unary(ask("")).await.unwrap().into_inner().text, name);
+    }
+    assert_eq!(ward.script.starts.load(SeqCst), 1);
+}
+
+#[tokio::test]
+async fn overloaded_threads_refuse_calls_before_they_run() {
+    for register in [(|it| it) as fn(Module) -> Module, |it| it.threads(1)] {
+        let ward = Ward::start(nodes(1), register, |_| {}).await;
+        // The clients have a thread of their own. They bring two seconds of work, and wait for one.
+        let address = ward.node("n1").ingress_address();
+        let clients = move || {
+            outpost_tests::measure::runtime(1).block_on(async {
+                let call = async |mut client: RelayClient<_>| {
+                    let mut request = Request::new(ask("compute"));
+                    request.set_timeout(1000 * MS);
+                    client.unary(request).await.err().filter(|it| {
+                        it.metadata().contains_key("outpost-reason") && it.code() == Code::ResourceExhausted
+                    })
+                };
+                until("a refusal", async || {
+                    let clients =
+                        (0..10).flat_map(|_| vec![RelayClient::new(outpost_tests::cluster::connection(address)); 10]);
+                    join_all(clients.map(call)).await.into_iter().flatten().next().ok_or_else(String::new)
+                })
+                .await
+            })
+        };
+        assert_refused(&tokio::task::spawn_blocking(clients).await.unwrap(), "overloaded", "`supervision.shed`");
+        ward.tree_shows("n1", |it| it.shed > 0).await;
+    }
+}
+
+#[tokio::test]
+async fn invalid_budget_of_a_registration_fails_the_start() {
+    let app = outpost_tests::app(Obedient::default()).with(Module::new("other", outpost_tests::relay).concurrency(0));
+    let error = app.start(&outpost::Sources::on_free_ports()).await.unwrap_err().to_string();
+    assert!(error.contains("module `other` has an invalid `concurrency`: 0 is out of range"), "{error}");
+}
