@@ -9,6 +9,7 @@ use tonic::{Request, Response, Status, service::Interceptor};
 use crate::{
     book,
     machine::turn,
+    pulse,
     state::{self, LEDGER, PAD, SHELF},
     v1::{
         Appended, Entry, RegisterHandle,
@@ -37,9 +38,10 @@ const CHECKPOINTED_EVERY: Duration = Duration::from_millis(200);
 pub const CALL: &str = "call-id";
 
 /// Notes the calls that a module lets in: it runs as soon as one is.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, Copy)]
 pub struct Admit {
-    module: &'static str,
+    /// The module's name.
+    pub module: &'static str,
     generation: u64,
 }
 
@@ -51,13 +53,17 @@ impl Admit {
     pub fn new(module: &'static str, data_dir: &Path) -> Result<Self, BoxError> {
         Ok(Self { module, generation: std::fs::read_to_string(data_dir.join("generation"))?.trim().parse()? })
     }
+
+    /// Notes that the module works for a call, or for its task.
+    pub fn note(&self, call: &str) {
+        let node = turn().map(|board| board.name().to_owned()).unwrap_or_default();
+        book::admitted(call, self.module, &node, self.generation);
+    }
 }
 
 impl Interceptor for Admit {
     fn call(&mut self, request: Request<()>) -> Result<Request<()>, Status> {
-        let node = turn().map(|board| board.name().to_owned()).unwrap_or_default();
-        let call = request.metadata().get(CALL).and_then(|call| call.to_str().ok()).unwrap_or_default();
-        book::admitted(call, self.module, &node, self.generation);
+        self.note(request.metadata().get(CALL).and_then(|call| call.to_str().ok()).unwrap_or_default());
         Ok(request)
     }
 }
@@ -104,11 +110,11 @@ pub fn app(data_dir: &Path) -> App {
     let data: Arc<Path> = data_dir.into();
     let admit = move |module| {
         let data = Arc::clone(&data);
-        move || Admit::new(module, &data)
+        move |ctx: &Context| pulse::start(ctx, Admit::new(module, &data)?)
     };
     let (register, pad, shelf, ledger) = (admit(REGISTER), admit(PAD), admit(SHELF), admit(LEDGER));
-    let register = move || {
-        let admit = register();
+    let register = move |ctx: Context| {
+        let admit = register(&ctx);
         async move {
             let admit = admit?;
             let registering = Registering { generation: admit.generation };
@@ -116,23 +122,27 @@ pub fn app(data_dir: &Path) -> App {
         }
     };
     let pad = move |ctx: Context, list: State<state::List<true>>| {
-        let admit = pad();
+        let admit = pad(&ctx);
         async move { state::pad(admit?, ctx, list).await }
     };
     let shelf = move |ctx: Context, list: State<state::List<false>>| {
-        let admit = shelf();
+        let admit = shelf(&ctx);
         async move { state::shelf(admit?, ctx, list).await }
     };
     let ledger = move |ctx: Context| {
-        let admit = ledger();
+        let admit = ledger(&ctx);
         async move { state::ledger(admit?, ctx).await }
     };
-    App::new("register", "1.0.0")
-        .module(REGISTER, register)
-        .with(Module::new(DESK, desk).stateless())
-        .module(PAD, pad)
-        .with(Module::new(SHELF, shelf).checkpointed(CHECKPOINTED_EVERY))
-        .with(Module::new(LEDGER, ledger).durable())
+    let modules = [
+        Module::new(REGISTER, register),
+        Module::new(DESK, desk).stateless(),
+        Module::new(PAD, pad),
+        Module::new(SHELF, shelf).checkpointed(CHECKPOINTED_EVERY),
+        Module::new(LEDGER, ledger).durable().threads(1).concurrency(64),
+    ];
+    modules
+        .into_iter()
+        .fold(App::new("register", "1.0.0"), |app, it| app.with(it.restart(2, Duration::from_millis(500))))
 }
 
 async fn desk(register: RegisterHandle) -> Result<DeskServer<impl Desk>, BoxError> {

@@ -9,6 +9,7 @@ use crate::{
     app::MOVED,
     book,
     network::{Link, MS, Quality, Shared},
+    pulse,
     site::{Site, Standing},
 };
 
@@ -51,6 +52,8 @@ pub enum Fault {
     Wall,
     /// A machine's disk is slow.
     Disk,
+    /// A module's task fails, up to so often that the module restarts and moves. Its factory may fail too.
+    Crash,
     /// What a node says to all others is kept for longer than a short lease, and then delivered: its answers arrive when
     /// somebody else has taken over. Only where asked for, as it takes callers that wait for so long.
     Mute,
@@ -58,7 +61,7 @@ pub enum Fault {
 
 impl Fault {
     /// The usual ones.
-    pub const ALL: [Self; 17] = [
+    pub const ALL: [Self; 18] = [
         Self::Kill,
         Self::Wipe,
         Self::NewAddress,
@@ -76,11 +79,20 @@ impl Fault {
         Self::Rate,
         Self::Wall,
         Self::Disk,
+        Self::Crash,
     ];
 
     /// Those that hit one node, as a trap does.
-    const OF_ONE: [Self; 7] =
-        [Self::Kill, Self::PowerCut, Self::Isolate, Self::Freeze, Self::NewAddress, Self::Stop, Self::Reset];
+    const OF_ONE: [Self; 8] = [
+        Self::Crash,
+        Self::Kill,
+        Self::PowerCut,
+        Self::Isolate,
+        Self::Freeze,
+        Self::NewAddress,
+        Self::Stop,
+        Self::Reset,
+    ];
 
     /// Its name in reports.
     #[must_use]
@@ -448,6 +460,7 @@ impl Chaos {
                     }
                 }
             }
+            Fault::Crash => pulse::doom(self.one(), self.random.random_range(1..=12), self.random.random_range(0..=1)),
             Fault::Reset => drop(network.reset_between(me, ips[other])),
             Fault::Freeze | Fault::Suspend => {
                 let standing = if fault == Fault::Freeze { Standing::Stopped } else { Standing::Suspended };
@@ -488,6 +501,7 @@ impl Chaos {
     /// All faults end.
     pub fn end(&mut self, now: u64, sites: &mut [Site], network: &Shared) {
         self.traps.clear();
+        MOVED.into_iter().for_each(|module| pulse::doom(module, 0, 0));
         for (_, end) in std::mem::take(&mut self.undo) {
             undo(end, sites, network);
         }

@@ -26,6 +26,7 @@ pub mod interpose;
 pub mod machine;
 pub mod network;
 pub mod paths;
+pub mod pulse;
 pub mod run;
 pub mod site;
 pub mod state;

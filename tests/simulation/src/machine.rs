@@ -21,7 +21,7 @@ use std::{
 use futures_util::future::BoxFuture;
 use outpost::simulation::{self, Datagrams, Listener, take_turn};
 use tokio::{
-    runtime::{Builder, Runtime},
+    runtime::{Builder, Handle, Runtime},
     task::{JoinHandle, LocalSet},
     time::Instant,
 };
@@ -50,6 +50,7 @@ pub struct Board {
     wrong: AtomicI64,
     /// The most that its disk takes, in microseconds.
     disk: AtomicU64,
+    control: Mutex<Option<Handle>>,
 }
 
 impl Board {
@@ -96,6 +97,10 @@ impl simulation::Machine for Board {
         Duration::from_micros(rand::random_range(0..=most))
     }
 
+    fn control(&self) -> Option<Handle> {
+        self.control.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
     fn listen(&self, address: SocketAddr) -> io::Result<Box<dyn Listener>> {
         self.network.listen(self.ip, address)
     }
@@ -139,6 +144,10 @@ pub fn turn() -> Option<Arc<Board>> {
 
 struct Process {
     runtime: Option<Runtime>,
+    /// The runtime of the control threads, if they have turns of their own.
+    control: Option<Runtime>,
+    /// The time for which the workers have had no turn.
+    missed: Duration,
     local: Option<LocalSet>,
     main: Option<JoinHandle<()>>,
     /// What the runtime's clock showed when the machine's showed the other.
@@ -149,6 +158,10 @@ struct Process {
 pub struct Machine {
     /// What its process sees.
     pub board: Arc<Board>,
+    /// Whether the next process gets a second runtime for its control threads. That doubles the cost of a turn.
+    pub splits: bool,
+    /// Whether a module holds all workers, so that only the control threads have turns.
+    pub hogged: bool,
     process: Option<Process>,
     /// How fast its clocks run; 1 is right.
     rate: f64,
@@ -177,8 +190,17 @@ impl Machine {
             suspended: AtomicU64::new(0),
             wrong: AtomicI64::new(0),
             disk: AtomicU64::new(1000),
+            control: Mutex::default(),
         };
-        Self { board: Arc::new(board), process: None, rate: 1.0, due: clock as f64, clock }
+        Self {
+            board: Arc::new(board),
+            splits: false,
+            hogged: false,
+            process: None,
+            rate: 1.0,
+            due: clock as f64,
+            clock,
+        }
     }
 
     /// What its monotonic clock shows, in nanoseconds.
@@ -218,16 +240,21 @@ impl Machine {
     pub fn start<F: Future<Output = ()> + 'static>(&mut self, main: impl FnOnce() -> F) {
         interpose::set_now(self.clock);
         interpose::set_base(None);
-        let runtime = Builder::new_current_thread().enable_time().start_paused(true).build();
-        let runtime = runtime.expect("a runtime without threads and sockets can be made");
-        let local = LocalSet::new();
-        // Timers have a grid of milliseconds: begin on it.
-        runtime.block_on(async { tokio::time::sleep(Duration::from_millis(1)).await });
+        let (runtime, control, local) = (paused_runtime(), self.splits.then(paused_runtime), LocalSet::new());
+        *self.board.control.lock().unwrap_or_else(PoisonError::into_inner) =
+            control.as_ref().map(|it| it.handle().clone());
         let base = {
             let _inside = runtime.enter();
             (Instant::now(), self.clock)
         };
-        self.process = Some(Process { runtime: Some(runtime), local: Some(local), main: None, base });
+        self.process = Some(Process {
+            runtime: Some(runtime),
+            control,
+            missed: Duration::ZERO,
+            local: Some(local),
+            main: None,
+            base,
+        });
         let handle = self.turn(|runtime, local| {
             let _inside = runtime.enter();
             local.spawn_local(main())
@@ -255,8 +282,10 @@ impl Machine {
 
     /// Looks at something of the process as it would itself.
     pub fn look<T>(&mut self, look: impl FnOnce() -> T) -> Option<T> {
+        // The clock of hogged workers is behind.
+        let control = simulation::Machine::control(&*self.board);
         self.turn(|runtime, _| {
-            let _inside = runtime.enter();
+            let _inside = control.as_ref().unwrap_or(runtime.handle()).enter();
             look()
         })
     }
@@ -268,7 +297,25 @@ impl Machine {
         if passes.is_zero() {
             return false;
         }
-        self.turn(|runtime, local| runtime.block_on(local.run_until(async { tokio::time::sleep(passes).await })));
+        let mut missed = Duration::ZERO;
+        if let Some(process) = &mut self.process {
+            if let Some(control) = &process.control {
+                in_turn(&self.board, process.base, self.clock, || {
+                    control.block_on(async { tokio::time::sleep(passes).await })
+                });
+            }
+            missed = process.missed;
+            process.missed = if self.hogged { missed + passes } else { Duration::ZERO };
+        }
+        if !self.hogged {
+            let catch_up = async {
+                if !missed.is_zero() {
+                    tokio::time::advance(missed).await;
+                }
+                tokio::time::sleep(passes).await;
+            };
+            self.turn(|runtime, local| runtime.block_on(local.run_until(catch_up)));
+        }
         self.clock += u64::try_from(passes.as_nanos()).unwrap_or(u64::MAX);
         let main = self.process.as_ref().and_then(|process| process.main.as_ref());
         main.is_some_and(JoinHandle::is_finished)
@@ -302,7 +349,7 @@ impl Machine {
                 let _inside = runtime.as_ref().map(Runtime::enter);
                 drop(local);
             }
-            drop(runtime);
+            drop((runtime, process.control.take()));
         });
     }
 }
@@ -311,6 +358,14 @@ impl Drop for Machine {
     fn drop(&mut self) {
         self.end();
     }
+}
+
+fn paused_runtime() -> Runtime {
+    let runtime = Builder::new_current_thread().enable_time().start_paused(true).build();
+    let runtime = runtime.expect("a runtime without threads and sockets can be made");
+    // Timers have a grid of milliseconds: begin on it.
+    runtime.block_on(async { tokio::time::sleep(Duration::from_millis(1)).await });
+    runtime
 }
 
 fn in_turn<T>(board: &Arc<Board>, base: (Instant, u64), clock: u64, act: impl FnOnce() -> T) -> T {

@@ -86,6 +86,9 @@ struct Options {
     /// Adds a kind of fault that is left out otherwise.
     #[arg(long, value_enum)]
     with: Vec<Extra>,
+    /// Has no fault but a module that computes on all shared threads of each node.
+    #[arg(long)]
+    hog: bool,
 }
 
 /// Rules that can be broken.
@@ -145,7 +148,7 @@ impl Options {
             Extra::Suspend => Fault::Suspend,
             Extra::Mute => Fault::Mute,
         });
-        Plan { seed, seconds: self.seconds, broken, with: with.collect() }
+        Plan { seed, seconds: self.seconds, broken, with: with.collect(), hog: self.hog }
     }
 
     /// The same, as they are written.
@@ -158,6 +161,7 @@ impl Options {
         {
             written.extend(["--break".to_owned(), name]);
         }
+        written.extend(self.hog.then(|| "--hog".to_owned()));
         for extra in &self.with {
             if let Some(name) = name(&|| extra.to_possible_value()) {
                 written.extend(["--with".to_owned(), name]);

@@ -16,7 +16,7 @@ use rand::{RngExt as _, SeedableRng as _, rngs::StdRng, seq::SliceRandom as _};
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    app::{MODULES, SERVICES},
+    app::{MODULES, MOVED, SERVICES},
     book::{self, Calls, Violation},
     chaos::{Chaos, Fault},
     clients::{self, MOST_WAITING, Orders},
@@ -24,6 +24,7 @@ use crate::{
     machine::{Machine, Names, set_right_time},
     network::{Counts, MS, Quality, Shared},
     paths::Hops,
+    pulse,
     site::{Ended, Seen, Site},
 };
 
@@ -56,6 +57,8 @@ pub struct Plan {
     pub broken: Option<Rule>,
     /// Kinds of faults beside the usual ones.
     pub with: Vec<Fault>,
+    /// Whether the only fault is a module that holds all workers of each node.
+    pub hog: bool,
 }
 
 /// What was seen of calls that wait for a module.
@@ -290,6 +293,9 @@ impl World {
                 }
             }
         }
+        if let Some(module) = MOVED.into_iter().find(|module| !pulse::beats(module)) {
+            return Some(format!("the task of `{module}` does not run (INV-9)"));
+        }
         let leaders: BTreeSet<_> = self.sites.iter_mut().filter_map(|site| site.look(|seen| seen.leader())).collect();
         match leaders.iter().collect::<Vec<_>>().as_slice() {
             [Some(_)] => None,
@@ -312,6 +318,7 @@ pub fn run(plan: &Plan, data: &Path) -> Report {
     simulation::watch(Watch { calls: book::hops, answers: book::passes });
     let mut random = StdRng::seed_from_u64(plan.seed);
     let mut world = World::new(&mut random, data);
+    world.sites.iter_mut().for_each(|site| site.machine.splits = plan.hog);
     world.orders.borrow_mut().patient = plan.with.contains(&Fault::Mute);
     let mut chaos = Chaos::new(StdRng::seed_from_u64(random.random()), &plan.with);
     let mut report = Report { seed: plan.seed, nodes: world.sites.len(), ..Report::default() };
@@ -343,6 +350,22 @@ pub fn run(plan: &Plan, data: &Path) -> Report {
     }
 }
 
+/// Lets a module compute on all workers of each node, ten seconds at a time. No node may lose its lease (INV-9).
+fn hog(world: &mut World, seconds: u64) {
+    // The last node has its lease by then, and the first moves are over.
+    const SETTLED_MS: u64 = 10_000;
+    for ms in 0..SETTLED_MS + seconds * 1000 {
+        for site in world.sites.iter_mut().filter(|_| ms >= SETTLED_MS) {
+            site.machine.hogged = ms % 10_000 != 9_999;
+            if site.look(|seen| seen.lease_holds()) != Some(true) {
+                return book::violation("INV-9", format!("{} has lost its lease to a module that computes", site.name));
+            }
+        }
+        world.tick();
+    }
+    world.sites.iter_mut().for_each(|site| site.machine.hogged = false);
+}
+
 fn story(
     world: &mut World,
     chaos: &mut Chaos,
@@ -363,10 +386,13 @@ fn story(
         }
     }
     tracing::info!("the cluster has begun");
+    if plan.hog {
+        hog(world, plan.seconds);
+    }
     world.call(random.random_range(2..=4), random.random_range(5..=60), chaos.favourite);
     book::lists(|lists| lists.slow = true);
     // Things go wrong.
-    let until = world.now + plan.seconds * SECOND;
+    let until = if plan.hog { world.now } else { world.now + plan.seconds * SECOND };
     while fine() && world.now < until {
         let World { now, sites, network, .. } = &mut *world;
         for order in chaos.step(*now, sites, network) {

@@ -39,6 +39,13 @@ fn invariants_hold_under_random_faults() {
     assert!(output.status.success(), "{}", text(&output));
 }
 
+/// `.ci/slow hog` does the same for an hour.
+#[test]
+fn module_that_holds_all_workers_costs_no_lease() {
+    let output = simulate(&["replay", "1", "--hog", "--seconds", "70"]);
+    assert!(output.status.success(), "{}", text(&output));
+}
+
 #[test]
 fn regression_seeds_pass() {
     let list = std::fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("regressions.txt")).unwrap();
