@@ -14,6 +14,7 @@ mod clients;
 mod crash;
 mod hop;
 mod idle;
+mod isolation;
 mod many;
 mod mixed;
 mod moves;
@@ -42,13 +43,14 @@ const ECHO: &str = env!("CARGO_BIN_EXE_echo");
 const MODULE: &str = "echo";
 
 /// The parts of the benchmark, in the order in which they run.
-const PARTS: [(&str, &str); 14] = [
+const PARTS: [(&str, &str); 15] = [
     ("remote", "a call from a handle on one node to a module on another, without TLS and by it"),
     ("mixed", "small calls while large ones are under way between the same two nodes"),
     ("streams", "the four kinds of calls, from one node to a module on another"),
     ("hop", "a call by way of a node that does not host its module, and of proxies"),
     ("spread", "how evenly replicas are called, and how little one that is slow"),
     ("shop", "the shop in one process, on three nodes, and as microservices"),
+    ("isolation", "calls beside a module that computes, and a node under twice the load that it can bear"),
     ("move", "a module moves while it is called"),
     ("state", "a module with state moves"),
     ("drain", "a node with state is drained"),
@@ -104,6 +106,7 @@ fn main() {
                 let what = words.next().expect("--serve takes what to serve");
                 return match what.split_once(' ') {
                     Some(("remote", side)) => remote::serve(side, Files::from_words(words)),
+                    Some(("isolation", setup)) => isolation::serve(setup),
                     Some(("streams", side)) => streams::serve(side),
                     _ => shop::serve(&what),
                 };
@@ -151,6 +154,9 @@ fn main() {
     }
     if wanted("shop") {
         shop::run(&plan, &mut report);
+    }
+    if wanted("isolation") {
+        isolation::run(&plan, &mut report);
     }
     if wanted("move") {
         moves::run(&mut report);

@@ -1,0 +1,156 @@
+//! Measures what a module that computes costs its neighbour, and what a node still answers when it is overloaded.
+
+use std::time::Duration;
+
+use cpu_time::ThreadTime;
+use futures_util::future::join;
+use outpost::{App, BoxError, Module, Sources};
+use outpost_tests::{
+    Obedient,
+    measure::{Process, connect, drive, drive_at, runtime},
+    v1::{
+        Answer, Ask,
+        kinds_client::KindsClient,
+        kinds_server::KindsServer,
+        relay_client::RelayClient,
+        relay_server::{Relay, RelayServer},
+    },
+};
+use tokio::{task::JoinSet, time::Instant};
+use tonic::{Code, Request, Response, Status, transport::Channel};
+
+use crate::{
+    Plan,
+    report::{Cell, Report, hundredths, whole},
+    rounds::{middle, progress},
+    served,
+};
+
+/// The work of a call in the overload, and its deadline.
+const WORK: Duration = Duration::from_millis(2);
+const DEADLINE: Duration = Duration::from_millis(500);
+/// The work of a call beside the neighbour.
+const LONG_WORK: Duration = Duration::from_millis(50);
+
+/// A service that computes for `count` microseconds of CPU time.
+struct Spinner;
+
+#[tonic::async_trait]
+impl Relay for Spinner {
+    async fn unary(&self, request: Request<Ask>) -> Result<Response<Answer>, Status> {
+        let (began, work) = (ThreadTime::now(), Duration::from_micros(request.get_ref().count.into()));
+        while began.elapsed() < work {
+            std::hint::black_box((0..10_000_u64).map(std::hint::black_box).sum::<u64>());
+        }
+        Ok(Response::new(Answer::default()))
+    }
+}
+
+/// Runs a node. `setup` has words such as `workers=1 threads=2`.
+pub(crate) fn serve(setup: &str) {
+    let mut spinner = Module::new("spinner", || async { Ok::<_, BoxError>(RelayServer::new(Spinner)) });
+    let (mut sources, mut workers) = (Sources::on_free_ports(), 1);
+    for (key, value) in setup.split(' ').filter_map(|word| word.split_once('=')) {
+        match key {
+            "workers" => workers = value.parse().expect("a number"),
+            "threads" => spinner = spinner.threads(value.parse().expect("a number")),
+            "concurrency" => spinner = spinner.concurrency(value.parse().expect("a number")),
+            setting => sources = sources.set(setting, value),
+        }
+    }
+    let neighbour = || async { Ok::<_, BoxError>(KindsServer::new(Obedient::default())) };
+    let app = App::new("isolation", "1.0.0").with(spinner).module("neighbour", neighbour);
+    runtime(workers).block_on(async { served::announce(app.start(&sources).await.expect("it starts")).await });
+}
+
+async fn start(setup: &str, connections: usize) -> (Process, Vec<Channel>) {
+    let (process, addresses) = Process::serving(&format!("isolation {setup}"), None);
+    (process, futures_util::future::join_all((0..connections).map(|_| connect(addresses[0]))).await)
+}
+
+async fn spin(channel: Channel, work: Duration, deadline: Option<Duration>) -> Result<(), Code> {
+    let mut request = Request::new(Ask { count: work.as_micros() as u32, ..Ask::default() });
+    deadline.into_iter().for_each(|deadline| request.set_timeout(deadline));
+    RelayClient::new(channel).unary(request).await.map(drop).map_err(|status| status.code())
+}
+
+/// Keeps `calls` calls in the spinner, and returns their rate.
+async fn saturate(channel: &Channel, calls: usize, work: Duration, time: Duration) -> f64 {
+    let channel = channel.clone();
+    let call = move |_| {
+        let answer = spin(channel.clone(), work, None);
+        async { answer.await.expect("it answers") }
+    };
+    drive(calls, time, call).await.rate
+}
+
+pub(crate) fn run(plan: &Plan, report: &mut Report) {
+    report.part("isolation", "a module that computes, and a node under twice its load");
+    runtime(1).block_on(async {
+        neighbour(plan, report).await;
+        overload(plan, report).await;
+    });
+}
+
+async fn neighbour(plan: &Plan, report: &mut Report) {
+    let (cores, mut rows) = (std::thread::available_parallelism().map_or(1, usize::from), Vec::new());
+    for threads in [0, cores] {
+        let (_node, channels) = start(&format!("workers={cores} threads={threads}"), 2).await;
+        let small = async || {
+            let client = KindsClient::new(channels[0].clone());
+            let call = move |_| {
+                let mut client = client.clone();
+                async move { drop(client.unary(Ask::default()).await.expect("it answers")) }
+            };
+            drive_at(1000.0, 16, plan.time, call).await
+        };
+        let mut rounds = Vec::new();
+        for round in 0..plan.rounds {
+            progress("isolation", round, plan.rounds);
+            rounds.push((small().await, join(small(), saturate(&channels[1], 2 * cores, LONG_WORK, plan.time)).await));
+        }
+        rows.push(vec![
+            Cell::from(format!("threads = {threads}").as_str()),
+            whole(middle(&rounds, |(alone, _)| alone.p99)),
+            whole(middle(&rounds, |(_, (beside, _))| beside.p99)),
+            hundredths(middle(&rounds, |(alone, (beside, _))| beside.p99 / alone.p99)),
+            hundredths(middle(&rounds, |(_, (_, rate))| rate * LONG_WORK.as_secs_f64())),
+        ]);
+    }
+    let columns = ["the module that computes", "p99 us alone", "beside it", "times as long", "cores that it gets"];
+    report.table("1,000 small calls a second, beside a module that computes on all cores", &columns, rows);
+}
+
+async fn overload(plan: &Plan, report: &mut Report) {
+    let (time, mut rows) = (plan.time * 10, Vec::new());
+    for setup in ["supervision.shed=false", "supervision.shed=true", "threads=1", "threads=1 concurrency=2"] {
+        let (_node, channels) = start(setup, plan.connections).await;
+        let best = saturate(&channels[0], 16, WORK, plan.time * 2).await;
+        // Clients do not wait for each other, as the clients of a real overload.
+        let (began, mut calls) = (Instant::now(), JoinSet::new());
+        for (number, channel) in (0..(2.0 * best * time.as_secs_f64()) as u32).zip(channels.iter().cycle()) {
+            let due = began + Duration::from_secs_f64(f64::from(number) / (2.0 * best));
+            tokio::time::sleep_until(due).await;
+            let answer = tokio::time::timeout_at(due + DEADLINE, spin(channel.clone(), WORK, Some(DEADLINE)));
+            calls.spawn(async move { (answer.await.unwrap_or(Err(Code::DeadlineExceeded)), due.elapsed()) });
+        }
+        let ends = calls.join_all().await;
+        let took = |end| ends.iter().filter(|it| it.0 == end).map(|it| it.1.as_secs_f64() * 1e3).collect::<Vec<_>>();
+        let (answered, refused) = (took(Ok(())), took(Err(Code::ResourceExhausted)));
+        rows.push(vec![
+            Cell::from(setup),
+            whole(best),
+            hundredths(answered.len() as f64 / began.elapsed().as_secs_f64() / best),
+            hundredths(1.0 - (answered.len() + refused.len()) as f64 / ends.len() as f64),
+            if refused.is_empty() { Cell::from("-") } else { whole(middle(&refused, |took| *took)) },
+        ]);
+    }
+    let columns = [
+        "node with one worker",
+        "best calls/s",
+        "share of that in time",
+        "share of calls timed out",
+        "p50 ms to a refusal",
+    ];
+    report.table(&format!("twice the best rate: calls of {WORK:?} with a deadline of {DEADLINE:?}"), &columns, rows);
+}
