@@ -109,6 +109,7 @@ impl CallContext {
     pub(crate) fn enter<T>(self, body: impl FnOnce() -> T) -> T {
         struct Restore(CallContext);
         impl Drop for Restore {
+            #[inline]
             fn drop(&mut self) {
                 CURRENT.set(self.0);
             }

@@ -166,6 +166,7 @@ impl Gate {
     }
 
     /// Returns the epoch that the gate was last opened for.
+    #[inline]
     pub(crate) fn epoch(&self) -> Epoch {
         Epoch(self.epoch.load(Ordering::SeqCst))
     }

@@ -44,7 +44,7 @@ impl Stalls {
                 *known = (worked, sample);
             }
         }
-        // A poll carries the number of the sample before it.
+        // The marks and the workers are not read at the same instant.
         self.workers.iter().map(|(_, since)| since.saturating_sub(1)).min().unwrap_or_default()
     }
 

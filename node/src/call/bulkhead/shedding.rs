@@ -1,7 +1,7 @@
 //! Refuses calls that overloaded threads would not answer in time.
 //!
 //! A call waits for a thread three times: in its socket, before it begins, and with its answer. The node sees one of
-//! these waits. So a call is late if that wait took a quarter of its time. A burst makes calls late too, and passes by
+//! these waits. So a call is late if that wait took a sixth of its time. A burst makes calls late too, and passes by
 //! itself. So late calls are refused only while the queue stands, as in CoDel (K. Nichols, V. Jacobson: Controlling Queue
 //! Delay, 2012).
 
@@ -24,7 +24,7 @@ pub(crate) struct Shedding(Mutex<Option<(Instant, Instant)>>);
 impl Shedding {
     /// Returns whether to refuse a call that has `waited` for a thread, and had `timeout` when it arrived.
     pub(crate) fn refuses(&self, now: Instant, waited: Duration, timeout: Duration) -> bool {
-        if waited < TARGET.max(timeout / 4) {
+        if waited < TARGET.max(timeout / 6) {
             return false;
         }
         let mut late = self.0.lock().unwrap_or_else(PoisonError::into_inner);
@@ -58,7 +58,7 @@ mod tests {
 
     #[test]
     fn bursts_that_fit_into_the_deadline_are_served_whole() {
-        assert_eq!(serve((0..700).map(|call| call / 70 * 3000 * MS)), (700, 0));
+        assert_eq!(serve((0..600).map(|call| call / 60 * 3000 * MS)), (600, 0));
     }
 
     #[test]
