@@ -405,13 +405,15 @@ async fn copied_data_directory_is_refused_and_original_serves() {
         let copied = std::process::Command::new("cp").arg("-r").args([original, copy]).status().unwrap();
         assert!(copied.success());
         fleet.start(0);
-        fleet.settled(0, 1, START).await;
+        let original = fleet.settled(0, 1, START).await.nodes.remove(0);
         fleet.start(1);
         let status = fleet.ended(1, START).await;
         assert!(!status.success(), "{}", fleet.node(1).log());
         fleet.logs(1, &format!("data directory of node `{name}` is a copy of"), SECOND).await;
+        // The fleet would take the copy for a restart of the original.
+        fleet.node_mut(1).name = "copy".to_owned();
         let after = fleet.settled(0, 1, SECOND).await;
-        assert_eq!(after.id, before.id);
+        assert_eq!((after.id, &after.nodes[0].address), (before.id, &original.address));
     }
 }
 

@@ -625,7 +625,9 @@ impl Run {
         let cluster = self.own.borrow().cluster.clone();
         self.judge_rivals(now, &own, &alive, &cluster);
         let all = self.known.iter().filter_map(|(id, known)| {
-            let (node, member) = known.member.as_ref()?;
+            // A copy must not hide the original from itself.
+            let is_copy = id.node_id == own.node_id && *id != own && self.has_own_directory(known);
+            let (node, member) = known.member.as_ref().filter(|_| !is_copy)?;
             Some((node.clone(), Member { alive: alive.contains(id), ..member.clone() }))
         });
         let (members, strangers) = core::members(all, &cluster);
@@ -648,6 +650,12 @@ impl Run {
         });
     }
 
+    /// Returns whether a process runs on this node's data directory, or on a copy of it.
+    fn has_own_directory(&self, process: &Known) -> bool {
+        let own = self.own.borrow();
+        process.member.as_ref().is_some_and(|(_, it)| it.persistent && own.persistent && it.raft_id == own.raft_id)
+    }
+
     /// Looks for other processes of this node's name.
     fn judge_rivals(&mut self, now: Instant, own: &ChitchatId, alive: &BTreeSet<ChitchatId>, cluster: &str) {
         let place = |id: &ChitchatId| (id.generation_id, id.gossip_advertise_addr);
@@ -662,10 +670,7 @@ impl Run {
             let (generation, address) = place(id);
             // This process has the lock on its data directory, so another one with the same number runs on a copy. Or the
             // directory was taken to another machine, which the log notices.
-            let copy = self.known[id].member.as_ref().is_some_and(|(_, member)| {
-                let own = self.own.borrow();
-                member.persistent && own.persistent && member.raft_id == own.raft_id
-            });
+            let copy = self.has_own_directory(&self.known[id]);
             if newer && copy {
                 continue;
             }
