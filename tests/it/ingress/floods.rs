@@ -88,7 +88,7 @@ async fn http2_flood_ends_only_its_own_connection() {
     let open = frame(kind::HEADERS, END_HEADERS, 1, &grpc_headers("/kinds.v1.Kinds/ClientStream"));
     flood(&fixture, "empty DATA", false, &open, |_| frame(kind::DATA, 0, 1, &[])).await;
 
-    // Who takes the answers to these pays as much; who does not is held by the full socket, then closed for his pings.
+    // A client that reads the answers pays as much as the node. A deaf client fills its socket, and misses the pings.
     flood(&fixture, "SETTINGS", true, &[], |_| frame(kind::SETTINGS, 0, 0, &[])).await;
     flood(&fixture, "PING", true, &[], |_| frame(kind::PING, 0, 0, b"are you?")).await;
 }

@@ -26,7 +26,7 @@ async fn a_stop_waits_for_calls_and_admits_no_connection() {
     assert_eq!(stopped, Stopped { calls_cut: 0, tasks_cut: 0 });
 }
 
-/// What it sends may be on its way, and it could not know whether that was executed.
+/// The client's call may be on its way. After a plain close, the client could not know whether the call has run.
 #[tokio::test]
 async fn client_connected_before_stop_is_served_then_sent_goaway() {
     let fixture = Fixture::new(&[]).await;
