@@ -2,7 +2,7 @@
 
 use std::{
     env, fs,
-    net::{SocketAddr, TcpListener},
+    net::SocketAddr,
     path::{Path, PathBuf},
     process::{Command, Stdio},
     time::Duration,
@@ -75,7 +75,7 @@ impl Proxy {
         to: SocketAddr,
         tls: Option<&Tls>,
     ) -> Self {
-        let address = free_address();
+        let address = outpost_tests::ports::reserve();
         let folder = folder.join(format!("{}-{threads}", kind.name));
         fs::create_dir(&folder).expect("a folder");
         let file = folder.join("configuration");
@@ -118,11 +118,6 @@ pub(crate) fn program(name: &str) -> Option<PathBuf> {
     let path = env::var_os("PATH").unwrap_or_default();
     let folders = env::split_paths(&path).chain(["/usr/sbin", "/usr/local/sbin"].map(PathBuf::from));
     folders.map(|folder| folder.join(name)).find(|file| file.is_file())
-}
-
-fn free_address() -> SocketAddr {
-    let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
-    listener.local_addr().expect("an address")
 }
 
 fn nginx(address: SocketAddr, to: SocketAddr, workers: usize, folder: &Path, tls: Option<&Tls>) -> String {

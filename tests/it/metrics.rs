@@ -7,8 +7,8 @@ use outpost_proto::keys::metadata::CALL_ID;
 use outpost_tests::{
     Obedient, app,
     authority::{Authority, Kind, wall},
-    cluster::{self, TestCluster, free_address, nodes},
-    relay,
+    cluster::{self, TestCluster, nodes},
+    ports, relay,
     scrape::{Scrape, get, scrape, until},
     store::{self, Whole, v1::FillRequest},
     v1::{
@@ -160,7 +160,7 @@ async fn metrics_port_is_opt_in_and_loopback_unless_allowed() {
 
 #[tokio::test]
 async fn metrics_are_served_before_the_node_has_joined() {
-    let at = free_address();
+    let at = ports::reserve();
     let waiting = Sources::on_free_ports().set("metrics.listen", &at.to_string());
     // Two of the three are never there.
     let waiting = waiting.set("cluster.initial_voters", "[\"node-1\", \"node-2\", \"node-3\"]");

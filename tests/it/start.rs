@@ -19,9 +19,7 @@ use outpost::{
     services,
 };
 use outpost_tests::{
-    Obedient, app,
-    cluster::free_address,
-    relay,
+    Obedient, app, ports, relay,
     scrape::probe,
     v1::{
         Answer, Ask, KindsHandle, RelayHandle,
@@ -695,7 +693,7 @@ async fn handles_of_a_stopped_node_report_unavailable() {
 
 #[tokio::test]
 async fn health_probes_tell_liveness_and_readiness() {
-    let at = free_address();
+    let at = ports::reserve();
     let waiting = Sources::on_free_ports().set("health.listen", &at.to_string());
     // Two of the three are never there.
     let waiting = waiting.set("cluster.initial_voters", "[\"node-1\", \"node-2\", \"node-3\"]");

@@ -22,7 +22,9 @@ use tonic::{Status, transport::Channel};
 
 use crate::{
     authority::{self, Authority, Kind},
+    ports,
     proxy::Proxy,
+    wait::within,
 };
 
 /// The time after which a wait has failed.
@@ -75,7 +77,7 @@ impl Setup {
     /// # Panics
     /// Without a free port.
     pub async fn behind_proxy(self, node: &str) -> (Self, Proxy) {
-        let listen = free_address();
+        let listen = ports::reserve();
         let proxy = Proxy::before(listen).await;
         let advertise = proxy.address.to_string();
         let listens = self.with_of(node, "cluster.listen", &listen.to_string());
@@ -241,7 +243,7 @@ impl TestCluster {
             }
             return;
         };
-        let addresses: Vec<SocketAddr> = names.iter().map(|_| free_address()).collect();
+        let addresses: Vec<SocketAddr> = names.iter().map(|_| ports::reserve()).collect();
         let voters: Vec<String> = names.iter().map(|name| format!("\"{name}\"")).collect();
         let starts = names.iter().zip(&addresses).map(|(name, address)| {
             let sources = self
@@ -249,11 +251,12 @@ impl TestCluster {
                 .set("cluster.listen", &address.to_string())
                 .set("cluster.initial_voters", &format!("[{}]", voters.join(", ")));
             let program = (self.app)(name);
-            async move { program.start(&sources).await }
+            // The panic can't wait for the other nodes, since they wait for this one.
+            async move { program.start(&sources).await.unwrap_or_else(|error| panic!("{name} did not start: {error}")) }
         });
-        let started = join_all(starts.collect::<Vec<_>>()).await;
+        let started = within("the first voters to start", join_all(starts.collect::<Vec<_>>())).await;
         for (name, node) in names.iter().zip(started) {
-            self.put(name, node.unwrap_or_else(|error| panic!("{name} did not start: {error}")));
+            self.put(name, node);
         }
     }
 
@@ -448,16 +451,6 @@ impl TestCluster {
 #[must_use]
 pub fn connection(address: SocketAddr) -> Channel {
     Channel::from_shared(format!("http://{address}")).expect("an address is a URI").connect_lazy()
-}
-
-/// Returns a free address.
-///
-/// # Panics
-/// Without a free port.
-#[must_use]
-pub fn free_address() -> SocketAddr {
-    let listener = std::net::TcpListener::bind("127.0.0.1:0").expect("a free port");
-    listener.local_addr().expect("it is bound")
 }
 
 /// Returns a module of a view.

@@ -15,6 +15,7 @@ pub mod nameserver;
 #[cfg(target_os = "linux")]
 pub mod network;
 pub mod parts;
+pub mod ports;
 pub mod processes;
 pub mod proxy;
 pub mod scrape;

@@ -10,7 +10,7 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     fs::{self, File},
     io,
-    net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener, UdpSocket},
+    net::{IpAddr, Ipv4Addr, SocketAddr},
     path::{Path, PathBuf},
     process::{ExitStatus, Stdio},
     sync::{Arc, Mutex, PoisonError},
@@ -193,7 +193,9 @@ impl Fleet {
     /// When there are no free ports, or the files can't be written.
     #[must_use]
     pub fn of(program: &str, count: usize, settings: &[&str]) -> Self {
-        let here = (0..count).map(|_| (IpAddr::V4(Ipv4Addr::LOCALHOST), free_ports())).collect();
+        let here = (0..count)
+            .map(|_| (IpAddr::V4(Ipv4Addr::LOCALHOST), [(); 3].map(|()| crate::ports::reserve().port())))
+            .collect();
         Self::at(program, here, settings)
     }
 
@@ -622,20 +624,4 @@ fn brief(view: &Cluster) -> String {
         list(&mut { voters }),
         list(&mut { modules }),
     )
-}
-
-/// Returns three free ports. No other node of this test has got them, and they are outside the range from which the
-/// system assigns ports.
-fn free_ports() -> [u16; 3] {
-    static GIVEN: Mutex<BTreeSet<u16>> = Mutex::new(BTreeSet::new());
-    let mut given = GIVEN.lock().unwrap_or_else(PoisonError::into_inner);
-    [(); 3].map(|()| {
-        loop {
-            let port = rand::random_range(10_000..30_000);
-            let here = (Ipv4Addr::LOCALHOST, port);
-            if TcpListener::bind(here).is_ok() && UdpSocket::bind(here).is_ok() && given.insert(port) {
-                return port;
-            }
-        }
-    })
 }
