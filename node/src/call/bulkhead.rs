@@ -88,6 +88,6 @@ impl Crossing {
     /// The call was cut off, the lease is lost, or the module's threads are overloaded.
     pub(crate) fn arrive(&self) -> Result<(), CallError> {
         self.pass.may_answer().map_err(|refusal| refusal.of(self.slot.module(), self.pass.epoch()))?;
-        self.slot.shed(self.sent, self.context.deadline)
+        self.slot.shed(self.sent, Instant::now(), self.context.deadline)
     }
 }

@@ -335,7 +335,7 @@ impl Inside {
         let mut account = Account::open(self.slot.facts(), Origin::Node, true);
         account.went().here();
         if let Some(arrived) = self.arrived
-            && let Err(overloaded) = self.slot.shed(arrived, self.context.deadline)
+            && let Err(overloaded) = self.slot.shed(arrived, account.began(), self.context.deadline)
         {
             return self.answer(Err(overloaded), &mut account);
         }

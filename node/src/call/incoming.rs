@@ -169,8 +169,8 @@ impl IncomingCall {
             }
         };
         // A call that begins here belongs to work that is half done, or to an operator.
-        if self.origin != Origin::Here {
-            self.slot.shed(arrived, context.deadline)?;
+        if self.origin != Origin::Here && context.deadline.is_some() {
+            self.slot.shed(arrived, Instant::now(), context.deadline)?;
         }
         let kept = method.delivery == Delivery::Dedupe;
         delivery::identify(self.request.headers_mut(), kept)?;

@@ -504,15 +504,15 @@ impl Slot {
         CallError::OverBudget { module: self.module().clone(), exceeded }
     }
 
-    /// Checks whether a call should begin that has waited for a thread since `arrived`.
+    /// Checks whether a call should begin that has waited for a thread from `arrived` until `now`.
     ///
     /// # Errors
     /// The threads are overloaded, and the answer would miss the deadline.
-    pub(crate) fn shed(&self, arrived: Instant, deadline: Option<Instant>) -> Result<(), CallError> {
+    #[inline]
+    pub(crate) fn shed(&self, arrived: Instant, now: Instant, deadline: Option<Instant>) -> Result<(), CallError> {
         let (Some(deadline), Some(lag)) = (deadline, &self.module.lag) else { return Ok(()) };
-        let now = Instant::now();
         let waited = lag.get(now).max(now - arrived);
-        if !self.module.shedding.refuses(now, waited, deadline - arrived) {
+        if !self.module.shedding.refuses(now, waited, || deadline - arrived) {
             return Ok(());
         }
         self.module.counts.shed.fetch_add(1, Ordering::Relaxed);

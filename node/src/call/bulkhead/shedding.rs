@@ -23,8 +23,14 @@ pub(crate) struct Shedding(Mutex<Option<(Instant, Instant)>>);
 
 impl Shedding {
     /// Returns whether to refuse a call that has `waited` for a thread, and had `timeout` when it arrived.
-    pub(crate) fn refuses(&self, now: Instant, waited: Duration, timeout: Duration) -> bool {
-        if waited < TARGET.max(timeout / 6) {
+    #[inline]
+    pub(crate) fn refuses(&self, now: Instant, waited: Duration, timeout: impl FnOnce() -> Duration) -> bool {
+        waited >= TARGET && self.refuses_delayed(now, waited, timeout())
+    }
+
+    #[cold]
+    fn refuses_delayed(&self, now: Instant, waited: Duration, timeout: Duration) -> bool {
+        if waited < timeout / 6 {
             return false;
         }
         let mut late = self.0.lock().unwrap_or_else(PoisonError::into_inner);
@@ -46,7 +52,7 @@ mod tests {
         let (mut now, mut in_time, mut refused) = (Duration::ZERO, 0, 0);
         for arrived in arrivals {
             now = now.max(arrived);
-            if shedding.refuses(start + now, now - arrived, 1000 * MS) {
+            if shedding.refuses(start + now, now - arrived, || 1000 * MS) {
                 refused += 1;
             } else {
                 now += 10 * MS;
