@@ -155,6 +155,16 @@ impl History {
         failure.chain(tasks)
     }
 
+    /// Returns a warning for a name in `stopped_tasks` that no supervised task has had on this node.
+    pub(super) fn unknown_task(&self, name: &str) -> Option<String> {
+        let known: Vec<&str> =
+            self.tasks.iter().filter(|(_, task)| !task.rule.is_empty()).map(|(name, _)| *name).collect();
+        (!known.contains(&name)).then(|| {
+            let known = if known.is_empty() { "none".to_owned() } else { known.join(", ") };
+            clip(&format!("`stopped_tasks` names the unknown task `{name}`; the module's supervised tasks: {known}"))
+        })
+    }
+
     /// Describes the method or task that has held shared threads for the longest time, if that was recently.
     pub(super) fn worst_stall(&self, now: Tick) -> Option<String> {
         let recent = self.stalls.iter().filter(|(_, stalled)| now - stalled.last < SHOWN_FOR);

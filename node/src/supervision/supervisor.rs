@@ -1,6 +1,7 @@
 //! Defines [`Supervisor`], which each module has on each node. A supervisor outlives the module's instances.
 
 use std::{
+    collections::BTreeSet,
     sync::{Arc, Mutex, MutexGuard, PoisonError, atomic::Ordering},
     time::Duration,
 };
@@ -29,6 +30,8 @@ pub(crate) struct Terms {
     pub(crate) budget: Budget,
     /// Whether the module may be started anew. A module that would lose its state must ask for that by name (INV-11).
     restarts: bool,
+    /// The tasks that the placement stops in this module by name. A default may name tasks of other modules.
+    named_tasks: Option<BTreeSet<String>>,
     pub(crate) limiter: Option<Arc<Limiter>>,
     pub(crate) executor: Option<Executor>,
 }
@@ -105,7 +108,7 @@ impl Supervisor {
         let restarts = self.class != StateClass::Fixed || own.restart.or(self.registered.restart).is_some();
         let budget = own.or(&spec.default.budget).or(&self.registered);
         let before = self.terms.borrow().clone();
-        if (&before.budget, before.restarts) == (&budget, restarts) {
+        if (&before.budget, before.restarts, &before.named_tasks) == (&budget, restarts, &own.stopped_tasks) {
             return false;
         }
         let size = |number: u64| usize::try_from(number).unwrap_or(usize::MAX);
@@ -129,7 +132,7 @@ impl Supervisor {
                 .ok()
                 .map(|threads| Executor::new(threads, Threads::current())),
         };
-        self.terms.send_replace(Terms { budget, restarts, limiter, executor });
+        self.terms.send_replace(Terms { budget, restarts, named_tasks: own.stopped_tasks, limiter, executor });
         true
     }
 
@@ -302,11 +305,17 @@ impl Supervisor {
 
     /// Returns what other nodes should know of the module, if anything. `hosted` says whether it has an instance here.
     pub(crate) fn trouble(&self, hosted: bool) -> Option<Trouble> {
+        let stopped = self.terms.borrow().named_tasks.clone();
         let (limit, shares, (record, now)) = (self.limit(), self.threads() == 0, self.record());
         let stall =
             record.history.worst_stall(now).filter(|_| shares).map(|stall| format!("{stall}; {}", self.advice()));
+        let misspelt = stopped.iter().flatten().find_map(|name| record.history.unknown_task(name));
         let trouble = Trouble {
-            texts: if hosted { record.history.troubles(now).chain(stall).collect() } else { Vec::new() },
+            texts: if hosted {
+                record.history.troubles(now).chain(stall).chain(misspelt).collect()
+            } else {
+                Vec::new()
+            },
             down: record.down,
             avoid: record.escalation.is_avoided(now).then(|| record.avoided_for.clone()),
             exhausted: hosted && record.escalation.is_exhausted(now, limit),
