@@ -305,6 +305,20 @@ async fn node_with_all_threads_blocked_aborts_to_be_replaced() {
     fleet.until(at, "another owner", LEASE + TAKE_OVER, |view| owner(view, "kinds").is_some_and(|o| o != name)).await;
 }
 
+#[tokio::test]
+#[ignore = "slow"]
+async fn node_with_a_stuck_module_ends_with_code_6_though_the_thread_never_returns() {
+    let mut fleet = Fleet::started(FLEET, 3, &["node.worker_threads=2", "supervision.stuck=2s"]).await;
+    let view = fleet.until(0, "three voters", NEW_VOTERS, |view| view.voters.len() == 3).await;
+    let stuck = fleet.index(owner(&view, "kinds").expect("it is served"));
+    let mut client = KindsClient::new(fleet.node(stuck).channel());
+    let _call =
+        JoinSet::from_iter([async move { client.unary(Ask { deed: Deed::Block.into(), ..Ask::default() }).await }]);
+    let status = fleet.ended(stuck, 3 * START).await;
+    assert_eq!(status.code(), Some(6), "{}", fleet.node(stuck).log());
+    KindsClient::new(fleet.node((stuck + 1) % 3).channel()).unary(Ask::default()).await.unwrap();
+}
+
 // Names and places that are taken
 
 #[tokio::test]
