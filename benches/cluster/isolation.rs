@@ -1,6 +1,6 @@
 //! Measures what a module that computes costs its neighbour, and what a node still answers when it is overloaded.
 
-use std::time::Duration;
+use std::{collections::BTreeSet, time::Duration};
 
 use cpu_time::ThreadTime;
 use futures_util::future::join;
@@ -94,7 +94,7 @@ pub(crate) fn run(plan: &Plan, report: &mut Report) {
 
 async fn neighbour(plan: &Plan, report: &mut Report) {
     let (cores, mut rows) = (std::thread::available_parallelism().map_or(1, usize::from), Vec::new());
-    for threads in [0, cores] {
+    for threads in BTreeSet::from([0, cores - 1, cores]) {
         let (_node, channels) = start(&format!("workers={cores} threads={threads}"), 2).await;
         let small = async || {
             let client = KindsClient::new(channels[0].clone());
@@ -118,7 +118,7 @@ async fn neighbour(plan: &Plan, report: &mut Report) {
         ]);
     }
     let columns = ["the module that computes", "p99 us alone", "beside it", "times as long", "cores that it gets"];
-    report.table("1,000 small calls a second, beside a module that computes on all cores", &columns, rows);
+    report.table("1,000 small calls a second, beside a module that computes on all its threads", &columns, rows);
 }
 
 async fn overload(plan: &Plan, report: &mut Report) {
