@@ -10,5 +10,7 @@ cp -r "$root"/examples/hello/{build.rs,proto,src} "$root/Cargo.lock" "$project"
 sed -E "s#^(outpost) = .*#\1 = { path = \"$root/node\" }#; s#^(outpost-build) = .*#\1 = { path = \"$root/proto/codegen\" }#" \
   "$root/tests/outside/Cargo.toml" >"$project/Cargo.toml"
 cd "$project"
+# Nobody debugs this program, or builds it twice.
+export CARGO_PROFILE_DEV_DEBUG=false CARGO_INCREMENTAL=0
 CARGO_TARGET_DIR=${CARGO_TARGET_DIR:-$root/target} cargo build --quiet
 echo "the README's project builds outside of this workspace"

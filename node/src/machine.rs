@@ -10,6 +10,7 @@ pub(crate) mod disk;
 mod lag;
 pub(crate) mod lease;
 pub(crate) mod net;
+mod opaque;
 pub(crate) mod probes;
 mod relocation;
 #[cfg(feature = "simulation")]
@@ -24,6 +25,7 @@ pub(crate) use connection_task::{ConnectionTask, PollLoop, StreamExecutor, Yield
 pub(crate) use lag::{Lag, requeue};
 pub(crate) use lease::LeaseEnd;
 pub(crate) use net::{TcpListener, TcpSocket, TcpStream, UdpTransport};
+pub(crate) use opaque::Opaque;
 pub(crate) use relocation::{MovableStream, Relocation, Runtimes};
 pub(crate) use threads::Threads;
 pub(crate) use write_coalescing::CoalescedWrites;

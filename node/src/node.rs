@@ -155,18 +155,18 @@ impl Node {
         let followed = followed.chain(seal.as_ref().map(GossipKeys::follows)).chain(admission.follows());
         let followed: Vec<_> = followed.chain(callers.follows()).collect();
         let mut tasks = JoinSet::new();
-        tasks.spawn(security::follow(followed.clone()));
+        tasks.spawn(security::follow(followed.clone()).boxed());
         // Probes are answered from the start, too: a node that waits for its cluster is alive.
         let phase = watch::Sender::new(Phase::Joining);
         let health_address = health_listen.as_ref().and_then(|listener| listener.local_addr().ok());
         if let Some(listener) = health_listen {
-            tasks.spawn(health::serve(listener, phase.subscribe()));
+            tasks.spawn(health::serve(listener, phase.subscribe()).boxed());
         }
         let trusted = (trust.clone(), seal.clone(), followed.clone());
         let telemetry = Arc::new(Telemetry::new(Arc::clone(&facts), callers.clone(), trusted, tls.clone()));
         let metrics_address = metrics_listen.as_ref().and_then(|listener| listener.local_addr().ok());
         if let Some(listener) = metrics_listen {
-            tasks.spawn(metrics::serve(listener, Arc::clone(&telemetry)));
+            tasks.spawn(metrics::serve(listener, Arc::clone(&telemetry)).boxed());
         }
 
         let joining = cluster::Joining {
@@ -246,8 +246,8 @@ impl Node {
             settings: settings.supervision.clone(),
             evacuation: settings.cluster.abort_when_stuck.then_some(evacuation),
         };
-        tasks.spawn(monitor.run());
-        tasks.spawn(monitor::announce(cluster.view(), noticed));
+        tasks.spawn(monitor.run().boxed());
+        tasks.spawn(monitor::announce(cluster.view(), noticed).boxed());
         if cluster.is_alone() {
             // A lone node has no other place for a module that does not start, so the node does not start either.
             let starting = async {
@@ -264,7 +264,7 @@ impl Node {
             }
         }
         let (orders, received) = mpsc::channel(4);
-        tasks.spawn_on(driver.run(received), workers.handle());
+        tasks.spawn_on(driver.run(received).boxed(), workers.handle());
 
         let served = Arc::new(with_reflection(&table, &reflection, &settings)?);
         for slot in served.slots() {
@@ -295,15 +295,15 @@ impl Node {
             connections: Arc::clone(&ingress.connections),
             drain,
         };
-        tasks.spawn(cluster.announce(serving));
+        tasks.spawn(cluster.announce(serving).boxed());
         let mut voters = Box::pin(cluster.enough_voters(settings.cluster.max_voters));
         if (&mut voters).now_or_never().is_some() {
             phase.send_replace(Phase::Serving);
         } else {
             phase.send_replace(Phase::AwaitsVoters);
-            tasks.spawn(follow_voters(voters, phase.clone()));
+            tasks.spawn(follow_voters(voters, phase.clone()).boxed());
         }
-        tasks.spawn(follow_loss(cluster.lost(), phase.clone()));
+        tasks.spawn(follow_loss(cluster.lost(), phase.clone()).boxed());
         Ok(Self {
             phase,
             health_address,

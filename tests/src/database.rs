@@ -94,7 +94,7 @@ impl Database {
         let service = DatabaseServer::new(Service(Arc::clone(&kept)));
         let mut server = JoinSet::new();
         server.spawn(async move {
-            let served = Server::builder().add_service(service).serve_with_incoming(TcpListenerStream::new(listener));
+            let served = Server::builder().serve_with_incoming(service, TcpListenerStream::new(listener));
             served.await.expect("the database serves");
         });
         Self { address, kept, _server: server }

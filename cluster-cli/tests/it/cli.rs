@@ -13,6 +13,7 @@ use tokio::{
     time::Instant,
 };
 use tokio_stream::wrappers::TcpListenerStream;
+use tower::Service as _;
 
 struct Shop {
     node: Node,
@@ -197,9 +198,9 @@ async fn server_without_reflection_is_reported() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap().to_string();
     let (_, health) = tonic_health::server::health_reporter();
-    let server = tonic::transport::Server::builder().add_service(health);
+    let server = tonic::transport::Server::builder();
     let mut tasks = JoinSet::new();
-    tasks.spawn(server.serve_with_incoming(TcpListenerStream::new(listener)));
+    tasks.spawn(server.serve_with_incoming(health, TcpListenerStream::new(listener)));
     let err = ran(outpost(&["call", "--address", &address]).spawn().unwrap()).await.failed(1);
     assert!(err.contains("has no server reflection"), "{err}");
 }
@@ -213,9 +214,16 @@ async fn call_works_with_v1alpha_reflection() {
         .build_v1alpha()
         .unwrap();
     let (_, health) = tonic_health::server::health_reporter();
-    let server = tonic::transport::Server::builder().add_service(reflection).add_service(health);
+    let both = tower::service_fn(move |request: http::Request<tonic::body::Body>| {
+        if request.uri().path().contains(".Health/") {
+            health.clone().call(request)
+        } else {
+            reflection.clone().call(request)
+        }
+    });
+    let server = tonic::transport::Server::builder();
     let mut tasks = JoinSet::new();
-    tasks.spawn(server.serve_with_incoming(TcpListenerStream::new(listener)));
+    tasks.spawn(server.serve_with_incoming(both, TcpListenerStream::new(listener)));
     let args = ["call", "Health/Check", "--address", &address.to_string()];
     let answer = ran(outpost(&args).spawn().unwrap()).await.ok();
     assert_eq!(answer, "{\n  \"status\": \"SERVING\"\n}\n");

@@ -56,9 +56,9 @@ impl Fake {
             asked: fake.asked.clone(),
             hang_up: fake.hang_up.clone(),
         };
-        let server = tonic::transport::Server::builder().add_service(AdminServer::new(service));
+        let server = tonic::transport::Server::builder();
         fake._server.lock().unwrap().spawn(async move {
-            server.serve_with_incoming(TcpListenerStream::new(listener)).await.unwrap();
+            server.serve_with_incoming(AdminServer::new(service), TcpListenerStream::new(listener)).await.unwrap();
         });
         fake
     }

@@ -52,7 +52,7 @@ use tonic_prost::ProstDecoder;
 use super::slot;
 use crate::{
     machine::{
-        CoalescedWrites, ConnectionTask, PollLoop, StreamExecutor, YieldOnce,
+        CoalescedWrites, ConnectionTask, Opaque, PollLoop, StreamExecutor, YieldOnce,
         probes::{self, Rule},
     },
     security::{NodeTls, Passes, Until},
@@ -102,7 +102,7 @@ type Sender = http2::SendRequest<Body>;
 pub(crate) struct Link {
     pub(crate) node: NodeId,
     pub(crate) address: SocketAddr,
-    streams: Kept<Sender>,
+    streams: Opaque<Kept<Sender>>,
     /// The client of the shared stream; `None` if the node's version does not know that stream.
     carrier: Kept<Option<MuxClient>>,
     in_flight: AtomicUsize,
@@ -113,7 +113,7 @@ pub(crate) struct Link {
     /// The time of the last bytes from the node, in milliseconds since the link was made. Answers to probes count, too.
     heard: Arc<AtomicU64>,
     made: Instant,
-    trust: NodeTls,
+    trust: Opaque<NodeTls>,
     /// The node and its cluster, as requests name them.
     authority: Authority,
 }
@@ -160,14 +160,14 @@ impl Link {
             authority: cluster_check::authority(&node, cluster),
             node,
             address,
-            streams: Kept::new(),
+            streams: Opaque::new(Kept::new()),
             carrier: Kept::new(),
             in_flight: AtomicUsize::new(0),
             latency: AtomicU32::new(0),
             answered: AtomicU64::new(0),
             heard: Arc::default(),
             made: Instant::now(),
-            trust,
+            trust: Opaque::new(trust),
         })
     }
 
@@ -749,7 +749,7 @@ impl Links {
             return Arc::clone(link);
         }
         let link = Link::new(node.clone(), address, self.trust.clone(), &self.cluster);
-        let task = tasks.spawn(Arc::clone(&link).keep_connected());
+        let task = tasks.spawn(Arc::clone(&link).keep_connected().boxed());
         if let Some(before) = links.insert(node.clone(), (Arc::clone(&link), task)) {
             close(&before);
         }

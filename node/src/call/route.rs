@@ -271,8 +271,7 @@ impl Call<'_> {
         Res: Send + Sync + 'static,
         C: Codec<Encode = Req, Decode = Res> + Send + 'static,
     {
-        // Boxed, so that direct calls do not carry its size.
-        Box::pin(self.over_wire(request, None, |grpc, request| one_message(grpc, request, self.path, codec)))
+        self.unary_by(self.way(), request, codec)
     }
 
     /// Makes the call as [`Call::unary`] does, for messages of prost. A call to a module on another node takes the
@@ -317,7 +316,7 @@ impl Call<'_> {
                     account.forget();
                     return self.unary(request, codec).await;
                 }
-                Ok(fast_path::Tried::Other(answer)) => self.read(answer, request, codec).await,
+                Ok(fast_path::Tried::Other(answer)) => self.unary_by(Way::Answered(Some(answer)), request, codec).await,
                 Err(status) => Err(status),
             };
             account.close(answer.as_ref().map_or_else(Status::code, |_| Code::Ok));
@@ -325,10 +324,10 @@ impl Call<'_> {
         })
     }
 
-    /// Reads an answer that has arrived, through a tonic client.
-    fn read<'c, Req, Res, C>(
+    /// Makes a unary call through a tonic client. The future is boxed, so that direct calls do not carry its size.
+    fn unary_by<'c, Req, Res, C>(
         &'c self,
-        answer: slot::Response,
+        way: Way,
         request: Request<Req>,
         codec: C,
     ) -> BoxFuture<'c, Result<Response<Res>, Status>>
@@ -337,7 +336,6 @@ impl Call<'_> {
         Res: Send + Sync + 'static,
         C: Codec<Encode = Req, Decode = Res> + Send + 'static,
     {
-        let way = Way::Answered(Some(answer));
         Box::pin(self.by(way, request, None, |grpc, request| one_message(grpc, request, self.path, codec)))
     }
 
@@ -360,11 +358,14 @@ impl Call<'_> {
     where
         F: Future<Output = Result<Response<T>, Status>>,
     {
-        let way = match &**self.target {
+        self.by(self.way(), request, ended, call).await
+    }
+
+    fn way(&self) -> Way {
+        match &**self.target {
             Target::Remote(remote) => Way::Remote(remote.clone()),
             _ => Way::Local(Arc::clone(self.slot)),
-        };
-        self.by(way, request, ended, call).await
+        }
     }
 
     async fn by<Req, T, F>(

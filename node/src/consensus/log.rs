@@ -44,6 +44,7 @@ use std::{
     time::Duration,
 };
 
+use futures_util::FutureExt as _;
 use openraft::{
     Config, Raft, ServerState, SnapshotPolicy,
     error::{ClientWriteError, RaftError},
@@ -63,7 +64,7 @@ use tracing::{debug, error, info, warn};
 use wire::{consensus_server::ConsensusServer, placement_server::PlacementServer};
 
 use crate::{
-    machine::{clock, disk},
+    machine::{Opaque, clock, disk},
     membership::{Identity, Members},
     placement::{AssignmentChange, Command, Outcome, Proposal, State},
     security::{Datagrams, NodeTls},
@@ -260,7 +261,7 @@ pub(crate) enum RenewError {
 /// answering, but keeps its file for as long as another node keeps a connection.
 #[derive(Debug, Clone)]
 pub(crate) struct Log {
-    inner: Arc<Inner>,
+    inner: Opaque<Inner>,
 }
 
 #[derive(Debug)]
@@ -292,7 +293,7 @@ pub(crate) struct Shared {
     bound: AsyncMutex<Option<String>>,
     peers: Arc<Peers>,
     network: Network,
-    raft: Raft<Types>,
+    raft: Opaque<Raft<Types>>,
     /// The id of the cluster, as messages name it; empty before it is known.
     cluster: watch::Sender<String>,
     recent: Arc<Recent>,
@@ -412,20 +413,20 @@ impl Log {
             store,
             peers,
             network,
-            raft,
+            raft: Opaque::new(raft),
             cluster,
             recent,
             states,
         });
         let mut tasks = JoinSet::new();
         let stop = &shared.stop;
-        tasks.spawn(until(stop.clone(), lead(shared.clone())));
-        tasks.spawn(until(stop.clone(), bootstrap::run(shared.clone())));
-        tasks.spawn(until(stop.clone(), follow::run(shared.clone())));
-        tasks.spawn(until(stop.clone(), autopilot::run(shared.clone())));
-        tasks.spawn(until(stop.clone(), lost_log::run(shared.clone())));
+        tasks.spawn(until(stop.clone(), lead(shared.clone())).boxed());
+        tasks.spawn(until(stop.clone(), bootstrap::run(shared.clone())).boxed());
+        tasks.spawn(until(stop.clone(), follow::run(shared.clone())).boxed());
+        tasks.spawn(until(stop.clone(), autopilot::run(shared.clone())).boxed());
+        tasks.spawn(until(stop.clone(), lost_log::run(shared.clone())).boxed());
         let (tasks, changed) = (AsyncMutex::new(tasks), Default::default());
-        Ok(Self { inner: Arc::new(Inner { shared, tasks, changed }) })
+        Ok(Self { inner: Opaque::new(Inner { shared, tasks, changed }) })
     }
 
     /// Returns the two services that other nodes call, for the cluster listener.

@@ -10,7 +10,9 @@ use tokio::task::JoinError;
 /// The work goes on after the future is dropped.
 #[cfg(not(feature = "simulation"))]
 pub(crate) async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, JoinError> {
-    tokio::task::spawn_blocking(work).await
+    // The types are erased, so that tokio's task is compiled once and not for each caller.
+    let work: Box<dyn FnOnce() -> Box<dyn std::any::Any + Send> + Send> = Box::new(|| Box::new(work()));
+    Ok(*tokio::task::spawn_blocking(work).await?.downcast().expect("the work returns its own type"))
 }
 
 /// Runs the work on the simulation's only thread, then waits for the simulated time of the disk.

@@ -1,25 +1,27 @@
 //! Provides threads beside the shared workers: for the node's control plane, and for modules that compute.
 
-use std::{future::poll_fn, io, pin::pin, sync::Arc, time::Duration};
+use std::{future::poll_fn, io, pin::pin, time::Duration};
 
 use tokio::runtime::{Handle, Runtime};
+
+use super::Opaque;
 
 /// The number of control threads. A long answer to an operator takes one of them, and leaves the other to the lease.
 const CONTROL_THREADS: usize = 2;
 
 /// A tokio runtime. The runtime ends with its last clone, and does not wait for tasks that block. Cheap to clone.
 #[derive(Debug, Clone)]
-pub(crate) struct Threads {
-    handle: Handle,
-    _owned: Arc<Owned>,
-}
+pub(crate) struct Threads(Opaque<Inner>);
 
 #[derive(Debug)]
-struct Owned(Option<Runtime>);
+struct Inner {
+    handle: Handle,
+    owned: Option<Runtime>,
+}
 
-impl Drop for Owned {
+impl Drop for Inner {
     fn drop(&mut self) {
-        if let Some(runtime) = self.0.take() {
+        if let Some(runtime) = self.owned.take() {
             runtime.shutdown_background();
         }
     }
@@ -32,7 +34,7 @@ impl Threads {
     }
 
     fn borrowed(handle: Handle) -> Self {
-        Self { handle, _owned: Arc::new(Owned(None)) }
+        Self(Opaque::new(Inner { handle, owned: None }))
     }
 
     /// Starts the threads for consensus, leases, gossip, probes and operators. No code of a module runs on them.
@@ -67,23 +69,23 @@ impl Threads {
         // tokio panics if the system refuses a thread.
         let runtime =
             std::panic::catch_unwind(build).map_err(|_| io::Error::other("the system has no more threads"))??;
-        Ok(Self { handle: runtime.handle().clone(), _owned: Arc::new(Owned(Some(runtime))) })
+        Ok(Self(Opaque::new(Inner { handle: runtime.handle().clone(), owned: Some(runtime) })))
     }
 
     pub(crate) fn handle(&self) -> &Handle {
-        &self.handle
+        &self.0.handle
     }
 
     /// Returns the time that each worker has worked; `None` for one that sleeps. The time stands still during a poll.
     pub(crate) fn worked(&self) -> Vec<Option<Duration>> {
-        let metrics = self.handle.metrics();
+        let metrics = self.0.handle.metrics();
         let is_awake = |worker| metrics.worker_park_unpark_count(worker).is_multiple_of(2);
         (0..metrics.num_workers()).map(|it| is_awake(it).then(|| metrics.worker_total_busy_duration(it))).collect()
     }
 
     /// Runs `body` on the calling thread. The tasks, timers and sockets that `body` creates belong to these threads.
     pub(crate) fn enter<T>(&self, body: impl FnOnce() -> T) -> T {
-        let _entered = self.handle.enter();
+        let _entered = self.0.handle.enter();
         body()
     }
 

@@ -118,7 +118,7 @@ impl Transport for Sealed {
             told: Instant::now(),
         };
         let mut tasks = JoinSet::new();
-        tasks.spawn(pump.run());
+        tasks.spawn(pump.run().boxed());
         let sealer = Sealer::new(&self.cluster, self.own, rand::random());
         let (seal, buffer) = (self.seal.clone(), vec![0; MAX_SIZE]);
         Ok(Box::new(Sending { seal, sealer, network, inner, side, buffer, received, _pump: tasks }))

@@ -13,7 +13,7 @@
 use std::{sync::Arc, time::Duration};
 
 use bytes::{Bytes, BytesMut};
-use futures_util::TryStreamExt as _;
+use futures_util::{FutureExt as _, TryStreamExt as _};
 use object_store::{ObjectStore, ObjectStoreExt as _, PutPayload, memory::InMemory, path::Path};
 use outpost_proto::{id::ModuleName, text::with_causes};
 use tokio::{
@@ -191,7 +191,7 @@ impl Checkpoints {
         let hooks = Arc::clone(&state.hooks);
         // The task ends with this future.
         let mut writing = JoinSet::new();
-        writing.spawn(async move { hooks.snapshot(&mut writer).await });
+        writing.spawn(async move { hooks.snapshot(&mut writer).await }.boxed());
         let mut written = Vec::new();
         while let Some(chunk) = chunks.recv().await {
             written.push(chunk);

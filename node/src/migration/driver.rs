@@ -467,7 +467,7 @@ impl Driver {
 
     fn begin(&mut self, module: ModuleName, id: InstanceId) {
         let built = self.build(&module);
-        let start = self.jobs.spawn(built.map(move |built| Done::Started { module, id, built }));
+        let start = self.jobs.spawn(built.map(move |built| Done::Started { module, id, built }).boxed());
         self.doing.entry(id).or_default().push(start);
     }
 

@@ -27,6 +27,7 @@ use std::{
 };
 
 use bytes::Bytes;
+use futures_util::FutureExt as _;
 use outpost_proto::{
     cluster::v1::{
         Copied, Section, SectionEnd, TransferBegin, TransferRequest, TransferResponse, Whole, Yours,
@@ -561,15 +562,15 @@ impl StateReceiver {
         match section {
             Section::Base | Section::State => {
                 let hooks = hooks.ok_or_else(no_state)?;
-                reading.spawn(async move { hooks.restore(&mut reader).await })
+                reading.spawn(async move { hooks.restore(&mut reader).await }.boxed())
             }
             Section::Changes => {
                 let hooks = hooks.ok_or_else(no_state)?;
-                reading.spawn(async move { hooks.apply(&mut reader).await })
+                reading.spawn(async move { hooks.apply(&mut reader).await }.boxed())
             }
             Section::Replies => {
                 let replies = Arc::clone(&self.replies);
-                reading.spawn(async move { Ok(replies.decode(&reader.rest().await?)?) })
+                reading.spawn(async move { Ok(replies.decode(&reader.rest().await?)?) }.boxed())
             }
             Section::Unspecified => {
                 return Err(refused("the source sent a section that this node does not know"));
@@ -637,9 +638,9 @@ mod tests {
         let (_cluster, cluster) = watch::channel("c".to_owned());
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
         let address = listener.local_addr().unwrap();
-        let server = Server::builder().add_service(HandoffServer::new(Source::new(offers, cluster)));
+        let service = HandoffServer::new(Source::new(offers, cluster));
         let mut serving = JoinSet::new();
-        serving.spawn(server.serve_with_incoming(TcpListenerStream::new(listener)));
+        serving.spawn(Server::builder().serve_with_incoming(service, TcpListenerStream::new(listener)));
 
         let (events, mut told) = mpsc::channel(4);
         let taking = StateReceiver {

@@ -11,6 +11,7 @@ use std::{
     time::Duration,
 };
 
+use futures_util::FutureExt as _;
 use outpost_proto::{
     cluster::v1::handoff_server::HandoffServer,
     id::{Epoch, Incarnation, ModuleName, NodeId, Timestamp},
@@ -314,7 +315,7 @@ impl Cluster {
             forget_after: cluster.forget_after.get(),
             settled: settled_tx,
         };
-        tasks.spawn(leader.run());
+        tasks.spawn(leader.run().boxed());
         let id = joined(&log).await?;
         if let Err(error) = membership.set_cluster(&id) {
             tracing::warn!(%error, "can't publish this node's cluster by gossip");
@@ -327,7 +328,7 @@ impl Cluster {
         if let Some(dir) = node.data_dir.clone() {
             let known =
                 known_addresses::keep(dir.clone(), me.node.clone(), remembered, log.state(), membership.members());
-            tasks.spawn(known);
+            tasks.spawn(known.boxed());
             match disk::blocking(move || identity::registered(&dir, &start)).await {
                 Ok(Ok(())) => {}
                 Ok(Err(error)) => tracing::warn!(%error, "this start is not noted in the data directory"),
@@ -338,7 +339,7 @@ impl Cluster {
         let (held_tx, lease) = watch::channel(None);
         let (superseded_tx, superseded) = watch::channel(None);
         let lease_end = Arc::new(LeaseEnd::default());
-        tasks.spawn(watchdog::watch(Arc::clone(&lease_end)));
+        tasks.spawn(watchdog::watch(Arc::clone(&lease_end)).boxed());
         let (kept, term, end) = (log.clone(), cluster.lease.get(), Arc::clone(&lease_end));
         tasks.spawn(async move {
             let generation = lease_renewal::keep(kept, term, held_tx, end, obeyed).await;

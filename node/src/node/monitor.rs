@@ -2,6 +2,7 @@
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
+use futures_util::FutureExt as _;
 use outpost_proto::{id::ModuleName, text::names};
 use tokio::{
     sync::{mpsc, watch},
@@ -56,7 +57,7 @@ impl Monitor {
             let probed = self.lag.begin();
             if probed {
                 let lag = Arc::clone(&self.lag);
-                jobs.spawn_on(async move { lag.probe().await }, self.workers.handle());
+                jobs.spawn_on(async move { lag.probe().await }.boxed(), self.workers.handle());
             }
             let mut holds = marks::sample(sample, |site| modules.contains_key(&site));
             let shares = |site: Site| modules[&site.module()].threads() == 0;

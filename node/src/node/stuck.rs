@@ -6,6 +6,7 @@
 
 use std::{sync::Arc, time::Duration};
 
+use futures_util::FutureExt as _;
 use outpost_proto::id::{Incarnation, ModuleName, NodeId};
 use tokio::{sync::watch, task::JoinSet, time::sleep};
 use tokio_util::sync::CancellationToken;
@@ -41,7 +42,7 @@ impl Evacuation {
         let has_leader = self.view.log.leadership().borrow().leader.is_some();
         if !counts.is_fenced() && has_leader && self.successor(&self.state(), module).is_some() {
             counts.fence();
-            jobs.spawn(self.clone().run(module.clone()));
+            jobs.spawn(self.clone().run(module.clone()).boxed());
         }
         counts.is_fenced()
     }

@@ -6,6 +6,7 @@
 use std::{collections::VecDeque, convert::Infallible, time::Duration};
 
 use bytes::Bytes;
+use futures_util::FutureExt as _;
 use http::{HeaderValue, Request, Response, StatusCode, header, request::Parts};
 use http_body_util::Full;
 use hyper::{body::Incoming, server::conn::http1, service::service_fn};
@@ -76,6 +77,6 @@ where
         while oldest.len() >= MAX_CONNECTIONS {
             oldest.pop_front().inspect(AbortHandle::abort);
         }
-        oldest.push_back(open.spawn(async move { drop(served.await) }));
+        oldest.push_back(open.spawn(async move { drop(served.await) }.boxed()));
     }
 }

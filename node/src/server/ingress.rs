@@ -24,6 +24,7 @@ use std::{
     time::Duration,
 };
 
+use futures_util::FutureExt as _;
 use tokio::{task::JoinSet, time::Instant};
 use tokio_util::sync::CancellationToken;
 
@@ -81,7 +82,7 @@ impl Server {
         };
         let mut running = JoinSet::new();
         let most = settings.max_connections;
-        running.spawn(accept(listener, connection, most, Arc::clone(&connections), stopping.clone()));
+        running.spawn(accept(listener, connection, most, Arc::clone(&connections), stopping.clone()).boxed());
         Self { address, connections, moved, front, stopping, cut, running }
     }
 
@@ -138,7 +139,7 @@ async fn accept(
     let mut refusals = Seldom::default();
     let mut admit = |open: &mut JoinSet<()>, stream: TcpStream| {
         if open.len() < most {
-            open.spawn(connection.clone().serve(stream));
+            open.spawn(connection.clone().serve(stream).boxed());
             return;
         }
         // The connection is closed, not left in the backlog, so that the client learns at once that it should go

@@ -19,6 +19,7 @@ use tokio::{
 use tokio_stream::wrappers::TcpListenerStream;
 use tokio_util::sync::CancellationToken;
 use tonic::transport::Server;
+use tower::Service as _;
 
 use super::*;
 use crate::{
@@ -161,11 +162,11 @@ impl<'a> Setup<'a> {
         gossip.change(|members| drop(members.insert(node.clone(), member)));
         let stop = CancellationToken::new();
         let mut tasks = JoinSet::new();
-        let (consensus, placement) = log.services();
-        let server = Server::builder()
-            .add_service(consensus)
-            .add_service(placement)
-            .serve_with_incoming(TcpListenerStream::new(listener));
+        let (mut consensus, mut placement) = log.services();
+        let both = tower::service_fn(move |request: http::Request<tonic::body::Body>| {
+            if request.uri().path().contains(".Consensus/") { consensus.call(request) } else { placement.call(request) }
+        });
+        let server = Server::builder().serve_with_incoming(both, TcpListenerStream::new(listener));
         tasks.spawn(until(stop.clone(), async move { drop(server.await) }));
         let (mut cluster, told, me) = (log.cluster(), gossip.clone(), node.clone());
         tasks.spawn(until(stop.clone(), async move {

@@ -5,6 +5,7 @@ use std::{
     sync::{Arc, atomic::Ordering},
 };
 
+use futures_util::FutureExt as _;
 use outpost_proto::{
     id::{Epoch, Incarnation, ModuleName},
     text::with_causes,
@@ -144,7 +145,7 @@ impl Driver {
                     ownership,
                     every,
                 );
-                instance.checkpoints = Some(AbortOnDropHandle::new(Handle::current().spawn(keep)));
+                instance.checkpoints = Some(AbortOnDropHandle::new(Handle::current().spawn(keep.boxed())));
             }
         }
         self.slots(module).iter().for_each(|slot| slot.opened());
@@ -236,7 +237,7 @@ impl Driver {
         if let Some(runnable) = self.modules.get(&module) {
             runnable.supervisor.module_left();
         }
-        self.retiring.spawn(instance.end(limit, grace));
+        self.retiring.spawn(instance.end(limit, grace).boxed());
     }
 
     /// Offers the modules that move away from this node to their targets. Also tells every gate which modules, of any node,
