@@ -97,8 +97,8 @@ fn main() {
     while let Some(word) = words.next() {
         match word.as_str() {
             "--bench" => {}
-            "--plots" => plots = Some(PathBuf::from(words.next().expect("--plots takes a folder"))),
-            "--json" => json = Some(PathBuf::from(words.next().expect("--json takes a file"))),
+            "--plots" => plots = Some(PathBuf::from(words.next().unwrap_or_else(|| misuse("--plots takes a folder")))),
+            "--json" => json = Some(PathBuf::from(words.next().unwrap_or_else(|| misuse("--json takes a file")))),
             "--rounds" => plan.rounds = number(words.next()),
             "--seconds" => plan.time = Duration::from_secs(number(words.next())),
             "--connections" => plan.connections = number(words.next()),
@@ -117,11 +117,12 @@ fn main() {
             "--moves" => plan.moves = number(words.next()),
             "--load" => {
                 let load = words.next().unwrap_or_default();
-                let (bytes, in_flight) = load.split_once('x').expect("--load takes BYTESxCALLS: 100x64");
+                let (bytes, in_flight) =
+                    load.split_once('x').unwrap_or_else(|| misuse("--load takes BYTESxCALLS: 100x64"));
                 plan.loads.push((number(Some(bytes.to_owned())), number(Some(in_flight.to_owned()))));
             }
             size if size.parse::<usize>().is_ok() => sizes.push(number(Some(word))),
-            _ => panic!("`{word}` is no part of this: {}", PARTS.map(|(part, _)| part).join(", ")),
+            _ => misuse(&format!("`{word}` is unknown")),
         }
     }
     if plan.loads.is_empty() {
@@ -199,7 +200,14 @@ fn help() {
 }
 
 fn number<T: FromStr>(word: Option<String>) -> T {
-    word.and_then(|word| word.parse().ok()).expect("a number")
+    let word = word.unwrap_or_default();
+    word.parse().unwrap_or_else(|_| misuse(&format!("`{word}` is not a whole number")))
+}
+
+/// Ends the program because of a wrong command line.
+fn misuse(problem: &str) -> ! {
+    eprintln!("error: {problem}; --help lists the parts and options");
+    std::process::exit(2)
 }
 
 /// Describes the machine that the numbers depend on.
