@@ -18,11 +18,12 @@ use std::{
     hint::black_box,
     io::ErrorKind,
     path::Path,
+    pin::pin,
     process::{Command, ExitCode},
     sync::Arc,
+    task::{Context, Poll, Waker},
 };
 
-use futures_util::FutureExt as _;
 use outpost::{
     Sources,
     measure::{Frames, Host, LeasedGate, Policed, Routes},
@@ -306,7 +307,11 @@ impl Baseline {
 fn call<F: Future<Output = Result<Response<Answer>, Status>>>(times: u32, call: impl Fn(Ask) -> F) {
     let mut ask = ask(BYTES);
     for _ in 0..times {
-        let answer = call(std::mem::take(&mut ask)).now_or_never().expect("an echo does not wait");
+        // The future is polled in place, as `await` does. `now_or_never` copies it unless the compiler inlines that method.
+        let Poll::Ready(answer) = pin!(call(std::mem::take(&mut ask))).poll(&mut Context::from_waker(Waker::noop()))
+        else {
+            panic!("an echo does not wait")
+        };
         ask.payload = black_box(answer).expect("an echo does not fail").into_inner().payload;
     }
 }
