@@ -6,6 +6,7 @@ mod compat;
 mod dev;
 mod look;
 mod moving;
+mod shards;
 mod trust;
 
 use std::{path::PathBuf, time::Duration};
@@ -23,6 +24,7 @@ pub(crate) use look::{
     WhereArgs, WhyArgs,
 };
 pub(crate) use moving::{DrainArgs, MoveArgs, MovesArgs};
+pub(crate) use shards::{RemindersArgs, SplitArgs, TopArgs};
 pub(crate) use trust::{
     CaInitArgs, CaIssueArgs, CaRevokeArgs, CaVerb, ContextSetArgs, ContextVerb, KeyringVerb, TokenGenerateArgs,
     TokenVerb,
@@ -72,6 +74,12 @@ pub(crate) enum Verb {
     /// Shows the modules and tasks of each node, with their restarts and last errors.
     #[command(after_help = look::TREE_EXAMPLES)]
     Tree(TreeArgs),
+    /// Shows the busiest shards and keys of a module.
+    #[command(after_help = shards::TOP_EXAMPLES)]
+    Top(TopArgs),
+    /// Lists the next reminders of a module's entities.
+    #[command(after_help = shards::REMINDERS_EXAMPLES)]
+    Reminders(RemindersArgs),
     /// Prints what happened in the cluster.
     #[command(after_help = look::EVENTS_EXAMPLES)]
     Events(EventsArgs),
@@ -98,6 +106,11 @@ pub(crate) enum Verb {
     /// Lists the moves that are under way.
     #[command(after_help = moving::MOVES_EXAMPLES)]
     Moves(MovesArgs),
+    /// Splits a module or a shard into shards, with its state and while it serves.
+    ///
+    /// A split can't be undone. After the first one, the cluster refuses versions that lack shards or this module's keys.
+    #[command(after_help = with_codes(shards::SPLIT_EXAMPLES))]
+    Split(SplitArgs),
     /// Sets on how many nodes a replicated module runs.
     #[command(after_help = with_codes(change::SCALE_EXAMPLES))]
     Scale(ScaleArgs),

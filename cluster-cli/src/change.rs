@@ -6,6 +6,7 @@ pub(crate) mod drain;
 pub(crate) mod node;
 pub(crate) mod relocate;
 pub(crate) mod rule;
+pub(crate) mod split;
 pub(crate) mod voters;
 
 use std::{env, time::Duration};

@@ -7,6 +7,8 @@ pub(crate) mod hosts;
 pub(crate) mod modules;
 pub(crate) mod moves;
 pub(crate) mod nodes;
+pub(crate) mod reminders;
 pub(crate) mod status;
+pub(crate) mod top;
 pub(crate) mod tree;
 pub(crate) mod why;

@@ -1,6 +1,9 @@
 //! Finds what a name refers to: services and methods of a server, modules and nodes of a cluster.
 
-use outpost_proto::admin::v1::{Cluster, ClusterModule, ClusterNode};
+use outpost_proto::{
+    admin::v1::{Cluster, ClusterModule, ClusterNode},
+    shard::abbreviate,
+};
 
 /// An unknown name.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -15,10 +18,20 @@ pub(crate) enum BadName {
     NotInCluster { what: &'static str, name: String, near: Vec<String>, names: Vec<String> },
 }
 
-/// Returns the module with this name.
+/// Returns the module or the shard with this name.
 pub(crate) fn module<'a>(cluster: &'a Cluster, name: &str) -> Result<&'a ClusterModule, BadName> {
-    let found = cluster.modules.iter().find(|module| module.name == name);
-    found.ok_or_else(|| not_in_cluster("module", name, cluster.modules.iter().map(|module| &module.name)))
+    cluster.module(name).ok_or_else(|| match name.split_once('/').and_then(|(module, _)| cluster.module(module)) {
+        Some(module) => {
+            let all = (!module.shards.is_empty()).then(|| abbreviate(module.shards.iter().map(|shard| &*shard.name)));
+            BadName::NotInCluster {
+                what: "shard",
+                name: name.to_owned(),
+                near: Vec::new(),
+                names: all.into_iter().collect(),
+            }
+        }
+        None => not_in_cluster("module", name, cluster.modules.iter().map(|module| &module.name)),
+    })
 }
 
 /// Returns the node with this name.

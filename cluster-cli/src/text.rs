@@ -29,6 +29,11 @@ pub(crate) fn dash(text: &str) -> String {
     if text.is_empty() { "-".to_owned() } else { text.to_owned() }
 }
 
+/// Lists the nodes whose part an answer lacks.
+pub(crate) fn unanswered(problems: &[String]) -> String {
+    problems.iter().map(|problem| format!("without {problem}\n")).collect()
+}
+
 /// Formats a count: `1 node`, `2 nodes`.
 pub(crate) fn count(count: usize, what: &str) -> String {
     format!("{count} {what}{}", if count == 1 { "" } else { "s" })

@@ -37,6 +37,11 @@ pub(crate) enum Goal {
         to: String,
         id: u64,
     },
+    /// All shards of the module are on this node.
+    Gathered {
+        module: String,
+        to: String,
+    },
     /// Every module serves, and no module is moving.
     Settled {
         targets: Vec<Target>,
@@ -65,6 +70,8 @@ pub(crate) struct Target {
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Hosts {
+    /// Any nodes, once the cluster plans no more moves of the shards.
+    Shards,
     /// The names of the nodes, sorted.
     Nodes(Vec<String>),
     /// The number of nodes. 0 stands for every node.
@@ -97,6 +104,7 @@ impl Wait {
         }
         match &self.goal {
             Goal::Moved { module, to, id } => movement::on_cluster(cluster, module, to, *id),
+            Goal::Gathered { module, to } => movement::gathered(cluster, module, to),
             Goal::Settled { targets, firm } => settled(cluster, targets, *firm),
             Goal::Forgotten { node } => match cluster.nodes.iter().any(|it| it.name == *node) {
                 true => Progress::Going(format!("{node} is still known")),
@@ -110,7 +118,7 @@ impl Wait {
     /// Returns the move that the wait is about, while it is under way.
     fn movement<'a>(&self, cluster: &'a Cluster) -> Option<&'a Movement> {
         let Goal::Moved { module, id, .. } = &self.goal else { return None };
-        let module = cluster.modules.iter().find(|it| it.name == *module)?;
+        let module = cluster.module(module)?;
         module.movement.as_ref().filter(|movement| movement.id == *id)
     }
 
@@ -120,7 +128,7 @@ impl Wait {
             Goal::Drained { node } => Some(rest(cluster, node).in_full(node)),
             Goal::Moved { module, .. } => {
                 let movement = self.movement(cluster).filter(|movement| !movement.waits_for.is_empty())?;
-                let epoch = cluster.modules.iter().find(|it| it.name == *module)?.epoch;
+                let epoch = cluster.module(module)?.epoch;
                 Some(printable(&format!("{}; it waits for {}", phase(movement, epoch), movement.waits_for)))
             }
             _ => None,
@@ -171,6 +179,7 @@ fn miss(cluster: &Cluster, target: &Target) -> Option<String> {
             let there = names.into_iter().eq(nodes);
             (!there).then(|| format!("{} is on {}, not on {}", module.name, host_names(module), nodes.join(", ")))
         }
+        Hosts::Shards => module.problems.first().cloned(),
         Hosts::Count(0) => (module.replicas != 0).then(|| format!("{} is on {hosts} of all nodes", module.name)),
         Hosts::Count(wanted) => (module.replicas != *wanted || usize::try_from(*wanted) != Ok(hosts))
             .then(|| format!("{} is on {hosts} of {wanted} nodes", module.name)),

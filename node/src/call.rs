@@ -31,6 +31,7 @@ pub(crate) mod link;
 mod queue;
 pub(crate) mod retry;
 pub(crate) mod route;
+pub(crate) mod shard;
 pub(crate) mod slot;
 pub(crate) mod startup;
 pub(crate) mod stream;
@@ -44,15 +45,16 @@ use bulkhead::{
 pub(crate) use bulkhead::{executor::Executor, limiter::Limiter};
 pub use channel::Channel;
 pub(crate) use channel::Declared;
+use context::panics::Guarded;
 pub(crate) use context::{
     CallContext,
     call_path::{CallPath, Sealing},
-    caller::Held,
+    caller::{BaggageId, Held},
+    chain::Frame,
     marks::{Hold, Site},
     panics::text as panic_text,
 };
 pub use context::{caller::Caller, deadline::remaining};
-use context::{caller::ClientId, panics::Guarded};
 use counters::{Account, Went};
 pub(crate) use counters::{BOUNDS_US, CODES, Codes, Counts, Durations, Endings, Origin};
 pub(crate) use dispatch::balance::Hosts;
@@ -62,8 +64,8 @@ pub(crate) use error::CallError;
 pub(crate) use fast_path::Inside;
 use fast_path::PassedOn;
 pub use fast_path::{CarriedFuture, Carries, carry, carry_nothing};
-pub(crate) use gate::{Cut, Gate};
-use gate::{CutWaits, Pass, Refusal};
+pub(crate) use gate::{Cut, Gate, Pass};
+use gate::{CutWaits, Refusal};
 pub use handle::Handle;
 pub(crate) use incoming::IncomingCall;
 pub(crate) use link::{
@@ -73,10 +75,15 @@ pub(crate) use link::{
 use link::{Carried, Counted, Unanswered, frame::Written, send_queue::Place};
 pub(crate) use queue::Patience;
 use queue::{Queue, Queued};
-pub(crate) use retry::dedupe::{Bounds, Dedupe};
-use retry::{Budget, dedupe::Reply, delivery::Deliveries, replay::Replay};
+pub(crate) use retry::dedupe::{Bounds, Dedupe, Reply};
+use retry::{Budget, delivery::Deliveries, replay::Replay};
 use route::Method;
 pub use route::{BoxStream, CallFuture, Route, box_stream};
+use shard::{Address, hot_keys::HotKeys};
+pub(crate) use shard::{
+    Census, Shard, Usage,
+    key_field::{self, KeyReader, Lookup, Router},
+};
 pub use slot::Direct;
 pub(crate) use slot::{GrpcService, Local, ModuleFacts, Request, Response, Slot, Target, Tonic};
 use slot::{Remote, Waiting};

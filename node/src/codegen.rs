@@ -9,5 +9,5 @@ pub use crate::{
         BoxStream, CallFuture, CarriedFuture, Carries, Direct, Route, box_stream, carry, carry_nothing,
         descriptors::Described,
     },
-    module::{Limits, Reach, built},
+    module::{Limits, Reach, built, entities::EntityService},
 };

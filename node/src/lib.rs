@@ -15,6 +15,7 @@
 //!
 //! - [`App`] makes a program out of modules, with a command line of its own. Start here.
 //! - [`Module`] describes a module. Its factory can take a [`Context`] and a [`Config`].
+//! - [`Module::sharded`] spreads a module over nodes by key. [`Entities`] gives each key a state of its own.
 //! - [`Handle`], [`Streaming`] and [`Channel`] make calls.
 //! - [`Node`] is a running program, for tests and for programs with a `main` of their own.
 
@@ -63,11 +64,15 @@ pub mod simulation {
 pub use call::{Caller, Channel, Handle, Streaming, remaining};
 pub use config::{Secret, Sources};
 pub use module::{
-    Config, Context, Factory, Json, Module, Parameter, ProgramError, Restart, ServiceSet, Services, Snapshot,
-    SnapshotError, SnapshotReader, SnapshotWriter, StartError, State, fence, services,
+    Config, Context, Entities, Entity, EntityState, Factory, Json, Keyed, Module, Parameter, ProgramError, Reminder,
+    Restart, ServiceSet, Services, Snapshot, SnapshotError, SnapshotReader, SnapshotWriter, StartError, State, Store,
+    Stored, fence, services,
 };
 pub use node::{App, Failure, NoService, Node, Stopped};
-pub use outpost_proto::id::{BadModuleName, BadNodeId, ModuleName, NodeId};
+pub use outpost_proto::{
+    id::{BadModuleName, BadNodeId, ModuleName, NodeId},
+    shard::{AsKey, HashRange, Key},
+};
 pub use security::{Client, Token, TrustError};
 
 /// An error of any type.

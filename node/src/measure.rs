@@ -194,7 +194,8 @@ fn written_call(
     message: &impl prost::Message,
     to: &mut BytesMut,
 ) -> Option<CarriedCall> {
-    let way = Arrival { hops: 1, epoch: Epoch(7), depth: 1, call_path: CallPath::of("cart"), client: None };
+    let way =
+        Arrival { hops: 1, epoch: Epoch(7), depth: 1, call_path: CallPath::of("cart"), baggage: None, range: None };
     let call = CarriedCall {
         path: Bytes::from_static(path.as_bytes()),
         fields: frame::fields(fields),

@@ -54,11 +54,16 @@ pub(crate) struct Member {
     /// The id of the cluster that the node belongs to; empty before the node knows it.
     pub(crate) cluster: String,
     pub(crate) labels: BTreeMap<String, String>,
-    /// The modules that the node hosts, each with the state of its instance.
+    /// The modules that the node hosts, each with the state of its instance. A shard is listed only if it has an error, or
+    /// if its move takes long: the log knows the others.
     pub(crate) hosting: BTreeMap<ModuleName, Hosted>,
     pub(crate) troubles: BTreeMap<ModuleName, Trouble>,
     /// Whether the node's version enforces the budgets of a placement.
     pub(crate) budgets: bool,
+    /// The digest of the keys of each module that is registered as sharded; `None` if the version reads no shards.
+    pub(crate) keys: Option<BTreeMap<ModuleName, String>>,
+    /// The calls a second and the KiB of the node's shards. The figures of a shard that has left fade out.
+    pub(crate) shard_loads: BTreeMap<ModuleName, (u32, u32)>,
     pub(crate) load: Load,
     pub(crate) trust: Shown,
 }
@@ -84,6 +89,8 @@ impl Member {
             hosting: BTreeMap::new(),
             troubles: BTreeMap::new(),
             budgets: false,
+            keys: None,
+            shard_loads: BTreeMap::new(),
             load: Load::default(),
             trust: Shown::default(),
         }

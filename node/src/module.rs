@@ -13,14 +13,18 @@ pub(crate) mod error;
 
 mod context;
 mod direct_access;
+pub(crate) mod entities;
 mod factory;
 pub mod fence;
 pub(crate) mod program;
+mod sharding;
 mod snapshot;
 mod start;
 mod tasks;
 
 use std::{sync::Arc, time::Duration};
+
+use outpost_proto::routing::Routing;
 
 use crate::{
     placement::{Budget, Count, Kind, RestartLimit, StateClass},
@@ -30,6 +34,8 @@ pub(crate) use context::Ownership;
 pub use context::{Config, Context};
 pub(crate) use direct_access::direct_of;
 pub use direct_access::{Limits, Reach, built};
+pub(crate) use entities::Throttles;
+pub use entities::{Entities, Entity, EntityState, Keyed, Reminder, Store, Stored};
 pub use error::StartError;
 pub(crate) use factory::{Built, ErasedFactory, Needs, Supply};
 pub use factory::{Factory, Parameter, ServiceSet, Services, services};
@@ -71,6 +77,7 @@ pub struct Module {
     pub(crate) checkpoint_every: Duration,
     pub(crate) exposed: Exposed,
     pub(crate) budget: Budget,
+    pub(crate) sharding: Option<sharding::Registration>,
     pub(crate) factory: Arc<dyn ErasedFactory>,
 }
 
@@ -81,7 +88,7 @@ impl Module {
     /// - a generated handle, such as `CartHandle`, to call a service of another module. That module becomes a declared
     ///   dependency;
     /// - [`Config`], the module's own configuration;
-    /// - [`State`], the state that moves with the module;
+    /// - [`State`], the state that moves with the module, or [`Entities`], a state for each key;
     /// - [`Context`], for tasks, shutdown, and the epoch.
     ///
     /// The factory returns a tonic server, or several joined by [`services`].
@@ -105,6 +112,7 @@ impl Module {
             checkpoint_every: Duration::ZERO,
             exposed: Exposed::Unmarked,
             budget: Budget::default(),
+            sharding: None,
             factory: factory::erase(factory, needs.config),
         }
     }
@@ -181,6 +189,56 @@ impl Module {
     #[must_use]
     pub fn on_every_node(mut self) -> Self {
         self.kind = Kind::Replicated(Count::Every);
+        self
+    }
+
+    /// Divides the module into 256 shards, which the cluster spreads over its nodes. The factory runs once for each shard,
+    /// with a [`State`] of its own. Each call goes to the shard of its key: `option (outpost.v1.key) = "user_id";`.
+    ///
+    /// A module that a cluster has already hosted stays whole until an operator runs `outpost split`. A method without a
+    /// key is reported when the application starts.
+    #[must_use]
+    pub fn sharded(mut self) -> Self {
+        self.sharding.get_or_insert_default();
+        self
+    }
+
+    /// Makes the module [`sharded`](Module::sharded), with 1 to 1,024 shards at first. From then on the cluster has the
+    /// count, and only `outpost split` changes it.
+    #[must_use]
+    pub fn shards(mut self, count: u16) -> Self {
+        self.sharding.get_or_insert_default().count = count;
+        self
+    }
+
+    /// Makes the module [`sharded`](Module::sharded) by a field of its requests, for a `.proto` file that can't change:
+    /// `"user_id"`, or a path such as `"owner.id"`. Handles do not know this field, so local calls are encoded.
+    #[must_use]
+    pub fn keyed_by(mut self, field: &str) -> Self {
+        self.sharding.get_or_insert_default().key = Some(field.to_owned());
+        self
+    }
+
+    /// Gives one method another key than [`Module::keyed_by`]. `method` is its name in the `.proto` file.
+    #[must_use]
+    pub fn method_keyed_by(self, method: &str, field: &str) -> Self {
+        self.route(method, Routing::Key(field.to_owned()))
+    }
+
+    /// Lets any shard answer a method, as `option (outpost.v1.keyless) = ANY;` does.
+    #[must_use]
+    pub fn any_shard(self, method: &str) -> Self {
+        self.route(method, Routing::Any)
+    }
+
+    /// Lets all shards answer a method that returns a stream, as `option (outpost.v1.keyless) = EACH;` does.
+    #[must_use]
+    pub fn each_shard(self, method: &str) -> Self {
+        self.route(method, Routing::Each)
+    }
+
+    fn route(mut self, method: &str, routing: Routing) -> Self {
+        self.sharding.get_or_insert_default().methods.insert(method.to_owned(), routing);
         self
     }
 

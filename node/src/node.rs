@@ -2,6 +2,7 @@
 
 pub(crate) mod app;
 pub(crate) mod cluster;
+mod load;
 mod monitor;
 mod stuck;
 
@@ -10,14 +11,14 @@ use std::{
     io,
     net::SocketAddr,
     sync::{
-        Arc, Mutex,
+        Arc, Mutex, OnceLock,
         atomic::{AtomicU32, AtomicU64, Ordering},
     },
     time::Duration,
 };
 
-use futures_util::FutureExt as _;
-use outpost_proto::{admin::v1::DescribeResponse, id::ModuleName, text::names};
+use futures_util::{FutureExt as _, future::LocalBoxFuture};
+use outpost_proto::{admin::v1::DescribeResponse, id::ModuleName, shard::abbreviate};
 use tokio::{
     sync::{Notify, mpsc, oneshot, watch},
     task::JoinSet,
@@ -43,7 +44,7 @@ pub(crate) use crate::{
 };
 use crate::{
     machine::{Lag, Runtimes, Threads},
-    placement::Notice,
+    placement::{Kind, Notice},
     server::ModuleEntry,
     supervision::Supervisor,
 };
@@ -104,11 +105,19 @@ pub struct NoService(&'static str);
 static NODES: AtomicU32 = AtomicU32::new(0);
 
 impl Node {
-    pub(crate) async fn start(app: App, program: Program, loaded: Loaded) -> Result<Self, StartError> {
-        let control = Threads::for_control()
-            .map_err(|error| StartError::Cluster(format!("can't start the control threads: {error}")))?;
-        let runtimes = Runtimes { control: control.clone(), workers: Threads::current() };
-        control.around(Box::pin(Self::wire(app, program, loaded, runtimes))).await
+    /// The future is boxed, so that this crate compiles the start, and no application compiles it again.
+    #[inline(never)]
+    pub(crate) fn start(
+        app: App,
+        program: Program,
+        loaded: Loaded,
+    ) -> LocalBoxFuture<'static, Result<Self, StartError>> {
+        Box::pin(async move {
+            let control = Threads::for_control()
+                .map_err(|error| StartError::Cluster(format!("can't start the control threads: {error}")))?;
+            let runtimes = Runtimes { control: control.clone(), workers: Threads::current() };
+            control.around(Box::pin(Self::wire(app, program, loaded, runtimes))).await
+        })
     }
 
     /// Starts the parts of a node. Each task and socket belongs to the control threads, unless it names the workers.
@@ -149,7 +158,8 @@ impl Node {
         let table = Arc::new(Table::new(own.into_iter().chain(slots)));
         let reflection = Arc::new(reflection(&app, &table, callers.clone()));
 
-        let (declared, interfaces) = declared(&app, &program, &reflection)?;
+        let max_message = usize::try_from(settings.ingress.max_message_size.bytes()).unwrap_or(usize::MAX);
+        let (declared, interfaces) = declared(&app, &facts, &reflection, max_message)?;
         // The node follows these files from the start, since a fault in one of them may keep it from joining.
         let followed = trust.follows().into_iter().chain(tls.as_ref().and_then(Acceptor::follows));
         let followed = followed.chain(seal.as_ref().map(GossipKeys::follows)).chain(admission.follows());
@@ -198,7 +208,6 @@ impl Node {
         }
         let place = checkpointed.then(|| checkpoint_url(&settings)).flatten();
         let checkpoints = Checkpoints::open(place.as_deref(), cluster.log().cluster(), max_state)?;
-        let max_message = usize::try_from(settings.ingress.max_message_size.bytes()).unwrap_or(usize::MAX);
         let deps = Deps {
             me: cluster.me().clone(),
             trust: trust.clone(),
@@ -248,6 +257,9 @@ impl Node {
         };
         tasks.spawn(monitor.run().boxed());
         tasks.spawn(monitor::announce(cluster.view(), noticed).boxed());
+        if app.modules.iter().any(|module| module.sharding.is_some()) {
+            tasks.spawn(load::report(Arc::clone(&facts), cluster.membership().clone()).boxed());
+        }
         if cluster.is_alone() {
             // A lone node has no other place for a module that does not start, so the node does not start either.
             let starting = async {
@@ -419,7 +431,7 @@ impl Node {
         // Half of the time: modules that can't be handed over must not use up the time that calls in flight need.
         let handed_over = Instant::now() + self.settings.node.stop_timeout.get() / 2;
         if timeout_at(handed_over, self.cluster.handed_over()).await.is_err() {
-            let modules = names(&self.cluster.not_handed_over());
+            let modules = abbreviate(self.cluster.not_handed_over().iter().map(ModuleName::as_str));
             tracing::warn!(
                 modules,
                 "some modules were not moved within half of node.stop_timeout: other nodes will recover them as after \
@@ -572,6 +584,8 @@ fn runnables(
             Arc::new(Slot::starting((*service).to_owned(), Arc::clone(&entry.supervisor.facts), Arc::clone(waits)))
         });
         let runnable = Runnable {
+            shard: Arc::clone(&entry.supervisor.facts.whole),
+            throttles: Arc::default(),
             index,
             factory: Arc::clone(&module.factory),
             config: configs.remove(name.as_str()).map(|config| Arc::new(Mutex::new(config))),
@@ -599,13 +613,26 @@ const INTERFACES: usize = 512 << 10;
 /// The declaration of each module, and the interfaces whose descriptors are known, by digest.
 type Declaration = (BTreeMap<ModuleName, Declared>, BTreeMap<String, Interface>);
 
-fn declared(app: &App, program: &Program, reflection: &Reflection) -> Result<Declaration, StartError> {
+/// Describes the modules for the cluster, and gives each sharded one its routing.
+fn declared(app: &App, facts: &Facts, reflection: &Reflection, max_message: usize) -> Result<Declaration, StartError> {
     let (mut all, mut interfaces) = (BTreeMap::new(), BTreeMap::new());
     let mut left = INTERFACES;
-    for (name, module) in program.names.iter().zip(&app.modules) {
+    for (entry, module) in facts.modules.iter().zip(&app.modules) {
+        let name = entry.supervisor.module();
         let services: Vec<String> = module.services.iter().map(ToString::to_string).collect();
-        let mut declared = Declared { kind: module.kind, state: module.class(), services, interface: None };
+        let mut declared =
+            Declared { kind: module.kind, state: module.class(), services, interface: None, sharding: None };
         let descriptors = reflection.descriptors_of(&declared.services);
+        if let Some(registration) = &module.sharding {
+            let resolved = match module.kind {
+                Kind::Exclusive => registration.resolve(&declared.services, &descriptors),
+                Kind::Replicated(_) => Err("it is replicated too; remove one of the two declarations".to_owned()),
+            };
+            let (router, sharding) =
+                resolved.map_err(|problem| StartError::Sharding { module: name.clone(), problem })?;
+            entry.supervisor.facts.router.set(call::Router { max_message, ..router }).ok();
+            declared.sharding = Some(entry.sharding.get_or_init(|| sharding).clone());
+        }
         if !descriptors.is_empty() {
             let (digest, interface) = Interface::pack(&descriptors);
             interface.services().map_err(|error| StartError::Descriptors(error.to_string()))?;
@@ -677,6 +704,7 @@ fn facts(
     };
     let modules = app.modules.iter().zip(&program.names).map(|(module, name)| ModuleEntry {
         supervisor: supervisor(module, name),
+        sharding: OnceLock::new(),
         services: module.services.iter().map(ToString::to_string).collect(),
         calls: program.calls[name].iter().map(ToString::to_string).collect(),
     });

@@ -141,6 +141,15 @@ impl Observer {
         slot.target().here().is_some_and(|local| local.pass(CallPath::default(), Origin::Part).is_some())
     }
 
+    /// Returns the first and the last hash of each shard of a service that would admit a call now. It must be the machine's turn.
+    #[must_use]
+    pub fn admitted_hashes(&self, service: &str) -> Vec<(u16, u16)> {
+        let slots = self.table.service(service).into_iter().flat_map(|slot| slot.shards_in(crate::HashRange::ALL));
+        let open = slots
+            .filter(|slot| slot.target().here().is_some_and(|it| it.pass(CallPath::default(), Origin::Part).is_some()));
+        open.map(|slot| (slot.shard().range.first(), slot.shard().range.last())).collect()
+    }
+
     /// Returns the number of calls that wait for unplaced modules, by the node's own count.
     #[must_use]
     pub fn waiting(&self) -> usize {

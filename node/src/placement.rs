@@ -15,6 +15,7 @@ mod budget;
 pub(crate) mod document;
 pub(crate) mod interface;
 pub(crate) mod scheduler;
+mod shards;
 pub(crate) mod spec;
 pub(crate) mod state;
 pub(crate) mod versions;
@@ -23,9 +24,10 @@ pub(crate) use assignment::{Assignment, AssignmentChange, Hosting, Move, Version
 pub(crate) use budget::{Budget, RestartLimit};
 pub(crate) use document::{Document, Fault, Format};
 pub(crate) use interface::Interface;
-pub(crate) use scheduler::{Explanation, Facts, Limits, Observed, Plan, Standing, Unmet};
+pub(crate) use scheduler::{Explanation, Facts, Limits, Observed, Plan, ShardLoad, Standing, Unmet};
+pub(crate) use shards::{KeyField, Keys, Sharding};
 pub(crate) use spec::{Count, Kind, KindName, Pin, Spec, StateClass};
 pub(crate) use state::{
-    Asked, Command, CommandRejected, Declared, Event, Node, Notice, Outcome, Proposal, SpecVersion, State,
+    Asked, Command, CommandRejected, Declared, Event, Node, Notice, Outcome, Proposal, SpecVersion, Split, State,
 };
 pub(crate) use versions::Versions;

@@ -11,7 +11,7 @@ pub(crate) mod http1;
 pub(crate) mod ingress;
 pub(crate) mod metrics;
 pub(crate) mod reflection;
-pub(crate) mod tree;
+pub(crate) mod reports;
 pub(crate) mod view;
 
 pub(crate) use grpc_health::GrpcHealth;

@@ -1,6 +1,7 @@
 //! Names, generations, epochs and times. A name is checked once, when it is parsed.
 
 use std::{
+    borrow::Borrow,
     fmt,
     str::FromStr,
     sync::Arc,
@@ -13,6 +14,8 @@ use serde::{Deserialize, Serialize};
 ///
 /// A name has 1 to 63 lower-case letters, digits and dashes. It begins with a letter, and does not end with a dash. So each
 /// name is a DNS label, and can be a part of keys, files and labels.
+///
+/// A shard is placed and moved like a module, so this type names shards too: `cart/17`, and `cart/17.0` after a split.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct ModuleName(Arc<str>);
@@ -32,6 +35,41 @@ impl ModuleName {
         if good { Ok(Self(name.into())) } else { Err(BadModuleName(name.to_owned())) }
     }
 
+    /// Parses the name of a module, or of one of its shards.
+    ///
+    /// # Errors
+    /// [`BadModuleName`] with the name.
+    pub fn parse_shard(name: &str) -> Result<Self, BadModuleName> {
+        let Some((module, path)) = name.split_once('/') else { return Self::parse(name) };
+        let is_number = |text: &str| text.parse::<u16>().is_ok_and(|number| number.to_string() == text);
+        let good = Self::parse(module).is_ok() && path.len() <= 63 && path.split('.').all(is_number);
+        if good { Ok(Self(name.into())) } else { Err(BadModuleName(name.to_owned())) }
+    }
+
+    /// Returns the name without its shard: `cart` for `cart/17`.
+    #[must_use]
+    pub fn module(&self) -> &str {
+        self.0.split_once('/').map_or(&self.0, |(module, _)| module)
+    }
+
+    /// Returns whether this is the name of a shard.
+    #[must_use]
+    pub fn is_shard(&self) -> bool {
+        self.0.contains('/')
+    }
+
+    /// Returns the module or shard that this shard was split from.
+    #[must_use]
+    pub fn parent(&self) -> Option<Self> {
+        self.0.rsplit_once(['/', '.']).map(|(parent, _)| Self(parent.into()))
+    }
+
+    /// Returns the names that a split into `count` shards gives.
+    pub fn shards(&self, count: u16) -> impl Iterator<Item = Self> {
+        let separator = if self.is_shard() { '.' } else { '/' };
+        (0..count).map(move |index| Self(format!("{self}{separator}{index}").into()))
+    }
+
     /// Returns the module name under which a node's own services (health, reflection) are counted.
     pub fn node() -> Self {
         Self("outpost".into())
@@ -40,6 +78,12 @@ impl ModuleName {
     /// Returns the name as text.
     #[must_use]
     pub fn as_str(&self) -> &str {
+        &self.0
+    }
+}
+
+impl Borrow<str> for ModuleName {
+    fn borrow(&self) -> &str {
         &self.0
     }
 }
@@ -68,7 +112,7 @@ impl TryFrom<String> for ModuleName {
     type Error = BadModuleName;
 
     fn try_from(name: String) -> Result<Self, BadModuleName> {
-        Self::parse(&name)
+        Self::parse_shard(&name)
     }
 }
 

@@ -31,6 +31,10 @@ pub mod gossip {
     pub const TROUBLES: &str = "troubles";
     /// `true` if the node's version enforces the budgets of a placement.
     pub const BUDGETS: &str = "budgets";
+    /// The digest of the keys of each sharded module: a JSON object. A version without shards sends none.
+    pub const KEYS: &str = "keys";
+    /// The measured load of the node's shards: a JSON object, from shard to calls a second and KiB.
+    pub const SHARD_LOADS: &str = "shard-loads";
     /// The node's load: a JSON object.
     pub const LOAD: &str = "load";
     /// The expiry of the node's certificate, the ids of its gossip keys, and problems with either: a JSON object.
@@ -53,6 +57,10 @@ pub mod metadata {
     pub const CHAIN: &str = "outpost-chain";
     /// The client that has begun a call, if the node that received the call knows it: an `outpost.cluster.v1.Client`.
     pub const CLIENT: &str = "outpost-client-bin";
+    /// The entities that a call is inside: an `outpost.cluster.v1.EntityChain`.
+    pub const ENTITIES: &str = "outpost-entities-bin";
+    /// The range of hashes that a call without a key is for: `1100-11ff`.
+    pub const RANGE: &str = "outpost-range";
     /// The number of calls that a call is nested in.
     pub const DEPTH: &str = "outpost-depth";
     /// The module's new place, on an answer of a node that it has left: `EPOCH NODE`.

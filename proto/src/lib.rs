@@ -16,6 +16,8 @@ pub mod descriptors;
 pub mod id;
 pub mod keys;
 pub mod options;
+pub mod routing;
+pub mod shard;
 pub mod text;
 
 /// `outpost.admin.v1`: the API that the operator's tool calls.

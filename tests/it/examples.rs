@@ -51,16 +51,15 @@ async fn order(orders: &OrdersHandle, id: &str) -> Result<Order, Status> {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_cart_survives_a_move() {
     let cluster = nodes(2).start(|_| shop::app()).await;
-    let home = cluster.home("cart").await;
-    let other = cluster.node_without("cart").await;
-    let (here, there): (CartHandle, CartHandle) = (cluster.handle(&home), cluster.handle(&other));
+    cluster.gather("cart", "n1").await;
+    let (here, there): (CartHandle, CartHandle) = (cluster.handle("n1"), cluster.handle("n2"));
     here.add(mugs(2)).await.unwrap();
     let kept = [CartLine { product_id: "mug".into(), quantity: 2 }];
-    cluster.move_module("cart", &other).await;
+    cluster.gather("cart", "n2").await;
     assert_eq!((lines(&here).await, lines(&there).await), (kept.to_vec(), kept.to_vec()));
     // And back, with what was added meanwhile.
     there.add(mugs(1)).await.unwrap();
-    cluster.move_module("cart", &home).await;
+    cluster.gather("cart", "n1").await;
     assert_eq!(lines(&there).await, [CartLine { product_id: "mug".into(), quantity: 3 }]);
 }
 
@@ -290,4 +289,32 @@ async fn crash_loses_no_acknowledged_ledger_entry() {
     bookings.more(30).await;
     let booked = bookings.stop().await;
     booked.assert_kept(&cluster).await;
+}
+
+// ---- The wallets ----
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_hold_is_released_after_a_crash_unless_it_was_captured() {
+    use wallets::v1::{Balance, DepositRequest, GetRequest, HoldId, HoldRequest, WalletHandle};
+
+    let folder = TempDir::new().unwrap();
+    let setup = nodes(1).with("modules.wallets.database", folder.path().join("wallets.db").to_str().unwrap());
+    let (mut cluster, owner) = (setup.start(|_| wallets::app()).await, || "ada".to_owned());
+    let wallets: WalletHandle = cluster.handle("n1");
+    wallets.deposit(DepositRequest { owner: owner(), cents: 500 }).await.unwrap();
+    let hold = |name: &str, cents, seconds| {
+        wallets.hold(HoldRequest { owner: owner(), hold: name.to_owned(), cents, seconds })
+    };
+    hold("mug", 100, 600).await.unwrap();
+    assert_eq!(hold("tent", 401, 600).await.unwrap_err().code(), Code::FailedPrecondition);
+    wallets.capture(HoldId { owner: owner(), hold: "mug".to_owned() }).await.unwrap();
+    assert_eq!(hold("tea", 30, 1).await.unwrap().into_inner(), Balance { free: 370, held: 30 });
+    cluster.kill("n1");
+    cluster.restart("n1").await;
+    outpost_tests::wait::until("the release", async || {
+        let balance =
+            cluster.handle::<WalletHandle>("n1").get(GetRequest { owner: owner() }).await.unwrap().into_inner();
+        if balance == (Balance { free: 400, held: 0 }) { Ok(()) } else { Err(format!("{balance:?}")) }
+    })
+    .await;
 }

@@ -16,6 +16,7 @@ mod metrics;
 mod parity;
 mod process;
 mod secrets;
+mod shards;
 mod start;
 mod state;
 mod supervision;

@@ -393,6 +393,19 @@ impl TestCluster {
         self.any_admin().r#move(request).await.map(tonic::Response::into_inner)
     }
 
+    /// Brings a shard, or all shards of a module, to a node. Asks again while shards move for other reasons.
+    pub async fn gather(&self, shards: &str, node: &str) {
+        let changed = crate::wait::until("the moves to begin", async || {
+            self.begin_move(shards, node).await.map_err(|status| status.to_string())
+        })
+        .await;
+        let is_there = |view: &admin::Cluster| match module(view, shards)? {
+            it if view.index >= changed.index && it.hosts.iter().all(|host| host.node == node) => Ok(()),
+            it => Err(format!("{shards} is on {:?}", it.hosts)),
+        };
+        self.wait_until(&format!("{shards} on {node}"), is_there).await;
+    }
+
     /// Moves a module, and waits until the module serves there at a higher epoch. Returns that epoch.
     ///
     /// # Panics
@@ -458,7 +471,7 @@ pub fn connection(address: SocketAddr) -> Channel {
 /// # Errors
 /// When the view has no such module.
 pub fn module<'a>(view: &'a admin::Cluster, name: &str) -> Result<&'a ClusterModule, String> {
-    view.modules.iter().find(|module| module.name == name).ok_or_else(|| format!("there is no module {name}"))
+    view.module(name).ok_or_else(|| format!("there is no module {name}"))
 }
 
 /// Returns the nodes that serve a module, if there are `count` of them and no move is under way.

@@ -8,6 +8,7 @@ pub mod database;
 pub mod deliveries;
 pub mod frames;
 pub mod history;
+pub mod keyed;
 pub mod linear;
 pub mod load;
 pub mod measure;

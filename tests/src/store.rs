@@ -420,3 +420,9 @@ pub fn durable(node: &str, database: &Endpoint) -> Module {
 pub fn app<T: Keeps>(node: &str) -> App {
     App::new("store", "1.0.0").with(store::<T>(node))
 }
+
+/// Shards a store by the keys of its registers, without a change of its `.proto` file.
+#[must_use]
+pub fn with_keys(store: Module) -> Module {
+    store.keyed_by("key").method_keyed_by("Append", "id").any_shard("List").any_shard("Fill").each_shard("Follow")
+}

@@ -80,13 +80,17 @@ pub(crate) enum ModulesOutput {
 pub(super) const WHERE_EXAMPLES: &str = "\
 Examples:
   outpost where checkout
+  outpost where cart --key ada                         the shard of a key, and its node
   node=$(outpost where checkout | head -1)             names only where stdout is no terminal
   outpost where checkout -o json | jq -r '.[].state'";
 
 #[derive(Debug, Args)]
 pub(crate) struct WhereArgs {
-    /// The module.
+    /// The module, or one of its shards.
     pub(crate) module: String,
+    /// Shows the shard of this key. Write a number in decimal, and an enum by its number.
+    #[arg(long, allow_negative_numbers = true, value_parser = clap::builder::NonEmptyStringValueParser::new())]
+    pub(crate) key: Option<String>,
     #[command(flatten)]
     pub(crate) node: NodeArgs,
     /// How to print them. On a terminal there is more than names.
@@ -101,7 +105,7 @@ Examples:
 
 #[derive(Debug, Args)]
 pub(crate) struct WhyArgs {
-    /// The module.
+    /// The module, or one of its shards.
     pub(crate) module: String,
     #[command(flatten)]
     pub(crate) node: NodeArgs,

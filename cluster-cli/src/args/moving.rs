@@ -14,6 +14,7 @@ pub(super) const MOVE_EXAMPLES: &str = "\
 Examples:
   outpost move checkout --to node-2                    again after Ctrl-C, it follows the same move
   outpost move checkout --to node-2 --no-wait
+  outpost move cart/17 --to node-2                     one shard
   outpost move checkout --wait                         follows the one under way, whoever began it
   outpost move checkout --id 101 -o json               follows this one, and no other
   outpost move checkout --abort --why 'node-2 is slow' it stays where it is
@@ -23,7 +24,7 @@ Examples:
 #[derive(Debug, Args)]
 #[command(group(ArgGroup::new("which").args(["to", "wait", "id", "abort"]).required(true).multiple(true)))]
 pub(crate) struct MoveArgs {
-    /// The module.
+    /// The module, or one of its shards. A sharded module moves with all of its shards.
     pub(crate) module: String,
     /// The node that it goes to. Without it, --wait or --id follows a move that is under way.
     #[arg(long, value_name = "NODE")]

@@ -125,10 +125,14 @@ fn in_force(name: &str, changed: Changed) -> String {
 }
 
 fn settle(plan: &PlanResponse, changed: Changed) -> Wait {
-    let target = |change: &outpost_proto::admin::v1::PlannedChange| {
-        let mut nodes = change.to.clone();
-        nodes.sort();
-        Target { module: change.module.clone(), hosts: Hosts::Nodes(nodes) }
+    // Shards go where the load is lowest by then, so any host will do.
+    let target = |change: &outpost_proto::admin::v1::PlannedChange| match change.module.split_once('/') {
+        Some((module, _)) => Target { module: module.to_owned(), hosts: Hosts::Shards },
+        None => {
+            let mut nodes = change.to.clone();
+            nodes.sort();
+            Target { module: change.module.clone(), hosts: Hosts::Nodes(nodes) }
+        }
     };
     Wait {
         goal: Goal::Settled { targets: plan.changes.iter().map(target).collect(), firm: false },

@@ -16,7 +16,7 @@ use outpost_proto::admin::v1::{AbortMoveRequest, Changed, ClusterModule, ModuleH
 use tokio::time::Instant;
 
 use self::report::{Course, Ended};
-use super::{FIXED, Operation, by};
+use super::{FIXED, Operation, Printed, by};
 use crate::{
     admin::Admin,
     args::MoveArgs,
@@ -66,6 +66,9 @@ async fn begin(
     };
     let asked = operation.admin.ask("the request to move", operation.admin.client().r#move(request)).await;
     let changed = asked.map_err(|error| with_remedy(error, &before))?;
+    if !before.shards.is_empty() {
+        return follow_shards(args, operation, to, changed, out).await;
+    }
     if changed.changed {
         let opening = format!("begun, as move {}", changed.index);
         let course = Course::new(&before, &host_names(&before), to, changed).begun_at(began);
@@ -87,6 +90,24 @@ async fn begin(
             follow(args, operation, course, format!("move {} was under way", changed.index), out).await
         }
     }
+}
+
+/// Follows the moves of all shards of a module.
+async fn follow_shards(
+    args: &MoveArgs,
+    operation: Operation,
+    to: &str,
+    changed: Changed,
+    out: &mut Output,
+) -> Result<(), CliError> {
+    let (module, limit) = (args.module.clone(), args.wait.limit());
+    let done = format!("all shards of {module} {} {to}", if limit.is_some() { "are on" } else { "go to" });
+    let (what, goes_on) = (format!("the move of {module} to {to}"), "it goes on: see `outpost moves`".to_owned());
+    let wait =
+        Wait { what, goal: Goal::Gathered { module, to: to.to_owned() }, index: changed.index, opening: None, goes_on };
+    operation
+        .finish(changed, &wait, limit, Printed { output: args.change.output, done: &done, already: &done }, out)
+        .await
 }
 
 /// Names the move in progress if that may be the reason for the error.

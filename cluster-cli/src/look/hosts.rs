@@ -2,7 +2,10 @@
 
 use std::io::{self, IsTerminal as _};
 
-use outpost_proto::admin::v1::{Cluster, ClusterModule};
+use outpost_proto::{
+    admin::v1::{Cluster, ClusterModule},
+    shard::abbreviate,
+};
 use serde_json::json;
 
 use super::modules::{kind, pin, state};
@@ -18,8 +21,21 @@ use crate::{
 pub(crate) async fn run(args: &WhereArgs, out: &mut Output) -> Result<(), CliError> {
     let cluster = Admin::connect(&args.node).await?.cluster().await?;
     let module = names::module(&cluster, &args.module)?;
+    let module = match &args.key {
+        Some(key) => names::module(&cluster, module.name.split('/').next().unwrap_or_default())?.shard_of(key),
+        None => module,
+    };
     if args.output == DataOutput::Json {
-        return out.print_json(&json!(module.hosts)).await;
+        let hosts = module.hosts.iter().map(|host| {
+            let mut value = json!(host);
+            match module.kind.as_str() {
+                "sharded" => value["shards"] = module.shards_on(&host.node).collect(),
+                "shard" => value["shards"] = json!([module.name]),
+                _ => {}
+            }
+            value
+        });
+        return out.print_json(&hosts.collect()).await;
     }
     let is_for_people = io::stdout().is_terminal() && !module.hosts.is_empty();
     let text = if is_for_people { detailed(&cluster, module) } else { names_only(module) };
@@ -32,7 +48,10 @@ pub(crate) async fn run(args: &WhereArgs, out: &mut Output) -> Result<(), CliErr
 
 /// Returns the names of the hosts that can take calls.
 fn names_only(module: &ClusterModule) -> String {
-    let hosts = module.hosts.iter().filter(|host| !matches!(host.state.as_str(), "failed" | "draining"));
+    let hosts = module
+        .hosts
+        .iter()
+        .filter(|host| !module.shards.is_empty() || !matches!(host.state.as_str(), "failed" | "draining"));
     hosts.map(|host| format!("{}\n", host.node)).collect()
 }
 
@@ -42,7 +61,15 @@ fn detailed(cluster: &Cluster, module: &ClusterModule) -> String {
         let ingress = node.map_or("", |node| node.ingress.as_str());
         [host.node.clone(), host.state.clone(), dash(ingress), dash(&host.error)]
     });
-    let hosts = table(["NODE", "STATE", "INGRESS", "ERROR"], rows);
+    let hosts = match module.shards.is_empty() {
+        true => table(["NODE", "STATE", "INGRESS", "ERROR"], rows),
+        false => {
+            let rows = rows.map(|[node, state, ingress, error]| {
+                [node.clone(), state, ingress, abbreviate(module.shards_on(&node)), error]
+            });
+            table(["NODE", "STATE", "INGRESS", "SHARDS", "ERROR"], rows)
+        }
+    };
     let pin = pin(module).map(|pin| format!("{pin}\n")).unwrap_or_default();
     format!("{} is {}, {}, epoch {}\n{pin}\n{hosts}", module.name, kind(module), state(module), module.epoch)
 }

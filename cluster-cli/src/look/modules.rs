@@ -44,6 +44,8 @@ pub(super) fn kind(module: &ClusterModule) -> String {
     let count = match (module.kind.as_str(), module.replicas) {
         ("replicated", 0) => " every".to_owned(),
         ("replicated", count) => format!(" {count}"),
+        ("sharded", _) => format!(" {}", module.shards.len()),
+        ("shard", _) => format!(" {}", module.range),
         _ => String::new(),
     };
     let class = match module.state_class.as_str() {
@@ -60,11 +62,12 @@ pub(super) fn state(module: &ClusterModule) -> String {
     }
 }
 
-/// Lists the hosts. A host that does not serve has its state behind its name.
+/// Lists the hosts. A host that does not serve has its state behind its name, and a host of shards has their number.
 fn hosts(module: &ClusterModule) -> String {
-    let hosts = module.hosts.iter().map(|host| match host.state.as_str() {
-        "serving" => host.node.clone(),
-        state => format!("{} ({state})", host.node),
+    let hosts = module.hosts.iter().map(|host| match (host.state.as_str(), module.shards_on(&host.node).count()) {
+        ("serving", 0) => host.node.clone(),
+        (state, 0) => format!("{} ({state})", host.node),
+        (_, shards) => format!("{} ({shards})", host.node),
     });
     dash(&hosts.collect::<Vec<String>>().join(", "))
 }

@@ -55,7 +55,7 @@ fn show(output: DataOutput, cluster: &Cluster) -> String {
 }
 
 fn moves(cluster: &Cluster) -> impl Iterator<Item = (&str, &Movement)> {
-    cluster.modules.iter().filter_map(|module| Some((module.name.as_str(), module.movement.as_ref()?)))
+    cluster.placed().filter_map(|module| Some((module.name.as_str(), module.movement.as_ref()?)))
 }
 
 fn json(cluster: &Cluster) -> Value {

@@ -3,7 +3,7 @@
 use outpost_proto::admin::v1::{Cluster, ClusterModule};
 
 use super::Progress;
-use crate::status::printable;
+use crate::{status::printable, text::count};
 
 pub(super) fn on_cluster(cluster: &Cluster, node: &str) -> Progress {
     let Some(known) = cluster.nodes.iter().find(|it| it.name == node) else { return Progress::Done };
@@ -86,6 +86,7 @@ fn standing(module: &ClusterModule, node: &str, has_instance: bool) -> Option<St
     match (&module.movement, host) {
         (Some(movement), _) if movement.from == node => Some(format!("{} to {}", movement.phase, movement.to)),
         (Some(movement), _) if movement.to == node => Some(format!("{} from {}", movement.phase, movement.from)),
+        (_, Some(_)) if !module.shards.is_empty() => Some(count(module.shards_on(node).count(), "shard")),
         (_, Some(host)) => Some(host.state.clone()),
         _ => has_instance.then(|| "ending".to_owned()),
     }

@@ -8,7 +8,7 @@ use crate::{status::printable, text::bytes};
 /// Returns the state of the move `id`. [`Progress::Done`] means that the move has ended; [`ending`] returns its
 /// outcome.
 pub(super) fn on_cluster(cluster: &Cluster, module: &str, to: &str, id: u64) -> Progress {
-    let Some(module) = cluster.modules.iter().find(|it| it.name == module) else {
+    let Some(module) = cluster.module(module) else {
         return Progress::Failed(format!("{module} is not in the cluster any more"));
     };
     // The target becomes a host when the log names it the owner.
@@ -25,6 +25,20 @@ pub(super) fn on_cluster(cluster: &Cluster, module: &str, to: &str, id: u64) -> 
             Progress::Step { text: phase(&movement, module.epoch), phase: movement.phase }
         }
         (None, _) => Progress::Done,
+    }
+}
+
+/// Returns the state of the moves of all shards of a module to one node.
+pub(super) fn gathered(cluster: &Cluster, module: &str, to: &str) -> Progress {
+    let Some(module) = cluster.module(module) else {
+        return Progress::Failed(format!("{module} is not in the cluster any more"));
+    };
+    let (there, all) = (module.shards_on(to).count(), module.shards.len());
+    let text = format!("{there} of {all} shards are on {to}");
+    match module.shards.iter().any(|shard| shard.moving_to == to) {
+        true => Progress::Going(text),
+        false if there == all => Progress::Done,
+        false => Progress::Failed(format!("only {text}; see `outpost why {}`", module.name)),
     }
 }
 

@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex};
 use futures_util::{StreamExt as _, stream};
 use outpost_proto::{
     admin::v1::{
-        AbortMoveRequest, ApplyRequest, AuditEntry, AuditRequest, AuditResponse, Changed, Cluster, ClusterModule,
+        self, AbortMoveRequest, ApplyRequest, AuditEntry, AuditRequest, AuditResponse, Changed, Cluster, ClusterModule,
         ClusterNode, CordonRequest, DescribeRequest, DescribeResponse, DrainRequest, Event, EventsRequest,
         ExplainRequest, ExplainResponse, ForgetRequest, HistoryRequest, HistoryResponse, ModuleHost, ModulePin,
         MoveRequest, Movement, NodeVerdict, PinRequest, PlacementVersion, PlanRequest, PlanResponse, PlannedChange,
@@ -251,6 +251,18 @@ pub(crate) fn end_move(module: &mut ClusterModule) {
 impl Admin for Operators {
     /// One change, by ada.
     async fn tree(&self, _: Request<TreeRequest>) -> Result<Response<TreeResponse>, Status> {
+        Err(Status::unimplemented("an earlier version"))
+    }
+
+    async fn top(&self, _: Request<v1::TopRequest>) -> Result<Response<v1::TopResponse>, Status> {
+        Err(Status::unimplemented("an earlier version"))
+    }
+
+    async fn reminders(&self, _: Request<v1::RemindersRequest>) -> Result<Response<v1::RemindersResponse>, Status> {
+        Err(Status::unimplemented("an earlier version"))
+    }
+
+    async fn split(&self, _: Request<v1::SplitRequest>) -> Result<Response<v1::SplitResponse>, Status> {
         Err(Status::unimplemented("an earlier version"))
     }
 

@@ -1,4 +1,4 @@
-//! Keeps the users' carts.
+//! Keeps the users' carts. The module is sharded by user, so an instance has the carts of one shard.
 
 use std::collections::BTreeMap;
 
@@ -19,7 +19,7 @@ use crate::{
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct CartConfig {
-    /// The largest number of users with a cart.
+    /// The largest number of users with a cart in one shard.
     pub max_carts: usize,
     /// The largest number of different products in one cart.
     pub max_lines: usize,
@@ -42,10 +42,11 @@ pub async fn new(
     carts: State<Json<Carts>>,
     catalog: CatalogHandle,
 ) -> Result<CartServer<Cart>, BoxError> {
+    carts.on_split(|carts, range| carts.by_user.retain(|user, _| range.contains(user)));
     Ok(CartServer::new(Cart { bounds: config.into_inner(), carts, catalog }))
 }
 
-/// The module. It keeps at most `max_carts` × `max_lines` lines.
+/// A shard of the module. It keeps at most `max_carts` × `max_lines` lines.
 #[derive(Debug)]
 pub struct Cart {
     bounds: CartConfig,
@@ -100,7 +101,7 @@ impl Carts {
         let &CartConfig { max_carts, max_lines, max_quantity } = bounds;
         let cart = self.by_user.get(&user_id);
         if cart.is_none() && self.by_user.len() >= max_carts {
-            return Err(Status::resource_exhausted(format!("{max_carts} carts are in use")));
+            return Err(Status::resource_exhausted(format!("{max_carts} carts are in use in this shard")));
         }
         let (lines, there) = cart.map_or((0, None), |cart| (cart.len(), cart.get(&product_id)));
         if there.is_none() && lines >= max_lines {

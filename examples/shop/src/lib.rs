@@ -45,14 +45,14 @@ pub mod v1 {
 /// Returns the shop, ready to run. The modules' declarations here hold in a cluster unless the placement overrides
 /// them: modules without state may run on many nodes, and modules with state run on one node and move with it.
 ///
-/// A crash empties the carts, which buyers fill again. Orders and their related data lose the updates since the last
+/// A crash empties the carts of its shards, which buyers fill again. Orders and their related data lose the updates since the last
 /// checkpoint. A shop with real money would keep them in a database, as the example `ledger` does.
 #[must_use]
 pub fn app() -> App {
     App::new("shop", env!("CARGO_PKG_VERSION"))
         .with(Module::new("catalog", catalog::new).on_every_node())
         .with(Module::new("pricing", pricing::new).on_every_node())
-        .with(Module::new("cart", cart::new).ephemeral())
+        .with(Module::new("cart", cart::new).ephemeral().shards(12))
         .with(Module::new("payment", payment::new).checkpointed(Duration::from_secs(1)))
         .with(Module::new("shipping", shipping::new).checkpointed(Duration::from_secs(5)))
         .with(Module::new("orders", orders::new).checkpointed(Duration::from_secs(5)))

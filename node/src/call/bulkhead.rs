@@ -77,7 +77,7 @@ pub(crate) struct Crossing {
 
 impl Crossing {
     pub(crate) fn new(slot: &Arc<Slot>, context: CallContext, pass: &Pass) -> Self {
-        let client = Held::again(context.client);
+        let client = Held::again(context.baggage);
         let context = context.begun_by(client.as_ref().map(Held::id)).within(slot.call_path());
         Self { slot: Arc::clone(slot), context, pass: pass.again(), sent: Instant::now(), _client: client }
     }

@@ -2,6 +2,7 @@
 
 pub(crate) mod call_path;
 pub(crate) mod caller;
+pub(crate) mod chain;
 pub(crate) mod deadline;
 pub(crate) mod marks;
 pub(crate) mod panics;
@@ -17,7 +18,7 @@ use tokio::time::Instant;
 
 use super::{CallError, Starting};
 use call_path::CallPath;
-use caller::ClientId;
+use caller::BaggageId;
 
 /// The most calls that may be nested in one another. Nested calls within a process share one stack, and an overflow
 /// would end the process. A program that needs this depth has a loop.
@@ -32,21 +33,24 @@ pub(crate) struct CallContext {
     depth: u8,
     /// The modules that the call has come through.
     pub(crate) call_path: CallPath,
-    /// The client that began the call, if it is known.
-    pub(crate) client: Option<ClientId>,
+    /// The client that began the call, and the entities that the call is inside, if there are any.
+    pub(crate) baggage: Option<BaggageId>,
     /// The module whose factory is running.
     pub(crate) starting: Option<Starting>,
+    /// Whether the thread has a [`chain::Frame`] that is not in the baggage yet.
+    in_entity: bool,
 }
 
 thread_local! {
     static CURRENT: Cell<CallContext> =
-        const { Cell::new(CallContext { deadline: None, depth: 0, call_path: CallPath::NONE, client: None, starting: None }) };
+        const { Cell::new(CallContext { deadline: None, depth: 0, call_path: CallPath::NONE, baggage: None, starting: None, in_entity: false }) };
 }
 
 impl CallContext {
     #[inline]
     pub(crate) fn current() -> Self {
-        CURRENT.get()
+        let context = CURRENT.get();
+        if context.in_entity { context.with_frame() } else { context }
     }
 
     /// Returns the context of a call that is made in the current one, and the deadline to enforce on it. The deadline
@@ -63,8 +67,8 @@ impl CallContext {
     }
 
     /// Returns the context in which a call from another node begins. The call is nested in `depth` calls.
-    pub(crate) fn arrived(depth: u8, call_path: CallPath, client: Option<ClientId>) -> Self {
-        Self { depth, call_path, client, ..Self::default() }
+    pub(crate) fn arrived(depth: u8, call_path: CallPath, baggage: Option<BaggageId>) -> Self {
+        Self { depth, call_path, baggage, ..Self::default() }
     }
 
     /// Returns the context of a call from another node that must have ended by `deadline`.
@@ -74,18 +78,18 @@ impl CallContext {
     pub(crate) fn of_carried(
         depth: u8,
         call_path: CallPath,
-        client: Option<ClientId>,
+        baggage: Option<BaggageId>,
         deadline: Option<Instant>,
     ) -> Result<Self, CallError> {
         if depth >= MAX_DEPTH {
             return Err(CallError::TooDeep(MAX_DEPTH));
         }
-        Ok(Self { deadline, depth: depth + 1, call_path, client, starting: None })
+        Ok(Self { deadline, depth: depth + 1, call_path, baggage, starting: None, in_entity: false })
     }
 
-    /// Returns this context with `client`, which somebody must hold.
-    pub(crate) fn begun_by(self, client: Option<ClientId>) -> Self {
-        Self { client, ..self }
+    /// Returns this context with `baggage`, which somebody must hold.
+    pub(crate) fn begun_by(self, baggage: Option<BaggageId>) -> Self {
+        Self { baggage, ..self }
     }
 
     /// Returns the context for the code of `module`, which serves the call.

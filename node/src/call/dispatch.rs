@@ -16,6 +16,7 @@ pub(crate) mod response;
 
 use std::{sync::Arc, time::Duration};
 
+use futures_util::future::BoxFuture;
 use outpost_proto::{
     id::{Epoch, NodeId},
     options::MethodDelivery,
@@ -27,12 +28,13 @@ use tonic::Status;
 use tower::ServiceExt as _;
 
 use super::{
-    Applicant, Arrival, CallContext, CallError, Crossing, Dedupe, Executor, Held, Link, Local, Origin, Pass, Refusal,
-    Reply, Request, Response, Slot, Target, Waiting, Went,
+    Address, Applicant, Arrival, CallContext, CallError, Crossing, Dedupe, Executor, Held, Link, Local, Origin, Pass,
+    Refusal, Reply, Request, Response, Slot, Target, Waiting, Went,
     context::deadline,
     link::headers,
     retry::{self, delivery},
     route::as_from_wire,
+    shard::fan_out,
 };
 use crate::{BoxError, machine::probes};
 use attempt::{Attempt, Outgoing, Sending, Tried};
@@ -49,6 +51,8 @@ pub(crate) struct Call<'a> {
     pub(crate) origin: Origin,
     pub(crate) arrival: Arrival,
     pub(crate) went: &'a Went,
+    /// The shards that the call is for, if its module has keys.
+    pub(crate) address: Option<Address>,
 }
 
 pub(crate) struct Answer {
@@ -57,6 +61,8 @@ pub(crate) struct Answer {
     pub(crate) pass: Option<Pass>,
     /// The node that answered, if that is another one, and the epoch that the call was served at.
     pub(crate) from: Option<(Arc<Link>, Option<Epoch>)>,
+    /// The slot that answered, if the call's own slot was split meanwhile.
+    pub(crate) shard: Option<Arc<Slot>>,
 }
 
 /// The pause before the hosts of a module are tried again. A host that can't be reached may be about to be replaced.
@@ -101,7 +107,7 @@ impl Call<'_> {
             drop(target);
             self.went.elsewhere();
             let response = remote.oneshot(request).await.map_err(Status::from_error)?;
-            return Ok(Answer { response, pass: None, from: None });
+            return Ok(Answer { response, pass: None, from: None, shard: None });
         }
         drop(target);
         Box::pin(self.find(request)).await
@@ -203,6 +209,11 @@ impl Call<'_> {
                 Target::Hosts(_) => "this node has yet to hear where it is".clone_into(&mut search.why),
                 Target::Nowhere(why) => why.as_ref().clone_into(&mut search.why),
                 Target::Starting => "it has yet to start".clone_into(&mut search.why),
+                Target::Split => {
+                    drop((target, waiting));
+                    let request = sending.take().ok_or_else(|| self.nowhere(search.why))?;
+                    return self.descend(request).await;
+                }
                 Target::Stopped | Target::Remote(_) => {
                     return Err(CallError::Stopped { module: slot.module().clone(), epoch: slot.epoch() }.into());
                 }
@@ -221,6 +232,26 @@ impl Call<'_> {
             waiting.wait(changed, pause, starts, sending.remember(), || search.why.clone()).await?;
             search.nodes.clear();
         }
+    }
+
+    /// Continues the call at the shards that have replaced its slot.
+    fn descend(&self, request: Request) -> BoxFuture<'_, Result<Answer, Status>> {
+        Box::pin(async move {
+            match self.address {
+                Some(Address::Key(hash) | Address::Any(hash)) => {
+                    let slot = self.slot.shard_of(hash);
+                    let answer = Call { slot, ..*self }.find(request).await?;
+                    Ok(Answer { shard: answer.shard.or_else(|| Some(Arc::clone(slot))), ..answer })
+                }
+                Some(Address::Each(range)) => Ok(Answer {
+                    response: fan_out::each(self, range, request).await?,
+                    pass: None,
+                    from: None,
+                    shard: None,
+                }),
+                None => Err(CallError::UnknownService(self.path.to_owned()).into()),
+            }
+        })
     }
 
     /// Tries each host that the placement names once. `None` when no host ran the call.
@@ -253,9 +284,12 @@ impl Call<'_> {
                 deadline::write(deadline, request.headers_mut());
             }
             let attempt = Attempt {
-                module: self.slot.module(),
+                module: &self.slot.facts().name,
                 link,
-                way: self.arrival.next(hosts.epoch, &self.context),
+                way: Arrival {
+                    range: self.address.and_then(Address::told),
+                    ..self.arrival.next(hosts.epoch, &self.context)
+                },
                 unary: self.method.unary,
             };
             self.went.elsewhere();
@@ -264,7 +298,12 @@ impl Call<'_> {
                 Tried::Answered(mut response) => {
                     let told = told(self.slot, link, hosts.epoch, self.arrival.hops, response.headers_mut())?;
                     if let Some(told) = told {
-                        return Ok(Some(Answer { response, pass: None, from: Some((Arc::clone(link), told.epoch)) }));
+                        return Ok(Some(Answer {
+                            response,
+                            pass: None,
+                            from: Some((Arc::clone(link), told.epoch)),
+                            shard: None,
+                        }));
                     }
                     // That node does not know yet that it serves the module, and has sent the call back.
                     search.why = format!("node `{}` does not serve it yet", link.node);
@@ -317,19 +356,21 @@ impl Call<'_> {
         mut request: Request,
     ) -> Result<Answer, Status> {
         delivery::identify(request.headers_mut(), true)?;
-        let (key, request) = kept.take_in(self.path, self.context.client, request).await?;
+        let (key, request) = kept.take_in(self.path, self.context.baggage, request).await?;
+        let key = key.with_hash(self.address.and_then(Address::hash));
         let run = || {
             let (slot, path, local, pass) =
                 (Arc::clone(self.slot), self.path.to_owned(), local.not_keeping(), pass.again());
             // The run may outlast its caller, so the run holds the client too.
-            let held = Held::again(self.context.client);
+            let held = Held::again(self.context.baggage);
             let context = self.context.begun_by(held.as_ref().map(Held::id));
             let (method, origin, arrival) = (self.method, self.origin, self.arrival);
             async move {
                 let _held = held;
                 // The caller's account counts the call.
                 let went = Went::default();
-                let call = Call { slot: &slot, path: &path, method, context, origin, arrival, went: &went };
+                let call =
+                    Call { slot: &slot, path: &path, method, context, origin, arrival, went: &went, address: None };
                 match call.run(&local, pass, request, Pass::is_in_time).await {
                     Ok(answer) => context.around(Reply::read(answer.response)).await,
                     Err(status) => Reply::of(status),
@@ -338,7 +379,7 @@ impl Call<'_> {
         };
         let reply = kept.answer(key, run).await?;
         may_answer(&pass, self.slot)?;
-        Ok(Answer { response: reply.response(), pass: Some(pass), from: None })
+        Ok(Answer { response: reply.response(), pass: Some(pass), from: None, shard: None })
     }
 
     /// Runs the call on the module's own threads. The inner error is the service's.
@@ -384,6 +425,6 @@ impl Call<'_> {
         })?;
         // The module may hand on a status that it got from a call of its own, with a node's report on that call.
         headers::strip(response.headers_mut());
-        Ok(Answer { response, pass: Some(pass), from: None })
+        Ok(Answer { response, pass: Some(pass), from: None, shard: None })
     }
 }

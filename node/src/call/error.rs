@@ -75,7 +75,7 @@ pub(crate) enum CallError {
     #[error("the call's headers have {size} bytes; this node takes {most} (`ingress.max_header_list_size`)")]
     HeadersTooLarge { size: usize, most: usize },
     #[error(
-        "the request is larger than {most} bytes, the limit for methods with `DEDUPE` (`ingress.max_message_size`)"
+        "the request is larger than {most} bytes, the limit for methods with `DEDUPE` or a key (`ingress.max_message_size`)"
     )]
     TooLarge { most: usize },
     #[error(
@@ -93,6 +93,12 @@ pub(crate) enum CallError {
     Interrupted { module: ModuleName },
     #[error("the call did not finish within {} after its last caller had gone", humantime::format_duration(*.0))]
     Abandoned(Duration),
+    #[error("the request's key `{field}` {problem}")]
+    BadKey { field: String, problem: &'static str },
+    #[error("the request can't be decompressed to find its key: {0}")]
+    BadCompression(String),
+    #[error("the request is compressed with `{0}`, so this node can't find its key; use gzip or zstd")]
+    UnknownEncoding(String),
 }
 
 impl CallError {
@@ -134,6 +140,8 @@ impl CallError {
             Self::WaitCycle(_) => (Code::FailedPrecondition, NO, "wait-cycle"),
             Self::AnswerNotKept { .. } => (Code::FailedPrecondition, MAYBE, "answer-not-kept"),
             Self::Malformed(_) => (Code::InvalidArgument, NO, "malformed"),
+            Self::BadKey { .. } | Self::BadCompression(_) => (Code::InvalidArgument, NO, "bad-key"),
+            Self::UnknownEncoding(_) => (Code::Unimplemented, NO, "unknown-encoding"),
             Self::BadCallId { .. } => (Code::InvalidArgument, NO, "bad-call-id"),
             // tonic's servers use the same code.
             Self::TooLarge { .. } => (Code::OutOfRange, NO, "too-large"),

@@ -24,6 +24,7 @@ use outpost_proto::{
     cluster::v1::{CarriedAnswer, CarriedCall, CarriedOwner, carried_answer::Trailers},
     id::Epoch,
     options::MethodDelivery,
+    shard::AsKey as _,
     v1::Delivery,
 };
 use prost::Message;
@@ -31,8 +32,8 @@ use tokio::time::{Duration, Instant};
 use tonic::{Code, Extensions, Request, Response, Status, body::Body, metadata::MetadataMap};
 
 use super::{
-    Account, Arrival, CallContext, CallError, CallFuture, CallPath, Carried, Choice, Held, Hosts, Link, Origin, Pass,
-    Reply, Slot, Target, Told, Unanswered, Went, Written,
+    Account, Arrival, CallContext, CallError, CallFuture, CallPath, Carried, Choice, Held, Hosts, Link, Lookup, Origin,
+    Pass, Reply, Slot, Target, Told, Unanswered, Went, Written,
     context::deadline,
     dispatch::{
         execution, remote_answer,
@@ -45,7 +46,7 @@ use super::{
     route::{as_from_wire, without_reserved},
     slot,
 };
-use crate::{machine::probes, security::Client};
+use crate::machine::probes;
 
 // A name that is a constant is not parsed again for each call.
 const TIMEOUT: HeaderName = HeaderName::from_static(deadline::HEADER);
@@ -238,7 +239,7 @@ async fn ask(slot: &Slot, hosts: &Hosts, link: &Link, call: Written) -> Result<A
         let (module, node) = (slot.module().clone(), link.node.clone());
         Status::from(CallError::Broken { module, node, epoch: Some(hosts.epoch), error })
     };
-    let mut response = match link.call(slot.module(), call).await {
+    let mut response = match link.call(&slot.facts().name, call).await {
         Some(Ok(Carried::Answer(answer))) => {
             if let (Some(Trailers::Ok(_)), Some(owner)) = (&answer.trailers, &answer.owner)
                 && message_of(&answer.body).is_some()
@@ -282,11 +283,19 @@ impl Arrived {
             head.timeout_us.and_then(|left| Instant::now().checked_add(Duration::from_micros(left))).or(timeout);
         let depth = u8::try_from(head.depth).unwrap_or(u8::MAX);
         let call_path = CallPath::from_bits(head.chain_low, head.chain_high);
-        let held = Client::decode(head.client.clone()).map(|client| Held::of(Arc::new(client)));
-        let client = held.as_ref().map(Held::id);
-        let context = CallContext::of_carried(depth, call_path, client, deadline).ok()?;
+        let held = Held::decode(&head.client, &head.entities);
+        let context = CallContext::of_carried(depth, call_path, held.as_ref().map(Held::id), deadline).ok()?;
         Some(Self { context, held, fields, message })
     }
+}
+
+/// Returns the slot of a call's shard, or `None` if only the general path can find it.
+#[inline]
+fn shard_of<'a>(slot: &'a Arc<Slot>, call: &CarriedCall) -> Option<&'a Arc<Slot>> {
+    let Some(router) = slot.router() else { return Some(slot) };
+    let Lookup::Key(reader) = router.methods.get(str::from_utf8(&call.path).ok()?)? else { return None };
+    // A compressed message gives no key or a wrong one, and takes the general path in both cases.
+    Some(slot.shard_of(reader.read(call.body.get(PREFIX..)?).ok()?.key_hash()))
 }
 
 /// A call from another node, inside the gate of its module.
@@ -311,6 +320,7 @@ impl Inside {
         if !method.unary || method.delivery == Delivery::Dedupe {
             return Err(call);
         }
+        let Some(slot) = shard_of(slot, &call) else { return Err(call) };
         let target = slot.target();
         // The node that sent the call has chosen among the hosts.
         let Some(local) = target.here() else { return Err(call) };

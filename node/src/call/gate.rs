@@ -126,9 +126,14 @@ impl Gate {
 
     /// Runs a step of a task inside the gate, open or not. Returns `None` if the instance may not answer.
     pub(crate) fn visit<T>(self: &Arc<Self>, step: impl FnOnce() -> T) -> Option<T> {
-        self.tally.enter();
-        let pass = Pass::of(self, Entered(Origin::Part));
+        let pass = self.part();
         pass.may_answer().ok().map(|()| step())
+    }
+
+    /// Counts work as inside the gate, open or not. Only code that is inside already may rely on a move waiting for it.
+    pub(crate) fn part(self: &Arc<Self>) -> Pass {
+        self.tally.enter();
+        Pass::of(self, Entered(Origin::Part))
     }
 
     #[inline]
@@ -450,8 +455,7 @@ impl Pass {
     /// Returns another pass for a part of the call that goes on by itself. A closed gate admits it too, since the call
     /// is inside.
     pub(crate) fn again(&self) -> Self {
-        self.gate.tally.enter();
-        let mut part = Self::of(&self.gate, Entered(Origin::Part));
+        let mut part = self.gate.part();
         part.permit.clone_from(&self.permit);
         part
     }

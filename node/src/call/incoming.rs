@@ -10,13 +10,13 @@ use std::{pin::pin, sync::Arc};
 
 use bytes::Bytes;
 use http::{HeaderMap, HeaderValue, header, uri::PathAndQuery};
-use outpost_proto::{options::MethodDelivery, v1::Delivery};
+use outpost_proto::{options::MethodDelivery, shard::AsKey as _, v1::Delivery};
 use tokio::time::Instant;
 use tonic::{Code, Status, body::Body};
 
 use super::{
-    Account, Answer, Arrival, Call, CallBody, CallContext, CallError, Held, InFlight, Origin, PassedOn, Request,
-    Response, Slot, Target, Went,
+    Account, Address, Answer, Arrival, Call, CallBody, CallContext, CallError, Held, InFlight, Lookup, Origin,
+    PassedOn, Request, Response, Slot, Target, Went,
     context::deadline,
     counters::code_in,
     fast_path,
@@ -25,6 +25,7 @@ use super::{
         headers::{self, CALL_ID},
     },
     retry::delivery,
+    shard::first_message,
     stream::request_stream,
 };
 use crate::machine::StreamExecutor;
@@ -98,7 +99,18 @@ impl IncomingCall {
                 }
             };
             let mut ongoing = None;
-            let answer = match self.forward(method, context, deadline, account.went()).await {
+            let mut address = None;
+            let forwarded = async {
+                if self.slot.router().is_some() {
+                    address = deadline::within(deadline, Box::pin(self.address(path.path())).as_mut()).await?;
+                }
+                match address {
+                    None | Some(Address::Key(_)) => self.forward(method, context, deadline, account.went()).await,
+                    // The fast path can't tell the next node a range.
+                    Some(Address::Any(_) | Address::Each(_)) => Ok(Forwarded::NotRun),
+                }
+            };
+            let answer = match forwarded.await {
                 Ok(Forwarded::Message(fields, message)) => {
                     account.close(Code::Ok);
                     return frame::message(fields, message, self.in_flight);
@@ -120,22 +132,24 @@ impl IncomingCall {
                         origin: self.origin,
                         arrival: self.arrival,
                         went: account.went(),
+                        address,
                     };
                     deadline::within(deadline, pin!(call.answer(request))).await
                 }
                 Err(status) => Err(status),
             };
-            let Answer { mut response, pass, from } = match answer {
+            let Answer { mut response, pass, from, shard } = match answer {
                 Ok(answer) => answer,
                 Err(status) => {
                     account.close(status.code());
                     return with_call_id(status.into_http(), call_id);
                 }
             };
+            let slot = shard.unwrap_or(self.slot);
             if let Some(pass) = &pass
                 && self.arrival.hops > 0
             {
-                headers::write_epoch(response.headers_mut(), pass.epoch(), self.slot.fence());
+                headers::write_epoch(response.headers_mut(), pass.epoch(), slot.fence());
             }
             response.headers_mut().remove(header::CONTENT_LENGTH);
             let of_node = headers::is_of_a_node(response.headers());
@@ -144,7 +158,7 @@ impl IncomingCall {
                 account.close_with(code, response.headers());
             }
             let response = response.map(|body| {
-                let mut body = CallBody::new(body, self.slot, path, context);
+                let mut body = CallBody::new(body, slot, path, context);
                 body.from = from;
                 body.pass = pass;
                 body.ongoing = ongoing;
@@ -161,10 +175,10 @@ impl IncomingCall {
         let timeout = self.request.headers().get(deadline::HEADER).map(HeaderValue::as_bytes);
         // A module's call inherits the current call context. A call from another node, or of a known client, brings its
         // own.
-        let (context, deadline) = match (self.arrival.hops, self.arrival.client) {
+        let (context, deadline) = match (self.arrival.hops, self.arrival.baggage) {
             (0, None) => CallContext::of_call(timeout)?,
-            (_, client) => {
-                let outer = CallContext::arrived(self.arrival.depth, self.arrival.call_path, client);
+            (_, baggage) => {
+                let outer = CallContext::arrived(self.arrival.depth, self.arrival.call_path, baggage);
                 outer.enter(|| CallContext::of_call(timeout))?
             }
         };
@@ -176,6 +190,32 @@ impl IncomingCall {
         delivery::identify(self.request.headers_mut(), kept)?;
         let call_id = kept.then(|| self.request.headers().get(CALL_ID).cloned()).flatten();
         Ok(Admitted { context, deadline, call_id })
+    }
+
+    /// Finds the shards that the call is for, and goes on to the slot of its shard. Returns `None` for an unknown method.
+    async fn address(&mut self, path: &str) -> Result<Option<Address>, Status> {
+        let Some((router, lookup)) = self.slot.router().and_then(|it| Some((it, it.methods.get(path)?))) else {
+            return Ok(None);
+        };
+        let address = match lookup {
+            Lookup::Each => Address::Each(self.arrival.range.unwrap_or(self.slot.shard().range)),
+            Lookup::Any => {
+                Address::Any(self.arrival.range.map_or_else(|| self.slot.near_hash(), |range| range.first()))
+            }
+            Lookup::Key(reader) => {
+                let message = first_message::peek(&mut self.request, router.max_message).await?;
+                let key = reader.read(&message.ok_or_else(|| reader.fault("is missing: the call has no message"))?)?;
+                // A handle that has found the shard has counted the key too.
+                if self.arrival.hops == 0 && !self.slot.module().is_shard() {
+                    self.slot.facts().hot_keys.count(key.as_bytes());
+                }
+                Address::Key(key.key_hash())
+            }
+        };
+        if let Some(hash) = address.hash() {
+            self.slot = Arc::clone(self.slot.shard_of(hash));
+        }
+        Ok(Some(address))
     }
 
     /// Sends a small call that begins at this node straight to the node that serves its module.
@@ -194,7 +234,7 @@ impl IncomingCall {
         Ok(match deadline::within(deadline, pin!(passing)).await? {
             PassedOn::Answered(fields, message) => Forwarded::Message(fields, message),
             PassedOn::Other(link, told, response) => {
-                Forwarded::Other(Answer { response, pass: None, from: Some((link, told.epoch)) })
+                Forwarded::Other(Answer { response, pass: None, from: Some((link, told.epoch)), shard: None })
             }
             PassedOn::NotRun => Forwarded::NotRun,
         })

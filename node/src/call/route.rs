@@ -16,7 +16,7 @@ use std::{
 use arc_swap::Guard;
 use futures_util::future::BoxFuture;
 use http::{HeaderMap, uri::PathAndQuery};
-use outpost_proto::{id::ModuleName, keys::metadata as keys};
+use outpost_proto::{id::ModuleName, keys::metadata as keys, shard::AsKey};
 use prost::Message;
 use tokio::time::{Instant, Sleep};
 use tonic::{
@@ -30,7 +30,7 @@ use tonic::{
 
 use super::{
     Account, CallContext, CallError, CutWaits, Direct, Ended, Gate, Guarded, LocalStream, Origin, Pass, Refusal,
-    Remote, Slot, Streaming, Target, context::deadline, fast_path, gate::Inside, incoming, link::headers,
+    Remote, Slot, Streaming, Target, context::deadline, fast_path, gate::Inside, incoming, key_field, link::headers,
     retry::delivery, slot, stream::request_stream,
 };
 use crate::{BoxError, machine::probes, security::CallingModule};
@@ -57,6 +57,10 @@ pub struct Route {
     from: Option<Arc<CallingModule>>,
 }
 
+/// The slot of a key's shard.
+#[derive(Debug, Clone, Copy)]
+pub struct ShardSlot<'a>(&'a Arc<Slot>);
+
 impl Route {
     pub(crate) fn new(slot: Arc<Slot>) -> Self {
         Self { slot, from: None }
@@ -74,6 +78,42 @@ impl Route {
     /// The module may not make the call, its id is not valid, its deadline has passed, or calls are nested too deep.
     #[inline]
     pub fn begin<T>(&self, path: &'static str, request: &mut Request<T>) -> Result<Call<'_>, Status> {
+        self.begin_at(ShardSlot(&self.slot), path, request)
+    }
+
+    /// Finds the shard of a key. `field` names the key for people.
+    ///
+    /// # Errors
+    /// The module is sharded, and the key is missing, empty or too long.
+    #[inline]
+    pub fn shard(&self, field: &str, key: Option<&impl AsKey>) -> Result<ShardSlot<'_>, Status> {
+        if self.slot.router().is_none() {
+            return Ok(ShardSlot(&self.slot));
+        }
+        key.ok_or_else(|| key_field::fault(field, "is missing"))?.with_bytes(|key| {
+            key_field::check(field, key)?;
+            self.slot.facts().hot_keys.count(key);
+            Ok(ShardSlot(self.slot.shard_of(key.key_hash())))
+        })
+    }
+
+    /// Returns the route to one shard.
+    #[must_use]
+    pub fn to(&self, ShardSlot(slot): ShardSlot<'_>) -> Self {
+        Self { slot: Arc::clone(slot), from: self.from.clone() }
+    }
+
+    /// Begins a call at a shard, as [`Route::begin`] does.
+    ///
+    /// # Errors
+    /// The errors of [`Route::begin`].
+    #[inline]
+    pub fn begin_at<'a, T>(
+        &self,
+        ShardSlot(slot): ShardSlot<'a>,
+        path: &'static str,
+        request: &mut Request<T>,
+    ) -> Result<Call<'a>, Status> {
         if let Some(from) = &self.from {
             self.slot.admits_caller(from, path)?;
         }
@@ -89,12 +129,12 @@ impl Route {
         if deadline.is_some_and(|deadline| deadline <= Instant::now()) {
             return Err(CallError::DeadlineExceeded.into());
         }
-        let target = self.slot.target();
+        let target = slot.target();
         let entered = match &**target {
             Target::Local(local) => local.gate.enter(context.call_path, Origin::Here),
             _ => None,
         };
-        Ok(Call { slot: &self.slot, path, context, deadline, target, entered: Inside::new(entered) })
+        Ok(Call { slot, path, context, deadline, target, entered: Inside::new(entered) })
     }
 
     /// Makes a call with one request and a stream of responses.

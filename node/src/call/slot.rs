@@ -5,7 +5,7 @@ use std::{
     fmt,
     future::{pending, poll_fn},
     sync::{
-        Arc, Mutex, PoisonError,
+        Arc, OnceLock,
         atomic::{AtomicU64, Ordering},
     },
     task::Poll,
@@ -15,7 +15,10 @@ use std::{
 use arc_swap::ArcSwap;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
-use outpost_proto::id::{Epoch, ModuleName, NodeId};
+use outpost_proto::{
+    id::{Epoch, ModuleName, NodeId},
+    shard::HashRange,
+};
 use tokio::{
     sync::{Notify, futures::Notified},
     time::Instant,
@@ -25,7 +28,8 @@ use tower::{ServiceExt as _, util::BoxCloneSyncService};
 
 use super::{
     Budget, Bulkhead, CallContext, CallError, CallPath, Carries, Counts, Dedupe, Deliveries, Edge, Exceeded, Executor,
-    Gate, Hosts, Limiter, Origin, Outgoing, Pass, Patience, Queue, Queued, Shedding, Site, StartupWaits,
+    Gate, Hosts, HotKeys, Limiter, Origin, Outgoing, Pass, Patience, Queue, Queued, Router, Shard, Shedding, Site,
+    StartupWaits,
 };
 use crate::{
     BoxError,
@@ -45,15 +49,18 @@ pub(crate) type Remote = BoxCloneSyncService<Request, Response, BoxError>;
 pub(crate) struct Slot {
     service: String,
     module: Arc<ModuleFacts>,
+    shard: Arc<Shard>,
+    /// The slots that replace this one, once its shard is split.
+    children: OnceLock<Vec<Arc<Self>>>,
     built_in: bool,
     target: ArcSwap<Target>,
     changed: Notify,
     /// The factories that wait for modules while the node starts.
     waits: Arc<StartupWaits>,
     /// The delivery of each method, which says what happens to a call whose answer was lost.
-    pub(crate) deliveries: Deliveries,
+    pub(crate) deliveries: Arc<Deliveries>,
     /// The budget for calls that are made again.
-    pub(crate) budget: Budget,
+    pub(crate) budget: Arc<Budget>,
 }
 
 /// The facts that the services of one module share.
@@ -65,10 +72,11 @@ pub(crate) struct ModuleFacts {
     answers_travel: bool,
     pub(crate) exposed: Exposed,
     callers: CallPolicy,
-    /// The epoch of the module's assignment, as far as this node knows; 0 before it knows one.
-    epoch: AtomicU64,
-    /// The epoch of the last take-over. Answers of earlier epochs do not count: see `Assignment::fence`.
-    fence: AtomicU64,
+    /// The module as one shard, from which all others are split.
+    pub(crate) whole: Arc<Shard>,
+    /// The routing of a module that is registered as sharded. Set before the first call.
+    pub(crate) router: OnceLock<Router>,
+    pub(crate) hot_keys: HotKeys,
     pub(crate) panics: AtomicU64,
     pub(crate) counts: Counts,
     pub(crate) site: Site,
@@ -78,18 +86,10 @@ pub(crate) struct ModuleFacts {
     /// The lag of the shared workers; `None` if no call is refused for overload.
     lag: Option<Arc<Lag>>,
     shedding: Shedding,
-    hint: Mutex<Option<(Hint, Instant)>>,
     hinted: Arc<Notify>,
     #[cfg(feature = "simulation")]
     pub(crate) waits: crate::machine::simulated::Waits,
 }
-
-/// The node that serves the module, as another node has reported it. This node may not know the epoch yet.
-pub(crate) type Hint = (Epoch, NodeId);
-
-/// The lifetime of a hint. At its end, this node knows of the move itself, or is cut off. If it is cut off, the hint may
-/// be out of date.
-const HINT_TTL: Duration = Duration::from_secs(2);
 
 impl ModuleFacts {
     /// Creates the facts of a module. `hinted` is notified when another node reports where the module is.
@@ -102,24 +102,22 @@ impl ModuleFacts {
         hinted: Arc<Notify>,
         lag: Option<Arc<Lag>>,
     ) -> Self {
-        let (panics, hint) = (AtomicU64::new(0), Mutex::default());
-        let (call_path, fence, counts) = (CallPath::of(name.as_str()), AtomicU64::new(0), Counts::default());
         Self {
+            whole: Shard::new(name.clone(), HashRange::ALL),
+            call_path: CallPath::of(name.as_str()),
             name,
-            call_path,
             answers_travel,
             exposed,
             callers,
-            epoch: AtomicU64::new(0),
-            fence,
-            panics,
-            counts,
+            router: OnceLock::new(),
+            hot_keys: HotKeys::default(),
+            panics: AtomicU64::new(0),
+            counts: Counts::default(),
             site: Site::default(),
             waiting: Queue::default(),
             lag,
             shedding: Shedding::default(),
             patience,
-            hint,
             hinted,
             #[cfg(feature = "simulation")]
             waits: Default::default(),
@@ -142,25 +140,6 @@ impl ModuleFacts {
             Self::new(name, false, Exposed::Public, CallPolicy::default(), Patience::default(), Arc::default(), None);
         Arc::new(facts)
     }
-
-    /// Notes the epoch of the module's assignment. Must be called before that assignment sets the module's slots.
-    pub(crate) fn is_at(&self, epoch: Epoch) {
-        self.epoch.fetch_max(epoch.0, Ordering::SeqCst);
-    }
-
-    /// Rejects answers of epochs before this one from now on.
-    pub(crate) fn fence_off(&self, epoch: Epoch) {
-        self.fence.fetch_max(epoch.0, Ordering::SeqCst);
-    }
-
-    /// Returns where another node has lately reported the module to be.
-    pub(crate) fn hint(&self) -> Option<Hint> {
-        let mut hint = self.hint.lock().unwrap_or_else(PoisonError::into_inner);
-        if hint.as_ref().is_some_and(|(_, told)| told.elapsed() >= HINT_TTL) {
-            *hint = None;
-        }
-        hint.as_ref().map(|(hint, _)| hint.clone())
-    }
 }
 
 /// The place where calls to a service go.
@@ -175,6 +154,8 @@ pub(crate) enum Target {
     Remote(Remote),
     /// The service is on no node now, for this reason. Calls wait for a while.
     Nowhere(Arc<str>),
+    /// The slot's shard is split. Calls go to the slots of the new shards.
+    Split,
     Stopped,
 }
 
@@ -322,14 +303,16 @@ impl Slot {
 
     fn with(service: String, module: Arc<ModuleFacts>, waits: Arc<StartupWaits>, target: Target) -> Self {
         Self {
-            deliveries: Deliveries::known(&service),
+            deliveries: Arc::new(Deliveries::known(&service)),
             service,
+            shard: Arc::clone(&module.whole),
+            children: OnceLock::new(),
             module,
             built_in: false,
             target: ArcSwap::from_pointee(target),
             changed: Notify::new(),
             waits,
-            budget: Budget::default(),
+            budget: Arc::default(),
         }
     }
 
@@ -341,8 +324,73 @@ impl Slot {
         self.built_in
     }
 
+    /// Returns the name of the module, with the shard if the slot is one of a shard.
     pub(crate) fn module(&self) -> &ModuleName {
-        &self.module.name
+        &self.shard.name
+    }
+
+    pub(crate) fn shard(&self) -> &Shard {
+        &self.shard
+    }
+
+    #[inline]
+    pub(crate) fn router(&self) -> Option<&Router> {
+        self.module.router.get()
+    }
+
+    /// Replaces this slot by one for each new shard. Calls that wait here go on there.
+    pub(crate) fn split(&self, count: u16) -> &[Arc<Self>] {
+        let child = |shard: &Arc<Shard>| {
+            Arc::new(Self {
+                service: self.service.clone(),
+                module: Arc::clone(&self.module),
+                shard: Arc::clone(shard),
+                children: OnceLock::new(),
+                built_in: false,
+                target: ArcSwap::from_pointee(Target::Starting),
+                changed: Notify::new(),
+                waits: Arc::clone(&self.waits),
+                deliveries: Arc::clone(&self.deliveries),
+                budget: Arc::clone(&self.budget),
+            })
+        };
+        let children = self.children.get_or_init(|| self.shard.split(count).iter().map(child).collect());
+        self.set(Target::Split);
+        children
+    }
+
+    /// Returns the slot of the shard that owns a hash.
+    #[inline]
+    pub(crate) fn shard_of(self: &Arc<Self>, hash: u16) -> &Arc<Self> {
+        let mut slot = self;
+        while let Some(children) = slot.children.get() {
+            slot = &children[slot.shard.range.index_of(hash, children.len())];
+        }
+        slot
+    }
+
+    /// Returns the slots of the shards that own a part of a range.
+    pub(crate) fn shards_in(self: &Arc<Self>, range: HashRange) -> Vec<&Arc<Self>> {
+        let Some(children) = self.children.get() else { return vec![self] };
+        children.iter().filter(|slot| slot.shard.range.overlaps(range)).flat_map(|slot| slot.shards_in(range)).collect()
+    }
+
+    /// Returns a hash of a shard on this node, or else of a shard whose node is up.
+    pub(crate) fn near_hash(self: &Arc<Self>) -> u16 {
+        let start: u16 = rand::random();
+        let (mut hash, mut reachable, mut seen) = (start, None, 0);
+        while seen < HashRange::ALL.size() {
+            let slot = self.shard_of(hash);
+            match &**slot.target() {
+                Target::Local(_) => return hash,
+                Target::Hosts(hosts) if hosts.links.iter().any(|link| !link.is_down()) => {
+                    reachable = reachable.or(Some(hash))
+                }
+                _ => {}
+            }
+            (hash, seen) = (slot.shard.range.last().wrapping_add(1), seen + slot.shard.range.size());
+        }
+        reachable.unwrap_or(start)
     }
 
     /// Returns the module as an element of a call path.
@@ -388,7 +436,7 @@ impl Slot {
 
     /// Returns the epoch of the module's assignment, if this node knows one.
     pub(crate) fn epoch(&self) -> Option<Epoch> {
-        Some(Epoch(self.module.epoch.load(Ordering::SeqCst))).filter(|epoch| *epoch > Epoch::default())
+        Some(self.shard.epoch()).filter(|epoch| *epoch > Epoch::default())
     }
 
     /// Returns the error that ends a stream because its module moves. The stream was served at `epoch`. The error names
@@ -400,12 +448,12 @@ impl Slot {
 
     /// Returns the epoch of the last take-over. Answers of earlier epochs do not count.
     pub(crate) fn fence(&self) -> Epoch {
-        Epoch(self.module.fence.load(Ordering::SeqCst))
+        self.shard.fence()
     }
 
     /// Rejects answers of epochs before this one from now on.
     pub(crate) fn fence_off(&self, epoch: Epoch) {
-        self.module.fence_off(epoch);
+        self.shard.fence_off(epoch);
     }
 
     /// Returns whether another node has taken over from the owner at this epoch without a handover.
@@ -413,7 +461,7 @@ impl Slot {
         if probes::is_broken(Rule::CallerLooksAtTheFence) {
             return false;
         }
-        epoch.0 < self.module.fence.load(Ordering::SeqCst)
+        epoch < self.shard.fence()
     }
 
     pub(crate) fn facts(&self) -> &Arc<ModuleFacts> {
@@ -434,10 +482,7 @@ impl Slot {
     /// Notes where the module is, as another node has reported in an answer.
     #[cold]
     pub(crate) fn moved(&self, epoch: Epoch, node: &NodeId) {
-        let mut hint = self.module.hint.lock().unwrap_or_else(PoisonError::into_inner);
-        if hint.as_ref().is_none_or(|((known, _), _)| *known < epoch) {
-            *hint = Some(((epoch, node.clone()), Instant::now()));
-            drop(hint);
+        if self.shard.moved(epoch, node) {
             self.module.hinted.notify_one();
         }
     }
@@ -459,7 +504,7 @@ impl Slot {
     #[cold]
     pub(crate) fn wait(&self, context: CallContext) -> Result<Waiting<'_>, CallError> {
         // A wait within a factory is an edge between two modules. A circle of edges would never end.
-        let edge = self.waits.wait(context.starting, self.module())?;
+        let edge = self.waits.wait(context.starting, &self.module.name)?;
         self.module.counts.waited.fetch_add(1, Ordering::Relaxed);
         // The start of a node has a limit of its own.
         let Patience { wait, most, .. } = self.module.patience;
@@ -501,7 +546,7 @@ impl Slot {
     /// Counts a call that the budget has no room for, and returns its error.
     pub(crate) fn over_budget(&self, exceeded: Exceeded) -> CallError {
         self.module.counts.over_budget.fetch_add(1, Ordering::Relaxed);
-        CallError::OverBudget { module: self.module().clone(), exceeded }
+        CallError::OverBudget { module: self.module.name.clone(), exceeded }
     }
 
     /// Checks whether a call should begin that has waited for a thread from `arrived` until `now`.
@@ -528,7 +573,8 @@ impl Slot {
     #[cold]
     pub(crate) fn panicked(&self, path: &str, message: &str) {
         self.module.panics.fetch_add(1, Ordering::Relaxed);
-        tracing::error!(module = %self.module.name, method = path, panic = message, "a call panicked");
+        self.shard.panics.fetch_add(1, Ordering::Relaxed);
+        tracing::error!(module = %self.shard.name, method = path, panic = message, "a call panicked");
     }
 }
 
@@ -541,6 +587,7 @@ impl fmt::Debug for Slot {
             Target::Local(_) => "local",
             Target::Remote(_) => "remote",
             Target::Stopped => "stopped",
+            Target::Split => "split",
         };
         f.debug_struct("Slot").field("service", &self.service).field("target", &target).finish_non_exhaustive()
     }

@@ -21,7 +21,7 @@ use crate::{
     machine::clock,
     membership::{Instance, Lifecycle, Members},
     placement::{
-        AssignmentChange, Command, Facts, Hosting, Limits, Plan, Proposal, State, Versions, scheduler,
+        AssignmentChange, Command, Facts, Hosting, Limits, Node, Plan, Proposal, State, Versions, scheduler,
         state::LEAVE_REPEATED_MS,
     },
 };
@@ -141,6 +141,14 @@ impl Leader {
         if state.cluster.is_empty() {
             return;
         }
+        let reads_shards = |node: &NodeId, record: &Node| {
+            record.reads_shards
+                || members.get(node).is_some_and(|it| it.generation == record.generation && it.keys.is_some())
+        };
+        if let Some(split) = state.first_split(reads_shards) {
+            self.propose_one(Command::Split(split), None).await;
+            return;
+        }
         let (_, spec) = state.spec();
         let heard = heard(&self.log, state);
         let late = self.late(state, moves);
@@ -192,12 +200,16 @@ impl Leader {
     /// Proposes changes of different modules. Take-overs from silent nodes come last, since these nodes get no lease until
     /// then. Returns the nodes of which it is not known whether they were taken over from.
     async fn propose(&self, state: &State, members: &Members, commands: Vec<Command>) -> Vec<(Incarnation, u64)> {
-        let (mut take_overs, mut others) = (Vec::new(), Vec::new());
+        let mut by_silent: BTreeMap<BTreeSet<Incarnation>, Vec<Command>> = BTreeMap::new();
         for command in commands {
-            let silent = silent(state, members, &command);
-            if silent.is_empty() { others.push(command) } else { take_overs.push((command, silent)) }
+            by_silent.entry(silent(state, members, &command)).or_default().push(command);
         }
+        let others = Command::batched(by_silent.remove(&BTreeSet::new()).unwrap_or_default());
         join_all(others.into_iter().map(|command| self.propose_one(command, None))).await;
+        let mut take_overs = Vec::new();
+        for (silent, commands) in by_silent {
+            take_overs.extend(Command::batched(commands).into_iter().map(|command| (command, silent.clone())));
+        }
         self.take_over(take_overs).await
     }
 
@@ -214,7 +226,7 @@ impl Leader {
             let nodes: Vec<&str> = held.keys().map(|node| node.node.as_str()).collect();
             tracing::warn!(
                 ?nodes,
-                assignments = commands.len(),
+                assignments = commands.iter().map(|(command, _)| command.members().len()).sum::<usize>(),
                 "nodes do not respond, and their leases have expired: moving their modules to other nodes"
             );
         }
@@ -233,8 +245,11 @@ impl Leader {
     }
 
     async fn propose_one(&self, command: Command, term: Option<u64>) -> Decided {
-        let Command::Assignment { module, change, .. } = &command else { return Decided::Yes };
-        let (module, text) = (module.clone(), change.to_string());
+        let (module, text) = match command.members().first() {
+            Some(Command::Assignment { module, change, .. }) => (module.clone(), change.to_string()),
+            Some(Command::Split(split)) => (split.module.clone(), "split".to_owned()),
+            _ => return Decided::Yes,
+        };
         let proposal = Proposal::new(clock::wall(), self.me.to_string(), command);
         let proposed = match term {
             Some(term) => self.log.propose_in_term(term, proposal).await,
@@ -243,7 +258,7 @@ impl Leader {
         match proposed {
             Ok(Ok(index)) => {
                 tracing::debug!(%module, change = text, "placement changed");
-                self.log.tell_loss(&module, index);
+                self.log.tell_loss(index);
             }
             Ok(Err(refused)) => tracing::debug!(%module, %refused, "the placement has moved on"),
             Err(error) => {
@@ -397,15 +412,10 @@ fn silent(state: &State, members: &Members, command: &Command) -> BTreeSet<Incar
     servers.filter(|who| *who != to && !view::has_gone(state, who)).cloned().collect()
 }
 
-/// Returns the current process of each node that has not left.
-fn in_force(state: &State) -> impl Iterator<Item = Incarnation> {
-    state.nodes.keys().filter_map(|node| state.incarnation(node))
-}
-
 /// Returns every process that may host something, by the state.
 fn incarnations(state: &State) -> impl Iterator<Item = Incarnation> {
     let mut all = view::owners(state);
-    all.extend(in_force(state));
+    all.extend(state.incarnations());
     all.into_iter()
 }
 
@@ -419,6 +429,6 @@ pub(crate) fn heard(log: &Log, state: &State) -> LeaseView {
         ended: incarnations(state).filter(|incarnation| leases.expired(now, incarnation)).collect(),
         // Silent nodes count, too: they may still serve calls of replicated modules, and nobody knows what they have
         // applied.
-        applied_by_all: in_force(state).map(|incarnation| leases.applied(&incarnation)).min().unwrap_or_default(),
+        applied_by_all: state.incarnations().map(|incarnation| leases.applied(&incarnation)).min().unwrap_or_default(),
     }
 }

@@ -51,7 +51,7 @@ use openraft::{
 };
 use outpost_proto::{
     cluster::v1 as wire,
-    id::{Incarnation, ModuleName, NodeId, RaftId},
+    id::{Incarnation, NodeId, RaftId},
 };
 use tokio::{
     sync::{Mutex as AsyncMutex, watch},
@@ -326,11 +326,16 @@ debug_fields!(Shared { node });
 
 impl Log {
     /// Warns in this node's own log if an entry has lost the state of a module.
-    pub(crate) fn tell_loss(&self, module: &ModuleName, index: u64) {
+    pub(crate) fn tell_loss(&self, index: u64) {
         let state = Arc::clone(&self.state().borrow());
-        let lost = state.assignments.get(module).and_then(|assignment| assignment.lost.as_ref());
-        if let Some(lost) = lost.filter(|lost| lost.index == index) {
-            tracing::warn!(%module, "{}", lost.text);
+        let mut losses: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
+        for (module, assignment) in &state.assignments {
+            if let Some(lost) = assignment.lost.as_ref().filter(|lost| lost.index == index) {
+                losses.entry(&lost.text).or_default().push(module.as_str());
+            }
+        }
+        for (text, modules) in losses {
+            tracing::warn!(module = %outpost_proto::shard::abbreviate(modules), "{text}");
         }
     }
 
@@ -488,15 +493,15 @@ impl Log {
     /// # Cancel safety
     /// The change may be made although nobody waits for it any more.
     pub(crate) async fn propose(&self, proposal: Proposal) -> Result<Outcome, ProposeError> {
-        let kind = kind(&proposal);
+        let kinds = kinds(&proposal);
         let proposed = self.inner.shared.propose(proposal).await;
-        self.count(kind, &proposed);
+        self.count(&kinds, &proposed);
         proposed
     }
 
-    fn count(&self, kind: Option<usize>, proposed: &Result<Outcome, ProposeError>) {
-        if let (Some(kind), Ok(Ok(_))) = (kind, proposed) {
-            self.inner.changed[kind].fetch_add(1, Ordering::Relaxed);
+    fn count(&self, kinds: &[usize], proposed: &Result<Outcome, ProposeError>) {
+        for kind in kinds.iter().filter(|_| matches!(proposed, Ok(Ok(_)))) {
+            self.inner.changed[*kind].fetch_add(1, Ordering::Relaxed);
         }
     }
 
@@ -523,14 +528,14 @@ impl Log {
         if !is_me || current != term {
             return Err(ProposeError::LostLead);
         }
-        let (waited, kind) = (shared.timing.propose, kind(&proposal));
+        let (waited, kinds) = (shared.timing.propose, kinds(&proposal));
         let proposed = match shared.write(Request { proposal: Some(proposal), term: Some(term) }, waited).await {
             Written::Applied(_, outcome) => Ok(outcome),
             Written::NotLeader(_) => Err(ProposeError::LostLead),
             Written::Unknown(last) => Err(ProposeError::Unknown { waited, last }),
             Written::Ended(reason) => Err(ProposeError::Ended(reason)),
         };
-        self.count(kind, &proposed);
+        self.count(&kinds, &proposed);
         proposed
     }
 
@@ -580,11 +585,12 @@ impl Log {
 }
 
 /// Returns the kind of the proposed change, if it is one of an assignment.
-fn kind(proposal: &Proposal) -> Option<usize> {
-    match &proposal.command {
+fn kinds(proposal: &Proposal) -> Vec<usize> {
+    let kind = |command: &Command| match command {
         Command::Assignment { change, .. } => Some(change.kind()),
         _ => None,
-    }
+    };
+    proposal.command.members().iter().filter_map(kind).collect()
 }
 
 /// Runs a task for as long as the log does.

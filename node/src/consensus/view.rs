@@ -7,8 +7,8 @@ use outpost_proto::id::{Incarnation, ModuleName, NodeId, Timestamp};
 use crate::{
     membership::{Instance, Lifecycle, Member, Members},
     placement::{
-        AssignmentChange, Command, Facts, Hosting, Limits, Observed, Proposal, Spec, Standing, State, Versions,
-        scheduler,
+        AssignmentChange, Command, Facts, Hosting, Limits, Observed, Proposal, ShardLoad, Spec, Standing, State,
+        Versions, scheduler,
     },
 };
 
@@ -85,7 +85,15 @@ pub(crate) fn facts<'a>(
     }
     let gone = owners(state).into_iter().filter(|owner| has_gone(state, owner));
     let ended = gone.chain(heard.ended.iter().cloned()).collect();
-    Facts::new(state, spec, now, &observed, ended, heard.applied_by_all, limits)
+    // The load of a shard that has moved fades at its source as it rises at its target. So the sum stays the same.
+    let mut loads: BTreeMap<ModuleName, ShardLoad> = BTreeMap::new();
+    for (shard, &(calls, kibibytes)) in
+        members.values().filter(|member| member.alive).flat_map(|member| &member.shard_loads)
+    {
+        let load = loads.entry(shard.clone()).or_default();
+        *load = [*load, ShardLoad { calls, kibibytes }].into_iter().sum();
+    }
+    Facts { loads, ..Facts::new(state, spec, now, &observed, ended, heard.applied_by_all, limits) }
 }
 
 /// Returns the standing of a node. Gossip is only a hint: a node that renews its lease is there, and a node that has not

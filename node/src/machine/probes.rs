@@ -35,6 +35,10 @@ pub enum Rule {
     WaitingAreFew,
     /// Calls wait for a module only for a limited time.
     WaitingEnds,
+    /// A split divides the state only after the calls inside have finished.
+    SplitSealsFirst,
+    /// An entity stays in its table while a call uses it. So a key never has two locks.
+    EntityStaysWhileUsed,
 }
 
 #[cfg(not(feature = "simulation"))]

@@ -76,6 +76,9 @@ pub(crate) fn encode(member: &Member) -> Result<Words, TooLarge> {
     words.push((keys::TRUST.to_owned(), json(&member.trust)));
     words.extend(object(keys::LABELS, member.labels.iter())?);
     words.extend(object(keys::HOSTING, hosting)?);
+    if let Some(digests) = &member.keys {
+        words.extend(object(keys::KEYS, digests.iter())?);
+    }
     for (key, value) in &words {
         if value.len() > VALUE_MAX {
             return Err(TooLarge::Value { what: format!("`{key}`"), bytes: value.len() });
@@ -88,6 +91,7 @@ pub(crate) fn encode(member: &Member) -> Result<Words, TooLarge> {
         return Err(TooLarge::Total { what: largest.unwrap_or_default(), bytes });
     }
     words.extend(troubles(member, (TOTAL_MAX - bytes) / 2)?);
+    words.extend(shard_loads(member, (TOTAL_MAX - bytes) / 3)?);
     words.push((keys::LOAD.to_owned(), json(&member.load)));
     words.push((keys::LIFECYCLE.to_owned(), lifecycle(member.lifecycle).to_owned()));
     Ok(words)
@@ -104,6 +108,20 @@ fn troubles(member: &Member, room: usize) -> Result<Words, TooLarge> {
         Some((module, trouble))
     });
     object(keys::TROUBLES, fitting)
+}
+
+/// Encodes the loads of as many shards as fit into `room` bytes, the busiest first.
+fn shard_loads(member: &Member, mut room: usize) -> Result<Words, TooLarge> {
+    let mut loads: Vec<_> = member.shard_loads.iter().collect();
+    if loads.is_empty() {
+        return Ok(Words::new());
+    }
+    loads.sort_by_key(|(_, load)| Reverse(*load));
+    let fitting = loads.into_iter().map_while(|entry| {
+        room = room.checked_sub(json(&entry).len())?;
+        Some(entry)
+    });
+    object(keys::SHARD_LOADS, fitting)
 }
 
 /// Returns the word for a lifecycle.
@@ -193,6 +211,10 @@ pub(crate) fn decode<'a>(
             keys::TRUST => member.trust = read_json(key, value)?,
             keys::LOAD => member.load = read_json::<Load>(key, value)?,
             key if part(key, keys::LABELS) => member.labels.extend(read_json::<BTreeMap<_, _>>(key, value)?),
+            key if part(key, keys::KEYS) => {
+                member.keys.get_or_insert_default().extend(read_json::<BTreeMap<_, _>>(key, value)?)
+            }
+            key if part(key, keys::SHARD_LOADS) => member.shard_loads.extend(read_json::<BTreeMap<_, _>>(key, value)?),
             key if part(key, keys::TROUBLES) => member.troubles.extend(read_json::<BTreeMap<_, _>>(key, value)?),
             key if part(key, keys::HOSTING) => member.hosting.extend(read_json::<BTreeMap<_, _>>(key, value)?),
             _ => {}

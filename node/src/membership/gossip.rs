@@ -298,6 +298,11 @@ impl Membership {
         self.inner.own.send_if_modified(|own| std::mem::replace(&mut own.troubles, troubles) != own.troubles);
     }
 
+    /// Reports the calls a second and the KiB of this node's shards.
+    pub(crate) fn set_shard_loads(&self, loads: BTreeMap<ModuleName, (u32, u32)>) {
+        self.inner.own.send_if_modified(|own| std::mem::replace(&mut own.shard_loads, loads) != own.shard_loads);
+    }
+
     /// Reports which cluster this node belongs to.
     ///
     /// # Errors

@@ -15,7 +15,7 @@ use std::{sync::Arc, time::Duration};
 use bytes::{Bytes, BytesMut};
 use futures_util::{FutureExt as _, TryStreamExt as _};
 use object_store::{ObjectStore, ObjectStoreExt as _, PutPayload, memory::InMemory, path::Path};
-use outpost_proto::{id::ModuleName, text::with_causes};
+use outpost_proto::{id::ModuleName, shard::HashRange, text::with_causes};
 use tokio::{
     sync::watch,
     task::JoinSet,
@@ -84,7 +84,7 @@ impl Checkpoints {
 
     /// Returns the folder of a module.
     fn of(&self, module: &ModuleName) -> Path {
-        self.root.clone().join(self.cluster.borrow().as_str()).join(module.as_str())
+        self.root.clone().join(self.cluster.borrow().as_str()).join(module.as_str().replace('/', "."))
     }
 
     /// Returns the checkpoints of a module, the newest first.
@@ -150,8 +150,30 @@ impl Checkpoints {
             );
             return Err(text.into());
         }
-        tracing::info!(%module, "the module has no checkpoint, and starts with empty state");
+        tracing::debug!(%module, "the module has no checkpoint, and starts with empty state");
         Ok(None)
+    }
+
+    /// Restores a module or a shard, as [`Checkpoints::restore`] does. A shard without a checkpoint takes its `range` of
+    /// the one that it was split from.
+    pub(crate) async fn restore_shard(
+        &self,
+        shard: &ModuleName,
+        range: HashRange,
+        state: &Held,
+        replies: &Dedupe,
+    ) -> Result<Option<Duration>, BoxError> {
+        let mut source = shard.clone();
+        while let Some(parent) = source.parent()
+            && self.list(&source).await?.is_empty()
+        {
+            source = parent;
+        }
+        let age = self.restore(&source, state, replies).await?;
+        if source != *shard {
+            state.hooks.retain(range)?;
+        }
+        Ok(age)
     }
 
     /// Writes a checkpoint at once, and then one in each interval, if something has changed. Never returns.

@@ -16,6 +16,8 @@
 //! serves on at once; after that, it must not release the module. The new owner opens its gate only after the release. A
 //! new owner that can't serve says so to the log, and never serves.
 
+mod split;
+
 use std::{
     collections::{BTreeMap, BTreeSet},
     time::Duration,
@@ -95,6 +97,19 @@ pub(crate) enum Command {
         move_id: u64,
         term: Option<u64>,
     },
+    /// Start `count` heirs, seal the instance, and divide its state among them.
+    Split {
+        module: ModuleName,
+        id: InstanceId,
+        move_id: u64,
+        count: u16,
+        term: Option<u64>,
+    },
+    /// Make the heirs of an instance the instances of their shards, with the ids from `first` on.
+    Adopt {
+        parent: InstanceId,
+        first: InstanceId,
+    },
     /// Release the module to the target of the move.
     Release {
         module: ModuleName,
@@ -139,6 +154,8 @@ pub(crate) enum Event {
     NotReceived { module: ModuleName, id: InstanceId, move_id: u64, error: String },
     /// The target of the move has the state that the instance was sealed with, and asks for the release.
     Installed { module: ModuleName, id: InstanceId, move_id: u64 },
+    /// The instance is empty, and each heir has its part of the state.
+    Divided { module: ModuleName, id: InstanceId, move_id: u64, shards: Heirs },
     /// The proposal for this module was answered, or given up.
     Asked { module: ModuleName },
     /// The term of the lease under which this node may serve exclusive modules, if it may.
@@ -146,6 +163,29 @@ pub(crate) enum Event {
     /// Time has passed, or the placement has changed.
     Look,
 }
+
+impl Event {
+    /// Returns the module or shard that the event is about, if it is about one.
+    fn module(&self) -> Option<&ModuleName> {
+        match self {
+            Self::Started { module, .. }
+            | Self::Failed { module, .. }
+            | Self::Lost { module, .. }
+            | Self::Copied { module, .. }
+            | Self::Given { module, .. }
+            | Self::Activated { module, .. }
+            | Self::Closed { module, .. }
+            | Self::NotReceived { module, .. }
+            | Self::Installed { module, .. }
+            | Self::Divided { module, .. }
+            | Self::Asked { module } => Some(module),
+            Self::Lease { .. } | Self::Look => None,
+        }
+    }
+}
+
+/// The new shards of a split, and whether each has something to do before it serves.
+pub(crate) type Heirs = Vec<(ModuleName, bool)>;
 
 /// The instances of this node, and all that its decisions depend on.
 #[derive(Debug)]
@@ -163,6 +203,8 @@ pub(crate) struct Core {
     asked: BTreeMap<ModuleName, Version>,
     failures: BTreeMap<ModuleName, u32>,
     next: InstanceId,
+    /// The index of the last state in which the core has looked at all modules.
+    looked: u64,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -183,6 +225,8 @@ struct Instance {
     /// came to nothing. Nobody else has written to the module's own store since then, and that store has this epoch as its
     /// fence.
     own: Epoch,
+    /// The split for which the state is divided, and its new shards.
+    heirs: Option<(u64, Heirs)>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -246,7 +290,7 @@ enum Content {
 impl Instance {
     fn new(id: InstanceId, phase: Phase, content: Content) -> Self {
         let (restored, own) = (String::new(), Epoch::default());
-        Self { id, phase, content, hooks: false, again: false, keeps: None, restored, own }
+        Self { id, phase, content, hooks: false, again: false, keeps: None, restored, own, heirs: None }
     }
 
     /// Returns whether the instance refuses to release the module for this move.
@@ -311,13 +355,21 @@ impl Core {
             asked: BTreeMap::new(),
             failures: BTreeMap::new(),
             next: 0,
+            looked: 0,
         }
     }
 
     /// Handles an event, and returns what to do now, by the state of the log.
     pub(crate) fn on_event(&mut self, now: Tick, event: Event, state: &State) -> Vec<Command> {
         let mut commands = Vec::new();
+        // Hundreds of shards have events at once, and none concerns another.
+        let only = event.module().filter(|module| module.is_shard() && self.looked == state.index).cloned();
         match event {
+            Event::Divided { module, id, move_id, shards } => {
+                if let Some(instance) = self.instance(&module, id).filter(|instance| !instance.keeps(move_id)) {
+                    instance.heirs = Some((move_id, shards));
+                }
+            }
             Event::Started { module, id, hooks } => match self.instance(&module, id) {
                 Some(instance) => {
                     instance.phase = Phase::Ready;
@@ -397,7 +449,12 @@ impl Core {
             }
             Event::Look => {}
         }
-        let modules: BTreeSet<ModuleName> = state.assignments.keys().chain(self.instances.keys()).cloned().collect();
+        self.looked = state.index;
+        // A parent sorts before its shards.
+        let modules: BTreeSet<ModuleName> = match only {
+            Some(shard) => BTreeSet::from([shard]),
+            None => state.assignments.keys().chain(self.instances.keys()).cloned().collect(),
+        };
         for module in modules {
             self.look_at(now, &module, state, &mut commands);
         }
@@ -498,7 +555,16 @@ impl Core {
 
     /// Returns the instance of each module, and how calls should see it.
     pub(crate) fn instances(&self) -> BTreeMap<ModuleName, (InstanceId, Own)> {
-        let seen = |instance: &Instance| match instance.phase {
+        self.instances.iter().map(|(module, instance)| (module.clone(), self.seen(instance))).collect()
+    }
+
+    /// Returns the instance of one module, and how calls should see it.
+    pub(crate) fn instance_of(&self, module: &ModuleName) -> Option<(InstanceId, Own)> {
+        self.instances.get(module).map(|instance| self.seen(instance))
+    }
+
+    fn seen(&self, instance: &Instance) -> (InstanceId, Own) {
+        let own = match instance.phase {
             Phase::Failed { .. } | Phase::Resting { .. } => Own::Failed,
             Phase::Lost { .. } => Own::Nothing,
             // Another node serves.
@@ -514,7 +580,7 @@ impl Core {
             Phase::Ready | Phase::Activating { .. } => Own::Starting,
             Phase::Serving { .. } | Phase::Held { .. } | Phase::Sealed { .. } => Own::Instance,
         };
-        self.instances.iter().map(|(module, instance)| (module.clone(), (instance.id, seen(instance)))).collect()
+        (instance.id, own)
     }
 
     fn want(&self, assignment: &Assignment) -> Want {
@@ -544,14 +610,22 @@ impl Core {
         let assignment = state.assignments.get(module);
         let want = assignment.map_or(Want::Nothing, |assignment| self.want(assignment));
         let version = assignment.map_or(0, |assignment| assignment.version);
+        if assignment.is_none() {
+            self.bequeath(module, commands);
+        }
         if let Some(instance) = self.instances.get(module)
             && is_of_the_past(now, instance, &want)
         {
             commands.push(Command::Retire { module: module.clone(), id: instance.id });
             self.instances.remove(module);
         }
+        if let (Want::Serve { .. }, Some(assignment)) = (&want, assignment)
+            && self.split(now, module, assignment, commands)
+        {
+            return;
+        }
         let (lease, restores, sealed_for) = (self.lease, self.restores(module), self.sealed_for);
-        let travels = self.classes.get(module).is_some_and(|class| class.travels());
+        let travels = self.classes.get(module.module()).is_some_and(|class| class.travels());
         let mut propose = |commands: &mut Vec<Command>, change, why: String| {
             let known = self.asked.insert(module.clone(), version);
             if known != Some(version) {
@@ -741,7 +815,7 @@ impl Core {
 
     /// Returns whether the module reads its last checkpoint if no node has handed over its state.
     fn restores(&self, module: &ModuleName) -> bool {
-        self.classes.get(module) == Some(&StateClass::Checkpointed)
+        self.classes.get(module.module()) == Some(&StateClass::Checkpointed)
     }
 }
 

@@ -2,7 +2,9 @@
 
 mod handover;
 mod instance;
+mod proposals;
 mod restart;
+mod split;
 
 use std::{
     any::Any,
@@ -10,19 +12,23 @@ use std::{
     net::SocketAddr,
     panic::{self, AssertUnwindSafe},
     sync::{
-        Arc, Mutex,
+        Arc, Mutex, OnceLock,
         atomic::{AtomicU64, Ordering},
     },
     time::Duration,
 };
 
 use futures_util::FutureExt as _;
-use outpost_proto::id::{Incarnation, ModuleName, Timestamp};
-use tokio::{
-    sync::{Notify, mpsc, oneshot, watch},
-    task::{AbortHandle, JoinSet},
-    time::{Instant, MissedTickBehavior, interval, sleep, timeout},
+use outpost_proto::{
+    id::{Incarnation, ModuleName, Timestamp},
+    shard::HashRange,
 };
+use tokio::{
+    sync::{Notify, Semaphore, mpsc, oneshot, watch},
+    task::{AbortHandle, JoinError, JoinSet},
+    time::{Instant, MissedTickBehavior, interval, timeout},
+};
+use tokio_util::task::TaskTracker;
 
 use super::{
     checkpoint::Checkpoints,
@@ -32,14 +38,14 @@ use super::{
 };
 pub(crate) use crate::{
     call::{
-        Bounds, Channel, Declared, Dedupe, Durations, Gate, Hosts, Links, Sealing, Slot, StartupWaits, Table, Target,
-        panic_text,
+        Bounds, Channel, Declared, Dedupe, Durations, Gate, Hosts, Links, Sealing, Shard, Slot, StartupWaits, Table,
+        Target, panic_text,
     },
     consensus::Log,
     machine::{LeaseEnd, clock},
     membership::{Hosted, Inside, Instance as Stage, Lifecycle, Member, Members, Membership},
-    module::{Built, Context, ErasedFactory, Held, Limits, StartError, Supply, start},
-    placement::{AssignmentChange, Command as LogCommand, Proposal, State, StateClass, Version},
+    module::{Built, Context, ErasedFactory, Held, Limits, StartError, Supply, Throttles, start},
+    placement::{Command as LogCommand, State, StateClass},
     security::NodeTls,
     supervision::Supervisor,
 };
@@ -52,8 +58,20 @@ const QUEUE: usize = 64;
 /// The time that calls have to notice that they were cut off.
 const CUT_OFF: Duration = Duration::from_millis(100);
 
-/// A module of the program, as it is run.
+/// The most shards that arrive at once. Each has a connection of its own.
+const TRANSFERS: usize = 64;
+/// The most shards whose instances other nodes hear of at a time.
+const GOSSIPED_SHARDS: usize = 32;
+
+/// The index of a module in the program, its factory, the factory's parameters, and what the driver keeps of them.
+type Prepared = Result<(usize, Arc<dyn ErasedFactory>, Supply, Running), StartError>;
+
+/// A module of the program, or a shard of one, as it is run.
+#[derive(Clone)]
 pub(crate) struct Runnable {
+    pub(crate) shard: Arc<Shard>,
+    pub(crate) throttles: Arc<OnceLock<Throttles>>,
+
     /// The module's place in the order of registration.
     pub(crate) index: usize,
     pub(crate) factory: Arc<dyn ErasedFactory>,
@@ -121,6 +139,13 @@ pub(crate) struct Driver {
     /// The route that each module's slots were last set to.
     routes: BTreeMap<ModuleName, Route>,
     jobs: JoinSet<Done>,
+    /// The changes of shards that wait for the answer to the last batch.
+    batch: Vec<LogCommand>,
+    /// The batches without an answer.
+    batches: TaskTracker,
+    transfers: Arc<Semaphore>,
+    /// The version of the spec whose budgets are in force.
+    spec: Option<u64>,
     /// The jobs of each instance: its start, its filling, its activation, its sealing.
     doing: HashMap<InstanceId, Vec<AbortHandle>>,
     /// The modules that are being sealed, on any node.
@@ -170,7 +195,8 @@ struct Route {
 /// A job that ended.
 enum Done {
     Started { module: ModuleName, id: InstanceId, built: Result<(Running, Vec<Built>), StartError> },
-    Asked { module: ModuleName },
+    Asked { modules: Vec<ModuleName> },
+    Divided { module: ModuleName, id: InstanceId, move_id: u64, heirs: Vec<split::Heir> },
     With(Event),
 }
 
@@ -199,6 +225,10 @@ impl Driver {
             pauses: Arc::default(),
             routes: BTreeMap::new(),
             jobs: JoinSet::new(),
+            batch: Vec::new(),
+            batches: TaskTracker::new(),
+            transfers: Arc::new(Semaphore::new(TRANSFERS)),
+            spec: None,
             doing: HashMap::new(),
             sealing: Arc::default(),
             events: mpsc::channel(QUEUE),
@@ -252,20 +282,21 @@ impl Driver {
                 Err(error) => return Err(error),
             };
             batch.push((index, factory, supply));
-            starting.push((index, module, id, tasks));
+            starting.push(Some((module, id, tasks)));
         }
         self.set_slots();
         let deps = &self.deps;
         let (waits, limits, limit) = (Arc::clone(&deps.waits), deps.limits, deps.start_timeout);
-        start(&waits, batch, limits, limit, |index, built| {
-            let Some(at) = starting.iter().position(|(started, ..)| *started == index) else { return };
-            let (_, module, id, tasks) = starting.swap_remove(at);
-            let started = self.install(module, id, tasks, built);
-            let commands = self.decide(started);
-            self.carry_out(commands);
-            self.set_slots();
+        start(&waits, batch, limits, limit, |position, built| {
+            let Some((module, id, tasks)) = starting[position].take() else { return };
+            let started = self.install(module.clone(), id, tasks, built);
+            self.handle(started);
+            let (state, members) = (Arc::clone(&self.state.borrow()), Arc::clone(&self.members.borrow()));
+            self.route(&module, &state, &members);
         })
-        .await
+        .await?;
+        self.set_slots();
+        Ok(())
     }
 
     /// Runs until an order stops it.
@@ -289,25 +320,9 @@ impl Driver {
                 },
                 Ok(()) = self.state.changed() => Event::Look,
                 Some(_) = self.retiring.join_next() => Event::Look,
-                Some(job) = self.jobs.join_next() => match job {
-                    Ok(done) => self.done(done),
-                    // The job was aborted, since it is not wanted any more.
-                    Err(error) if error.is_cancelled() => Event::Look,
-                    Err(error) => {
-                        tracing::error!(%error, "a job of the module driver ended");
-                        Event::Look
-                    }
-                },
-                Some(event) = self.events.1.recv() => {
-                    if let Event::Closed { module, .. } = &event {
-                        self.closed.insert(module.clone(), Closed::now());
-                    }
-                    event
-                }
-                Some(Installed { module, id, move_id, word }) = self.installed.1.recv() => {
-                    self.asked.insert(id, word);
-                    Event::Installed { module, id, move_id }
-                }
+                Some(job) = self.jobs.join_next() => self.done(job),
+                Some(event) = self.events.1.recv() => event,
+                Some(installed) = self.installed.1.recv() => self.asks(installed),
                 Ok(()) = self.deps.lease.changed() => {
                     // Calls that a gate refused for lack of a lease wait for this.
                     self.modules.values().flat_map(|runnable| &runnable.slots).for_each(|slot| slot.opened());
@@ -321,14 +336,42 @@ impl Driver {
                     Event::Look
                 }
             };
-            let commands = self.decide(event);
-            self.carry_out(commands);
-            // Targets that have no release now get none for this request.
-            self.asked.clear();
+            self.handle(event);
+            // The steps below look at all shards, so events that are ready share them.
+            for _ in 0..QUEUE {
+                match self.ready_event() {
+                    Some(Event::Look) => {}
+                    Some(event) => self.handle(event),
+                    None => break,
+                }
+            }
             self.restart_failed();
+            self.send_batch();
             self.set_slots();
             self.deps.obeyed.store(self.decided, Ordering::SeqCst);
         }
+    }
+
+    fn ready_event(&mut self) -> Option<Event> {
+        while self.retiring.try_join_next().is_some() {}
+        let event = self.jobs.try_join_next().map(|job| self.done(job)).or_else(|| self.events.1.try_recv().ok());
+        event.or_else(|| self.installed.1.try_recv().ok().map(|installed| self.asks(installed)))
+    }
+
+    /// Notes that a target asks for the release.
+    fn asks(&mut self, Installed { module, id, move_id, word }: Installed) -> Event {
+        self.asked.insert(id, word);
+        Event::Installed { module, id, move_id }
+    }
+
+    fn handle(&mut self, event: Event) {
+        if let Event::Closed { module, .. } = &event {
+            self.closed.insert(module.clone(), Closed::now());
+        }
+        let commands = self.decide(event);
+        self.carry_out(commands);
+        // Targets that have no release now get none for this request.
+        self.asked.clear();
     }
 
     fn now(&self) -> Tick {
@@ -338,10 +381,12 @@ impl Driver {
     fn decide(&mut self, event: Event) -> Vec<Command> {
         let state = Arc::clone(&self.state.borrow_and_update());
         if std::mem::replace(&mut self.decided, state.index) != state.index {
-            for (module, runnable) in &self.modules {
-                if runnable.supervisor.apply(state.spec().1) {
-                    self.routes.remove(module);
-                }
+            self.follow_splits(&state);
+        }
+        let (version, spec) = state.spec();
+        if self.spec.replace(version) != Some(version) {
+            for (module, _) in self.modules.iter().filter(|(_, runnable)| runnable.supervisor.apply(spec)) {
+                self.routes.retain(|other, _| other.module() != module.module());
             }
         }
         if let Event::Failed { module, error, .. } = &event
@@ -352,7 +397,14 @@ impl Driver {
         self.core.on_event(self.now(), event, &state)
     }
 
-    fn done(&mut self, done: Done) -> Event {
+    fn done(&mut self, job: Result<Done, JoinError>) -> Event {
+        let done = job.unwrap_or_else(|error| {
+            // An aborted job is not wanted any more.
+            if !error.is_cancelled() {
+                tracing::error!(%error, "a job of the module driver ended");
+            }
+            Done::With(Event::Look)
+        });
         if let Done::Started { id, .. } = &done {
             self.doing.remove(id);
         }
@@ -362,14 +414,23 @@ impl Driver {
                 tracing::error!(%module, %error, "module did not start");
                 Event::Failed { module, id, error: error.to_string() }
             }
-            Done::Asked { module } => Event::Asked { module },
+            Done::Asked { modules } => {
+                modules.into_iter().for_each(|module| self.handle(Event::Asked { module }));
+                Event::Look
+            }
+            Done::Divided { module, id, move_id, heirs } => self.divided(module, id, move_id, heirs),
             Done::With(event) => event,
         }
     }
 
-    /// Measures the state of the instances that are being filled, and the calls inside those that are about to be handed
-    /// over.
+    /// Measures the state of the instances, and the calls inside those that are about to be handed over.
     fn measure(&mut self) {
+        for instance in self.instances.values().filter(|instance| instance.opened.is_some()) {
+            if let Some((state, runnable)) = instance.running.state.as_ref().zip(self.modules.get(&instance.module)) {
+                let bytes = state.hooks.size();
+                runnable.shard.usage().bytes = bytes;
+            }
+        }
         let filled = self.core.instances().into_iter().filter_map(|(module, (id, _))| {
             let bytes = self.instances.get(&id)?.filled.load(Ordering::Relaxed);
             (bytes > 0).then_some((module, bytes))
@@ -423,6 +484,8 @@ impl Driver {
                     }
                 }
                 Command::Seal { module, id, move_id, term } => self.seal(module, id, move_id, term),
+                Command::Split { module, id, move_id, count, term } => self.split(module, id, move_id, count, term),
+                Command::Adopt { parent, first } => self.adopt(parent, first),
                 Command::Release { module, id, move_id } => self.release(&module, id, move_id),
                 Command::Retire { module, id } => self.retire(module, id),
                 Command::Propose { module, expect, change, why } => self.propose(module, expect, change, why),
@@ -435,9 +498,13 @@ impl Driver {
     }
 
     /// Returns what is needed to run the factory of a module once more.
-    fn prepare(&self, module: &ModuleName) -> Result<(usize, Arc<dyn ErasedFactory>, Supply, Running), StartError> {
+    fn prepare(&self, module: &ModuleName) -> Prepared {
         // If there is no such module, the placement asks for one that this program lacks.
         let runnable = self.modules.get(module).ok_or_else(|| StartError::NoModule { module: module.clone() })?;
+        self.prepare_as(runnable, module, runnable.shard.range)
+    }
+
+    fn prepare_as(&self, runnable: &Runnable, module: &ModuleName, range: HashRange) -> Prepared {
         // The module's own code runs here, and may panic.
         let make = runnable.state;
         let state = panic::catch_unwind(|| make.map(|make| make()));
@@ -446,17 +513,21 @@ impl Driver {
             StartError::FactoryPanicked { module: module.clone(), message }
         })?;
         let gate = Gate::closed(Arc::clone(&self.deps.lease_end), Arc::clone(&self.sealing));
-        let running = Running::new(&runnable.supervisor, state, gate);
+        let running = Running::new(module, &runnable.supervisor, state, gate);
         let channel = Channel::of_module(Arc::clone(&runnable.declared), Arc::clone(&self.deps.table));
-        let context = Context::new(module.clone(), channel, running.tasks.clone(), running.ownership.clone());
+        let context = Context::new(module.clone(), range, channel, running.tasks.clone(), running.ownership.clone());
         let (table, config, state) = (Arc::clone(&self.deps.table), runnable.config.clone(), running.state.clone());
-        let supply = Supply { context, table, config, state };
+        let supply =
+            Supply { context, table, config, state, class: runnable.class, throttles: Arc::clone(&runnable.throttles) };
         Ok((runnable.index, Arc::clone(&runnable.factory), supply, running))
     }
 
     /// Runs the factory of a module once more.
-    fn build(&self, module: &ModuleName) -> impl Future<Output = Result<(Running, Vec<Built>), StartError>> + use<> {
-        let (prepared, deps) = (self.prepare(module), &self.deps);
+    fn run_factory(
+        &self,
+        prepared: Prepared,
+    ) -> impl Future<Output = Result<(Running, Vec<Built>), StartError>> + use<> {
+        let deps = &self.deps;
         let (waits, limits, limit) = (Arc::clone(&deps.waits), deps.limits, deps.start_timeout);
         async move {
             let ((index, factory, supply, running), mut services) = (prepared?, Vec::new());
@@ -466,7 +537,7 @@ impl Driver {
     }
 
     fn begin(&mut self, module: ModuleName, id: InstanceId) {
-        let built = self.build(&module);
+        let built = self.run_factory(self.prepare(&module));
         let start = self.jobs.spawn(built.map(move |built| Done::Started { module, id, built }).boxed());
         self.doing.entry(id).or_default().push(start);
     }
@@ -491,64 +562,14 @@ impl Driver {
         self.doing.remove(&id).into_iter().flatten().for_each(|work| work.abort());
     }
 
-    fn propose(&mut self, module: ModuleName, expect: Version, change: AssignmentChange, why: String) {
-        let (log, by) = (self.deps.log.clone(), self.deps.me.node.to_string());
-        self.jobs.spawn(async move {
-            let command = LogCommand::Assignment { module: module.clone(), expect, change, why };
-            match log.propose(Proposal::new(clock::wall(), by, command)).await {
-                Ok(Ok(index)) => log.tell_loss(&module, index),
-                // While the assignment stays as it is, the same proposal would be refused again.
-                Ok(Err(refused)) => {
-                    tracing::debug!(%module, %refused, "the placement has moved on");
-                    sleep(POLL_INTERVAL).await;
-                }
-                Err(error) => tracing::warn!(%module, %error, "the placement log did not take a change"),
-            }
-            Done::Asked { module }
-        });
-    }
-
     /// Sets the slots of each module whose destination has changed, and tells other nodes what runs here.
     fn set_slots(&mut self) {
         let state = Arc::clone(&self.state.borrow());
         let members = Arc::clone(&self.members.borrow_and_update());
         let instances = self.core.instances();
         self.offer(&state, &instances);
-        for (module, runnable) in &self.modules {
-            let (own, instance) = match instances.get(module) {
-                None => (Own::Nothing, None),
-                Some((id, own)) => (*own, Some(*id).filter(|id| self.instances.contains_key(id))),
-            };
-            let (me, hint) = (&self.deps.me, runnable.supervisor.facts.hint());
-            let assignment = state.assignments.get(module);
-            if let Some(assignment) = assignment {
-                runnable.supervisor.facts.is_at(assignment.epoch);
-                runnable.supervisor.facts.fence_off(assignment.fence);
-            }
-            let find = |own| destination(module, assignment, own, me, &members, hint.as_ref(), &self.deps.prefer);
-            let destination =
-                match instance.filter(|_| own == Own::Instance).and_then(|id| self.instances[&id].down.as_ref()) {
-                    None => find(own),
-                    Some(_) => match find(Own::Failed) {
-                        other @ Destination::Elsewhere { replicated: true, .. } => other,
-                        _ => Destination::Nowhere("it has failed, and restarts; see `outpost tree`".to_owned()),
-                    },
-                };
-            let addresses = match &destination {
-                Destination::Elsewhere { hosts, .. } => {
-                    hosts.iter().filter_map(|host| members.get(host)).map(|member| member.address).collect()
-                }
-                _ => Vec::new(),
-            };
-            let route = Route { destination, instance, addresses };
-            if self.routes.get(module) == Some(&route) {
-                continue;
-            }
-            tracing::debug!(%module, destination = ?route.destination, "calls go elsewhere now");
-            for slot in &runnable.slots {
-                slot.set(self.target(slot, &runnable.supervisor, &route, &members));
-            }
-            self.routes.insert(module.clone(), route);
+        for module in self.modules.keys().cloned().collect::<Vec<_>>() {
+            self.route(&module, &state, &members);
         }
         // Gossip remembers nodes that have left.
         let there = |member: &Member| member.alive || member.lifecycle != Lifecycle::Leaving;
@@ -568,9 +589,55 @@ impl Driver {
             known.clone_from(&hosting);
             changed
         });
+        let mut listed = 0;
+        hosting.retain(|module, hosted| {
+            let is_news =
+                hosted.error.is_some() || hosted.inside.is_some() || (hosted.state == Stage::Ready && hosted.bytes > 0);
+            listed += usize::from(module.is_shard() && is_news);
+            !module.is_shard() || (is_news && listed <= GOSSIPED_SHARDS)
+        });
         if changed && let Err(error) = self.deps.membership.set_hosting(hosting) {
             tracing::warn!(%error, "can't publish by gossip which modules this node hosts");
         }
+    }
+
+    /// Sets the slots of a module or a shard, if its destination has changed.
+    fn route(&mut self, module: &ModuleName, state: &State, members: &Members) {
+        let Some(runnable) = self.modules.get(module) else { return };
+        let (own, instance) = match self.core.instance_of(module) {
+            None => (Own::Nothing, None),
+            Some((id, own)) => (own, Some(id).filter(|id| self.instances.contains_key(id))),
+        };
+        let (me, hint) = (&self.deps.me, runnable.shard.hint());
+        let assignment = state.assignments.get(module);
+        if let Some(assignment) = assignment {
+            runnable.shard.is_at(assignment.epoch);
+            runnable.shard.fence_off(assignment.fence);
+        }
+        let find = |own| destination(module, assignment, own, me, members, hint.as_ref(), &self.deps.prefer);
+        let destination =
+            match instance.filter(|_| own == Own::Instance).and_then(|id| self.instances[&id].down.as_ref()) {
+                None => find(own),
+                Some(_) => match find(Own::Failed) {
+                    other @ Destination::Elsewhere { replicated: true, .. } => other,
+                    _ => Destination::Nowhere("it has failed, and restarts; see `outpost tree`".to_owned()),
+                },
+            };
+        let addresses = match &destination {
+            Destination::Elsewhere { hosts, .. } => {
+                hosts.iter().filter_map(|host| members.get(host)).map(|member| member.address).collect()
+            }
+            _ => Vec::new(),
+        };
+        let route = Route { destination, instance, addresses };
+        if self.routes.get(module) == Some(&route) {
+            return;
+        }
+        tracing::debug!(%module, destination = ?route.destination, "calls go elsewhere now");
+        for slot in &runnable.slots {
+            slot.set(self.target(slot, &runnable.supervisor, &route, members));
+        }
+        self.routes.insert(module.clone(), route);
     }
 
     fn target(&self, slot: &Slot, supervisor: &Supervisor, route: &Route, members: &Members) -> Target {
@@ -644,8 +711,9 @@ impl Driver {
 impl Drop for Driver {
     fn drop(&mut self) {
         // Services hold handles on each other, and a target that stays in a slot would keep them alive.
-        for slot in self.modules.values().flat_map(|runnable| &runnable.slots) {
-            slot.set(Target::Stopped);
+        for runnable in self.modules.values() {
+            runnable.slots.iter().for_each(|slot| slot.set(Target::Stopped));
+            runnable.shard.usage().served_by(None, None);
         }
     }
 }

@@ -13,6 +13,7 @@ use std::{
 use futures_util::{FutureExt as _, future::BoxFuture};
 use outpost_proto::{
     id::{Epoch, ModuleName},
+    shard::HashRange,
     text::with_causes,
 };
 use tokio::time::{sleep, timeout};
@@ -58,14 +59,21 @@ impl<T> Deref for Config<T> {
 #[derive(Clone)]
 pub struct Context {
     module: ModuleName,
+    range: HashRange,
     channel: Channel,
     pub(super) tasks: Tasks,
     ownership: Ownership,
 }
 
 impl Context {
-    pub(crate) fn new(module: ModuleName, channel: Channel, tasks: Tasks, ownership: Ownership) -> Self {
-        Self { module, channel, tasks, ownership }
+    pub(crate) fn new(
+        module: ModuleName,
+        range: HashRange,
+        channel: Channel,
+        tasks: Tasks,
+        ownership: Ownership,
+    ) -> Self {
+        Self { module, range, channel, tasks, ownership }
     }
 
     /// Creates a context outside of any node, for a module's own tests. Its channel knows no service, its epoch is 1, its
@@ -74,9 +82,9 @@ impl Context {
     pub fn detached(module: ModuleName) -> Self {
         let ownership = Ownership::default();
         ownership.set(Epoch(1));
-        let tasks = Tasks::new(Supervisor::detached(module.clone()), Arc::default());
+        let tasks = Tasks::new(module.clone(), Supervisor::detached(module.clone()), Arc::default());
         tasks.serve();
-        Self::new(module, Channel::new(Arc::default()), tasks, ownership)
+        Self::new(module, HashRange::ALL, Channel::new(Arc::default()), tasks, ownership)
     }
 
     /// Returns the epoch at which this instance serves the module, or 0 before it has served.
@@ -109,7 +117,14 @@ impl Context {
         self.ownership.hooks.lock().unwrap_or_else(PoisonError::into_inner).push(Arc::new(hook));
     }
 
-    /// Returns the name of the module.
+    /// Returns the hashes of the keys that this instance owns. A module that is not split owns all.
+    #[must_use]
+    pub fn range(&self) -> HashRange {
+        self.range
+    }
+
+    /// Returns the name of the module, with its shard if it is sharded: `cart/17`. Each shard has epochs of its own, so this
+    /// is the name to [fence](crate::fence) by.
     #[must_use]
     pub fn module(&self) -> &ModuleName {
         &self.module

@@ -69,6 +69,14 @@ pub enum StartError {
         /// The module.
         module: ModuleName,
     },
+    /// A module is registered as sharded, and a call could not find its shard.
+    #[error("module `{module}` can't be sharded: {problem}")]
+    Sharding {
+        /// The module.
+        module: ModuleName,
+        /// The problem, and what to write.
+        problem: String,
+    },
     /// The node could not become part of a cluster.
     #[error("{0}")]
     Cluster(String),

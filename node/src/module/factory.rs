@@ -3,7 +3,7 @@
 use std::{
     any::Any,
     future::Future,
-    sync::{Arc, Mutex, PoisonError},
+    sync::{Arc, Mutex, OnceLock, PoisonError},
 };
 
 use bytes::Bytes;
@@ -12,13 +12,14 @@ use serde::{Serialize, de::DeserializeOwned};
 use tonic::{body::Body, server::NamedService};
 
 use super::{
-    Config, Context, direct_of,
+    Config, Context, Throttles, direct_of,
     snapshot::{Held, Snapshot, State},
 };
 use crate::{
     BoxError,
     call::{Handle, Local, Route, Table, Tonic},
     config::ModuleConfig,
+    placement::StateClass,
 };
 
 /// The needs of a module, collected from the parameters of its factory.
@@ -41,13 +42,17 @@ pub struct Supply {
     pub(crate) config: Option<Arc<Mutex<Box<dyn Any + Send>>>>,
     /// The state of this instance: a `T` if the factory takes `State<T>`.
     pub(crate) state: Option<Held>,
+    pub(crate) class: StateClass,
+    /// The limits that the entities of all shards of the module share on this node.
+    pub(crate) throttles: Arc<OnceLock<Throttles>>,
 }
 
-/// A type that a factory may take as a parameter: a generated handle, [`Config`], [`State`] or [`Context`].
+/// A type that a factory may take as a parameter: a generated handle, [`Config`], [`State`],
+/// [`Entities`](super::Entities) or [`Context`].
 #[diagnostic::on_unimplemented(
     message = "`{Self}` can't be a parameter of a module's factory",
     note = "a factory takes generated handles (`CartHandle`), `outpost::Config<T>` where T: Serialize + Deserialize + \
-            Clone, `outpost::State<T>` where T: Snapshot, and `outpost::Context`"
+            Clone, `outpost::State<T>` where T: Snapshot, `outpost::Entities<T>`, and `outpost::Context`"
 )]
 pub trait Parameter: Sized + Send {
     #[doc(hidden)]

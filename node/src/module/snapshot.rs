@@ -7,15 +7,16 @@
 use std::{
     any::Any,
     ops::Deref,
-    sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard},
+    sync::{Arc, OnceLock, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard},
 };
 
 use bytes::{Buf as _, Bytes, BytesMut};
 use futures_util::{FutureExt as _, future::BoxFuture};
+use outpost_proto::shard::HashRange;
 use serde::{Serialize, de::DeserializeOwned};
 use tokio::sync::mpsc;
 
-use crate::BoxError;
+use crate::{BoxError, call::Census};
 
 /// The state of a module, in a form that can move between nodes.
 ///
@@ -87,6 +88,19 @@ pub trait Snapshot: Default + Send + Sync + 'static {
     /// Any error. The module then does not start to serve here.
     fn apply(&self, _from: &mut SnapshotReader) -> impl Future<Output = Result<(), BoxError>> + Send {
         async { Err("the module tracks changes, and can't take them".into()) }
+    }
+
+    /// Drops the keys that are outside `range`. When a module or a shard is split, each new shard restores the whole state,
+    /// and then gets this call. No call runs meanwhile.
+    ///
+    /// The default keeps all keys. No call with such a key arrives, but the copies take memory, and tasks and methods
+    /// without a key see them.
+    fn retain(&self, _range: HashRange) {}
+
+    /// Returns about how many bytes of memory the state takes. The cluster balances shards by this. The function runs
+    /// several times a second, and must return at once.
+    fn size(&self) -> u64 {
+        0
     }
 }
 
@@ -175,22 +189,31 @@ impl<T> Deref for State<T> {
 /// The snapshot is taken under the lock, so it is the state at one moment. With `#[serde(default)]` on fields, a new
 /// version of the program reads what the old one wrote.
 #[derive(Debug, Default)]
-pub struct Json<T>(RwLock<T>);
+pub struct Json<T> {
+    content: RwLock<T>,
+    retain: OnceLock<fn(&mut T, HashRange)>,
+}
 
 impl<T> Json<T> {
     /// Creates a state with this content.
     pub fn new(content: T) -> Self {
-        Self(RwLock::new(content))
+        Self { content: RwLock::new(content), retain: OnceLock::new() }
+    }
+
+    /// Sets how a new shard drops the keys outside its range: see [`Snapshot::retain`]. Call this in the factory. Only the
+    /// first call counts.
+    pub fn on_split(&self, retain: fn(&mut T, HashRange)) {
+        self.retain.get_or_init(|| retain);
     }
 
     /// Locks the content for reading. Do not hold the guard over an `.await`.
     pub fn read(&self) -> RwLockReadGuard<'_, T> {
-        self.0.read().unwrap_or_else(PoisonError::into_inner)
+        self.content.read().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Locks the content for writing. Do not hold the guard over an `.await`.
     pub fn write(&self) -> RwLockWriteGuard<'_, T> {
-        self.0.write().unwrap_or_else(PoisonError::into_inner)
+        self.content.write().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -207,6 +230,12 @@ where
         let text = from.rest().await?;
         *self.write() = serde_json::from_slice(&text)?;
         Ok(())
+    }
+
+    fn retain(&self, range: HashRange) {
+        if let Some(retain) = self.retain.get() {
+            retain(&mut self.write(), range);
+        }
     }
 }
 
@@ -377,6 +406,8 @@ pub(crate) trait Hooks: Send + Sync {
     fn snapshot<'a>(&'a self, out: &'a mut SnapshotWriter) -> BoxFuture<'a, Result<(), BoxError>>;
     fn restore<'a>(&'a self, from: &'a mut SnapshotReader) -> BoxFuture<'a, Result<(), BoxError>>;
     fn track_changes(&self, track: bool) -> Result<bool, BoxError>;
+    fn retain(&self, range: HashRange) -> Result<(), BoxError>;
+    fn size(&self) -> u64;
     fn changes<'a>(&'a self, out: &'a mut SnapshotWriter) -> BoxFuture<'a, Result<(), BoxError>>;
     fn apply<'a>(&'a self, from: &'a mut SnapshotReader) -> BoxFuture<'a, Result<(), BoxError>>;
 }
@@ -413,6 +444,15 @@ impl<T: Snapshot> Hooks for T {
         std::panic::catch_unwind(call).map_err(|panic| panicked("track_changes", &*panic))
     }
 
+    fn retain(&self, range: HashRange) -> Result<(), BoxError> {
+        let call = std::panic::AssertUnwindSafe(|| Snapshot::retain(self, range));
+        std::panic::catch_unwind(call).map_err(|panic| panicked("retain", &*panic))
+    }
+
+    fn size(&self) -> u64 {
+        std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| Snapshot::size(self))).unwrap_or_default()
+    }
+
     fn changes<'a>(&'a self, out: &'a mut SnapshotWriter) -> BoxFuture<'a, Result<(), BoxError>> {
         guarded("changes", async {
             Snapshot::changes(self, out).await?;
@@ -441,26 +481,29 @@ async fn at_its_end(from: &mut SnapshotReader) -> Result<(), BoxError> {
 pub(crate) struct Held {
     pub(crate) hooks: Arc<dyn Hooks>,
     typed: Arc<dyn Any + Send + Sync>,
+    /// The view into a state of entities.
+    pub(crate) census: Option<Arc<dyn Census>>,
 }
 
 impl Held {
     /// Returns a function that makes an empty state of type `T`.
     pub(crate) fn maker<T: Snapshot>() -> fn() -> Self {
-        || {
-            let state = Arc::new(T::default());
-            let hooks: Arc<dyn Hooks> = Arc::<T>::clone(&state);
-            Self { hooks, typed: state }
-        }
+        || Self::of(Arc::new(T::default()), None)
     }
 
-    /// Replaces another state by a copy of this one, as a move would.
-    ///
-    /// # Errors
-    /// The module's error. A panic counts as an error.
-    pub(crate) async fn copy_to(&self, other: &Self) -> Result<(), BoxError> {
+    pub(super) fn of<T: Snapshot>(state: Arc<T>, census: Option<Arc<dyn Census>>) -> Self {
+        Self { hooks: Arc::<T>::clone(&state), typed: state, census }
+    }
+
+    /// Returns a snapshot in one piece. A panic of the module counts as an error.
+    pub(crate) async fn save(&self) -> Result<Bytes, BoxError> {
         let (mut out, chunks) = SnapshotWriter::new(u64::MAX);
-        let saved = gather(async move { self.hooks.snapshot(&mut out).await }, chunks).await?;
-        other.hooks.restore(&mut SnapshotReader::of(vec![saved])).await
+        gather(async move { self.hooks.snapshot(&mut out).await }, chunks).await
+    }
+
+    /// Replaces the state by a snapshot, as a move would.
+    pub(crate) async fn load(&self, snapshot: Bytes) -> Result<(), BoxError> {
+        self.hooks.restore(&mut SnapshotReader::of(vec![snapshot])).await
     }
 
     /// Returns the state as the module takes it, if its type is `T`.

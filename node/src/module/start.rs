@@ -1,6 +1,11 @@
 //! Starts the modules of a node: runs all factories at once, and lets them call modules that start with them.
 
-use std::{collections::HashMap, future::poll_fn, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeSet, HashMap},
+    future::poll_fn,
+    sync::Arc,
+    time::Duration,
+};
 
 use futures_util::FutureExt as _;
 use outpost_proto::{id::ModuleName, text::with_causes};
@@ -10,7 +15,7 @@ pub(crate) use super::{Built, ErasedFactory, Limits, Supply, error::StartError};
 use crate::call::{CallContext, Starting, StartupWaits};
 
 /// Runs the factories, and gives `built` the services of each one as soon as it has finished. Each factory comes with the
-/// index of its module in the program. The first failure ends the other factories.
+/// index of its module in the program. `built` gets the position in `factories`. The first failure ends the other factories.
 ///
 /// # Cancel safety
 /// Dropping the future ends the factories.
@@ -22,25 +27,24 @@ pub(crate) async fn start(
     mut built: impl FnMut(usize, Vec<Built>),
 ) -> Result<(), StartError> {
     let mut running = JoinSet::new();
-    let mut indices = HashMap::new();
-    let mut unfinished: Vec<usize> = factories.iter().map(|(index, ..)| *index).collect();
-    for (index, factory, supply) in factories {
+    let mut unfinished = HashMap::new();
+    for (position, (index, factory, supply)) in factories.into_iter().enumerate() {
         let context = CallContext::of_start(Starting { index: index as u32, node: waits.node });
         let tasks = supply.context.tasks.clone();
         let mut factory = Box::pin(async move { factory.build(supply).await });
         let limited = poll_fn(move |cx| limits.enter(|| factory.as_mut().poll(cx)));
         // The error is the module's own code, too, and its text may panic. So the task reads it.
-        let built = limited.map(move |built| (index, built.map_err(|error| with_causes(&*error))));
+        let built = limited.map(move |built| (position, built.map_err(|error| with_causes(&*error))));
         let task = running.spawn(async move { tasks.execute(super::FACTORY, context, built).await });
-        indices.insert(task.id(), index);
+        unfinished.insert(task.id(), index);
     }
 
     let all = async {
-        while let Some(finished) = running.join_next().await {
-            let (index, services) = finished.map_err(|error| panicked(&waits.names[indices[&error.id()]], error))?;
-            let services = services.map_err(|error| failed(waits, index, error))?;
-            unfinished.retain(|module| *module != index);
-            built(index, services);
+        while let Some(finished) = running.join_next_with_id().await {
+            let (task, (position, services)) =
+                finished.map_err(|error| panicked(&waits.names[unfinished[&error.id()]], error))?;
+            built(position, services.map_err(|error| failed(waits, unfinished[&task], error))?);
+            unfinished.remove(&task);
         }
         Ok(())
     };
@@ -50,7 +54,7 @@ pub(crate) async fn start(
         circle = waits.circle() => Err(StartError::FactoryCycle(circle)),
         done = tokio::time::timeout(limit, all) => match done {
             Ok(done) => done,
-            Err(_) => Err(late(waits, &unfinished, limit)),
+            Err(_) => Err(late(waits, &unfinished.into_values().collect(), limit)),
         },
     };
     if let Err(StartError::FactoryCycle(_)) = started {
@@ -61,7 +65,7 @@ pub(crate) async fn start(
 
 /// Returns the error of a start that took too long. It names a factory that waits for no other one, if there is one: the
 /// others may only wait for that factory.
-fn late(waits: &StartupWaits, unfinished: &[usize], limit: Duration) -> StartError {
+fn late(waits: &StartupWaits, unfinished: &BTreeSet<usize>, limit: Duration) -> StartError {
     let graph = waits.graph();
     let names = || unfinished.iter().map(|index| &waits.names[*index]);
     let blamed = names().find(|name| !graph.contains_key(*name)).or_else(|| names().next());

@@ -23,6 +23,7 @@ use std::{
 };
 
 use futures_util::{FutureExt as _, future::BoxFuture};
+use outpost_proto::id::ModuleName;
 use tokio::{
     sync::watch,
     time::{sleep, timeout},
@@ -76,6 +77,8 @@ pub(crate) struct Tasks(Arc<Shared>);
 
 #[derive(Debug)]
 struct Shared {
+    /// The name of the module, or of its shard.
+    shard: ModuleName,
     supervisor: Arc<Supervisor>,
     gate: Arc<Gate>,
     tracker: TaskTracker,
@@ -92,12 +95,13 @@ struct Shared {
 }
 
 impl Tasks {
-    pub(crate) fn new(supervisor: Arc<Supervisor>, gate: Arc<Gate>) -> Self {
+    pub(crate) fn new(shard: ModuleName, supervisor: Arc<Supervisor>, gate: Arc<Gate>) -> Self {
         supervisor.instance_begins();
         let runs = TaskTracker::new();
         // A closed tracker still takes runs, and `wait` returns whenever it has none.
         runs.close();
         Self(Arc::new(Shared {
+            shard,
             supervisor,
             gate,
             tracker: TaskTracker::new(),
@@ -109,6 +113,10 @@ impl Tasks {
             late: Mutex::default(),
             failure: OnceLock::new(),
         }))
+    }
+
+    pub(super) fn gate(&self) -> &Arc<Gate> {
+        &self.0.gate
     }
 
     /// Returns a guard. Dropping the guard drops all tasks at once, without asking them to end.
@@ -230,7 +238,7 @@ impl Tasks {
             let too_often =
                 || format!("task `{name}` is over the limit of {} restarts in {:?}: {reason}", limit.max, limit.within);
             listed.set(TaskState::Restarting);
-            pause = match supervisor.may_restart_task() {
+            pause = match supervisor.may_restart_task(&self.0.shard) {
                 Some(pause) => pause,
                 None if self.fail(too_often()) => return stopping.cancelled().await,
                 None => limit.within,

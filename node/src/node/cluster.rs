@@ -39,7 +39,7 @@ pub(crate) use crate::{
         Command, CommandRejected, Declared, Interface, Limits, Node as Record, Proposal, State, StateClass, Versions,
     },
     security::{Acceptor, Follows, GossipKeys, NodeTls, Shown},
-    server::{Facts, Front, MuxServer, Server, View, tree},
+    server::{Facts, Front, MuxServer, Server, View, reports},
 };
 
 /// The time after which gossip knows which of the other nodes run.
@@ -231,6 +231,12 @@ impl Cluster {
             persistent: identity.persistent,
             labels: node.labels.clone(),
             budgets: true,
+            keys: Some(
+                declared
+                    .iter()
+                    .filter_map(|(name, it)| Some((name.clone(), it.sharding.as_ref()?.keys.digest())))
+                    .collect(),
+            ),
             trust: Shown::of(&trust, seal.as_ref(), &followed),
             ..Member::new(identity.generation, address)
         };
@@ -267,6 +273,7 @@ impl Cluster {
             left: false,
             left_at: Timestamp(0),
             forgets: true,
+            reads_shards: true,
         };
         let mut before = identity.starts.clone();
         before.pop();
@@ -289,8 +296,12 @@ impl Cluster {
         let (consensus, placement) = log.services();
         let offers = Arc::new(Offers::default());
         let handoff = HandoffServer::new(Source::new(Arc::clone(&offers), log.cluster()));
-        let built_in =
-            [built_in(consensus), built_in(placement), built_in(handoff), built_in(tree::server(facts, log.cluster()))];
+        let built_in = [
+            built_in(consensus),
+            built_in(placement),
+            built_in(handoff),
+            built_in(reports::server(facts, log.cluster())),
+        ];
         // The node's own services come last, so that no module can replace them.
 
         let slots = table.slots().filter(|slot| !slot.is_built_in()).cloned();
@@ -481,11 +492,8 @@ impl Cluster {
         let (epoch, keeps) = {
             let state = state.borrow();
             let epoch = highest_epoch(&state);
-            let declared = state.declared();
-            let in_memory = |module: &ModuleName| {
-                let class = declared.get(module).map(|declared| declared.state).unwrap_or_default();
-                !matches!(class, StateClass::None | StateClass::Durable)
-            };
+            let in_memory =
+                |module: &ModuleName| !matches!(state.class(module), StateClass::None | StateClass::Durable);
             let mine = state.assignments.iter().filter(|(_, assignment)| assignment.hosts().contains(&&self.me.node));
             (epoch, mine.filter(|(module, _)| in_memory(module)).map(|(module, _)| module.clone()).collect::<Vec<_>>())
         };
@@ -646,10 +654,10 @@ impl Cluster {
     /// Returns the modules that this node still has to hand over: those that another node could host, and those whose
     /// move from or to this node must end first.
     fn kept<'a>(&'a self, state: &'a State) -> impl Iterator<Item = &'a ModuleName> {
-        let (declared, (_, spec)) = (state.declared(), state.spec());
+        let (_, spec) = state.spec();
         let kept = state.assignments.iter().filter(move |(module, assignment)| {
-            let pinned = spec.modules.get(module).and_then(|rules| rules.pin.as_ref());
-            let stays = !declared.contains_key(module) || pinned.is_some_and(|pin| pin.node == self.me.node);
+            let pinned = spec.modules.get(module.module()).and_then(|rules| rules.pin.as_ref());
+            let stays = state.declaration(module).is_none() || pinned.is_some_and(|pin| pin.node == self.me.node);
             let on_its_way = assignment.source().is_some() && assignment.names(&self.me.node);
             on_its_way || (assignment.hosts().contains(&&self.me.node) && !stays)
         });

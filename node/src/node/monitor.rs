@@ -88,7 +88,7 @@ impl Monitor {
         let threads = supervisor.threads();
         if threads == 0 {
             // A module that is alone on its node disturbs nobody.
-            let ejects = self.settings.eject && self.facts.hosting().len() > 1;
+            let ejects = self.settings.eject && self.facts.hosted_modules().len() > 1;
             for stall in stalls {
                 let starts = [FACTORY, ACTIVATION].iter().any(|name| supervisor.facts.site.at(name) == stall.site);
                 let eject_after = (ejects && !starts).then(|| self.settings.stall.get() * EJECT_AFTER);
@@ -125,8 +125,10 @@ impl Monitor {
     /// Tells other nodes the troubles of the modules here, and sets whether this node is ready.
     fn publish(&self) {
         let hosting = self.facts.hosting();
-        let of = |it: &Arc<Supervisor>| Some((it.module().clone(), it.trouble(hosting.contains_key(it.module()))?));
-        let troubles: BTreeMap<ModuleName, Trouble> = self.facts.supervisors().filter_map(of).collect();
+        let of = |it: &Arc<Supervisor>| {
+            it.troubles(&hosting.keys().filter(|name| name.module() == it.module().as_str()).collect::<Vec<_>>())
+        };
+        let troubles: BTreeMap<ModuleName, Trouble> = self.facts.supervisors().flat_map(of).collect();
         let fails = |troubles: &BTreeMap<ModuleName, Trouble>| troubles.values().any(|trouble| trouble.exhausted);
         // If no node does better, clients still need this one for the other modules.
         let unready = fails(&troubles)

@@ -4,7 +4,7 @@
 //! fence the module ─▶ assign it to another node ─▶ drain this node ─▶ `Node::failed` returns
 //! ```
 
-use std::{sync::Arc, time::Duration};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use futures_util::FutureExt as _;
 use outpost_proto::id::{Incarnation, ModuleName, NodeId};
@@ -40,7 +40,7 @@ impl Evacuation {
     pub(super) fn begin(&self, supervisor: &Supervisor, jobs: &mut JoinSet<()>) -> bool {
         let (module, counts) = (supervisor.module(), &supervisor.facts.counts);
         let has_leader = self.view.log.leadership().borrow().leader.is_some();
-        if !counts.is_fenced() && has_leader && self.successor(&self.state(), module).is_some() {
+        if !counts.is_fenced() && has_leader && !self.successors(&self.state(), module).is_empty() {
             counts.fence();
             jobs.spawn(self.clone().run(module.clone()).boxed());
         }
@@ -51,36 +51,41 @@ impl Evacuation {
         Arc::clone(&self.view.log.state().borrow())
     }
 
-    /// Returns the node that would get a module if this node had crashed, or one that hosts the module already.
-    fn successor(&self, state: &State, module: &ModuleName) -> Option<Incarnation> {
+    /// Returns the nodes that would get a module or its shards if this node had crashed, or that host them already.
+    fn successors(&self, state: &State, module: &ModuleName) -> BTreeMap<ModuleName, Incarnation> {
         let View { members, versions, limits, .. } = &self.view;
         let (members, leases) = (Arc::clone(&members.borrow()), self.view.heard(state));
         let facts = view::facts(state, state.spec().1, &members, &leases, versions, clock::wall(), *limits);
-        scheduler::successor(facts, &self.me, module)
+        scheduler::successors(facts, &self.me, module)
     }
 
     async fn run(self, module: ModuleName) {
         loop {
             let state = self.state();
             // During a handover, the two nodes first settle between themselves who has the module.
-            let owned = state.assignments.get(&module).filter(|assignment| {
-                matches!(&assignment.hosting, Hosting::Exclusive { owner, from: None, .. } if *owner == self.me)
+            let owned = state.assignments.iter().filter(|(name, assignment)| {
+                name.module() == module.as_str()
+                    && matches!(&assignment.hosting, Hosting::Exclusive { owner, from: None, .. } if *owner == self.me)
             });
-            match owned.map(|assignment| (assignment.version, self.successor(&state, &module))) {
-                // The fence has made sure that this node no longer serves the module.
-                Some((expect, Some(to))) => {
-                    let (change, why) = (AssignmentChange::Assign(to), format!("it is stuck on {}", self.me.node));
-                    let command = Command::Assignment { module: module.clone(), expect, change, why };
-                    let proposal = Proposal::new(clock::wall(), self.me.node.to_string(), command);
-                    if let Ok(Ok(index)) = self.view.log.propose(proposal).await {
-                        self.view.log.tell_loss(&module, index);
-                    }
+            let owned: Vec<_> = owned.collect();
+            if owned.is_empty() {
+                if !state.assignments.values().any(|assignment| assignment.names(&self.me.node)) {
+                    break;
                 }
-                Some((_, None)) => {}
-                None if state.assignments.values().any(|assignment| assignment.names(&self.me.node)) => {
-                    self.drain.cancel()
+                self.drain.cancel();
+            }
+            // The fence has made sure that this node no longer serves the module.
+            let mut successors = self.successors(&state, &module);
+            let commands = owned.into_iter().filter_map(|(name, assignment)| {
+                let (change, why) =
+                    (AssignmentChange::Assign(successors.remove(name)?), format!("it is stuck on {}", self.me.node));
+                Some(Command::Assignment { module: name.clone(), expect: assignment.version, change, why })
+            });
+            for command in Command::batched(commands.collect()) {
+                let proposal = Proposal::new(clock::wall(), self.me.node.to_string(), command);
+                if let Ok(Ok(index)) = self.view.log.propose(proposal).await {
+                    self.view.log.tell_loss(index);
                 }
-                None => break,
             }
             sleep(POLL_INTERVAL).await;
         }

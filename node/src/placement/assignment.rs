@@ -72,6 +72,9 @@ pub(crate) struct Move {
     pub(crate) at: Timestamp,
     #[serde(default)]
     pub(crate) by: String,
+    /// The number of shards, if this is a split. The target is then the owner itself.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) split: Option<u16>,
 }
 
 /// The previous owner of a module that is being handed over. It serves until it releases the module to the new owner.
@@ -128,12 +131,23 @@ pub(crate) enum AssignmentChange {
     },
     /// Reports that the owner serves.
     Activated,
+    /// Ends a split: the owner reports that it has closed the gate, and that each new shard has its state.
+    Split,
 }
 
 impl AssignmentChange {
     /// The names of the changes in metrics, in the order of [`AssignmentChange::kind`].
-    pub(crate) const KINDS: [&str; 8] =
-        ["assigned", "replicated", "move_begun", "move_aborted", "handed_over", "taken_back", "moved", "activated"];
+    pub(crate) const KINDS: [&str; 9] = [
+        "assigned",
+        "replicated",
+        "move_begun",
+        "move_aborted",
+        "handed_over",
+        "taken_back",
+        "moved",
+        "activated",
+        "split",
+    ];
 
     /// Returns the index of this change in [`AssignmentChange::KINDS`].
     pub(crate) fn kind(&self) -> usize {
@@ -146,6 +160,7 @@ impl AssignmentChange {
             Self::TakeBack => 5,
             Self::Moved { .. } => 6,
             Self::Activated => 7,
+            Self::Split => 8,
         }
     }
 }
@@ -225,6 +240,7 @@ impl fmt::Display for AssignmentChange {
             Self::TakeBack => f.write_str("take back"),
             Self::Moved { .. } => f.write_str("moved"),
             Self::Activated => f.write_str("activated"),
+            Self::Split => f.write_str("split"),
         }
     }
 }

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! facts ─▶ survey: the rules that hold, who may host what ─▶ targets: where each module belongs ─▶ steps: the next change
-//!            (survey.rs)                                       (exclusive.rs, replicated.rs)         of an assignment (step.rs)
+//!            (survey.rs)                                       (exclusive, replicated, sharded)      of an assignment (step.rs)
 //!                                                                     └─▶ balance.rs: moves that only even out the load
 //! ```
 //! The targets leave modules where they are whenever the rules allow it. So a plan is empty once an earlier plan was
@@ -18,6 +18,9 @@ mod explain;
 #[cfg(test)]
 mod properties;
 mod replicated;
+#[cfg(test)]
+mod shard_tests;
+mod sharded;
 mod step;
 mod survey;
 mod targets;
@@ -26,12 +29,17 @@ mod tests;
 #[cfg(test)]
 mod world;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fmt,
+    iter::Sum,
+};
 
 use outpost_proto::id::{Incarnation, ModuleName, NodeId, Timestamp};
 
 use super::{
     assignment::{Assignment, AssignmentChange, Version},
+    shards::Shards,
     spec::Spec,
     state::{Declared, State},
 };
@@ -50,12 +58,41 @@ pub(crate) struct Facts<'a> {
     pub(crate) nodes: BTreeMap<NodeId, NodeFacts>,
     pub(crate) declared: BTreeMap<ModuleName, Declared>,
     pub(crate) assignments: &'a BTreeMap<ModuleName, Assignment>,
+    pub(crate) shards: &'a Shards,
+    pub(crate) loads: BTreeMap<ModuleName, ShardLoad>,
     /// Incarnations that no longer serve anything and never will: their lease has ended for good, or they have left.
     /// Incarnations of forgotten nodes may be missing here.
     pub(crate) ended: BTreeSet<Incarnation>,
     /// The index up to which every incarnation that may still serve something has applied the log.
     pub(crate) applied_by_all: u64,
     pub(crate) limits: Limits,
+}
+
+/// The measured load of a shard.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) struct ShardLoad {
+    /// The calls in a second.
+    pub(crate) calls: u32,
+    pub(crate) kibibytes: u32,
+}
+
+impl Sum for ShardLoad {
+    fn sum<I: Iterator<Item = Self>>(loads: I) -> Self {
+        loads.fold(Self::default(), |a, b| Self {
+            calls: a.calls.saturating_add(b.calls),
+            kibibytes: a.kibibytes.saturating_add(b.kibibytes),
+        })
+    }
+}
+
+/// A load is written in brackets after a space. No load is no text.
+impl fmt::Display for ShardLoad {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if *self == Self::default() {
+            return Ok(());
+        }
+        write!(f, " ({} calls/s, {})", self.calls, bytesize::ByteSize::kib(self.kibibytes.into()).display().iec())
+    }
 }
 
 /// The facts about a node.
@@ -112,7 +149,8 @@ pub(crate) struct Observed {
 /// The limits of the scheduler.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Limits {
-    /// The number of moves under way, for whatever reason, at which no further move begins for balance.
+    /// The number of moves under way, for whatever reason, at which no module begins to move for balance. Shards
+    /// are small, so only `max_moves` bounds them; 0 keeps them in place too.
     pub(crate) max_rebalancing: usize,
     /// The number of moves under way, for whatever reason, at which no further move begins at all.
     pub(crate) max_moves: usize,
@@ -121,7 +159,7 @@ pub(crate) struct Limits {
 /// The changes to make, and the rules that can't be met.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Plan {
-    /// The changes, at most one for each module, in the order of the modules' names.
+    /// The changes, at most one for each module, in the order of the modules' names. Those of shards follow.
     pub(crate) changes: Vec<Planned>,
     /// Modules that nobody hosts or will host, or that have fewer hosts than asked for.
     pub(crate) unplaced: Vec<Unmet>,
@@ -199,7 +237,8 @@ impl<'a> Facts<'a> {
         }
         let declared =
             state.declared().into_iter().map(|(module, declared)| (module.clone(), declared.clone())).collect();
-        Self { spec, now, nodes, declared, assignments: &state.assignments, ended, applied_by_all, limits }
+        let (assignments, shards, loads) = (&state.assignments, &state.shards, BTreeMap::new());
+        Self { spec, now, nodes, declared, assignments, shards, loads, ended, applied_by_all, limits }
     }
 
     /// Returns whether an incarnation no longer serves anything, and never will.
@@ -219,14 +258,21 @@ impl<'a> Facts<'a> {
     }
 }
 
-/// Returns a node where a module would belong if `host` had crashed.
-pub(crate) fn successor(mut facts: Facts<'_>, host: &Incarnation, module: &ModuleName) -> Option<Incarnation> {
-    facts.nodes.get_mut(&host.node)?.standing = Standing::Left;
+/// Returns a node where a module, or each of its shards, would belong if `host` had crashed.
+pub(crate) fn successors(
+    mut facts: Facts<'_>,
+    host: &Incarnation,
+    module: &ModuleName,
+) -> BTreeMap<ModuleName, Incarnation> {
+    facts.nodes.entry(host.node.clone()).and_modify(|node| node.standing = Standing::Left);
     facts.ended.insert(host.clone());
     let survey = Survey::of(&facts);
     let targets = Targets::find(&survey);
-    let mut nodes = targets.of(module).filter(|_| !targets.is_homeless(module));
-    nodes.find_map(|node| facts.incarnation(node).filter(|it| facts.runs(it)))
+    let successor = |name: &ModuleName| {
+        let mut nodes = targets.of(name).filter(|_| !targets.is_homeless(name));
+        Some((name.clone(), nodes.find_map(|node| facts.incarnation(node).filter(|it| facts.runs(it)))?))
+    };
+    facts.assignments.keys().filter(|name| name.module() == module.as_str()).filter_map(successor).collect()
 }
 
 /// Returns the changes that should be made next.
@@ -235,7 +281,10 @@ pub(crate) fn plan(facts: &Facts<'_>) -> Plan {
     let targets = Targets::find(&survey);
     let mut plan = step::steps(&survey, &targets);
     balance::balance(&survey, &targets, &mut plan);
-    plan.changes.sort_by(|a, b| a.module.cmp(&b.module));
+    // Whole modules do not wait for hundreds of shards.
+    plan.changes.sort_by_cached_key(|planned| {
+        (planned.module.is_shard(), facts.shards.range(&planned.module), planned.module.clone())
+    });
     let under_way = facts.assignments.values().filter(|assignment| assignment.movement().is_some()).count();
     let mut left = facts.limits.max_moves.saturating_sub(under_way);
     plan.changes.retain(|planned| match planned.change {
@@ -246,6 +295,9 @@ pub(crate) fn plan(facts: &Facts<'_>) -> Plan {
         }
         _ => true,
     });
+    if facts.limits.max_rebalancing > 0 {
+        sharded::balance(&survey, &targets, left, &mut plan);
+    }
     plan.unplaced.sort_by(|a, b| a.module.cmp(&b.module));
     plan.misplaced.sort_by(|a, b| a.module.cmp(&b.module));
     plan

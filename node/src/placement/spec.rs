@@ -167,7 +167,7 @@ impl Spec {
     /// Returns the rules that hold for a module now.
     pub(crate) fn effective(&self, module: &ModuleName, declared: &Declared, now: Timestamp) -> Effective {
         let none = Rules::default();
-        let own = self.modules.get(module).unwrap_or(&none);
+        let own = self.modules.get(module.module()).unwrap_or(&none);
         let default = &self.default;
 
         let (asked, kind_from) = pick(own.kind.as_ref(), default.kind.as_ref());
@@ -176,14 +176,15 @@ impl Spec {
             Kind::Replicated(_) => KindName::Replicated,
         };
         let asked = asked.copied().unwrap_or(registered);
-        let kept_exclusive = declared.state.is_some() && asked == KindName::Replicated;
+        let has_one_owner = declared.state.is_some() || declared.sharding.is_some();
+        let kept_exclusive = has_one_owner && asked == KindName::Replicated;
         let (count, replicas_from) = pick(own.replicas.as_ref(), default.replicas.as_ref());
         let count = count.copied().unwrap_or(match declared.kind {
             Kind::Replicated(count) => count,
             Kind::Exclusive => Count::Every,
         });
         let kind = match asked {
-            KindName::Replicated if !declared.state.is_some() => Kind::Replicated(count),
+            KindName::Replicated if !has_one_owner => Kind::Replicated(count),
             KindName::Replicated | KindName::Exclusive => Kind::Exclusive,
         };
 
@@ -316,7 +317,7 @@ mod tests {
 
     fn declared(kind: Kind, stateful: bool) -> Declared {
         let state = if stateful { StateClass::Fixed } else { StateClass::None };
-        Declared { kind, state, services: Vec::new(), interface: None }
+        Declared { kind, state, services: Vec::new(), interface: None, sharding: None }
     }
 
     fn module(name: &str) -> ModuleName {

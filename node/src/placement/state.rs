@@ -19,6 +19,9 @@
 //! `TakeBack` is for a source that has not released the module, or for a target that has never served. If these nodes can't
 //! be asked, the module is taken over, as from any owner.
 
+mod batch;
+mod split;
+
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
     time::Duration,
@@ -35,8 +38,10 @@ use super::{
     assignment::{Assignment, AssignmentChange, Hosting, Loss, Move, Source, Version},
     audit::Audit,
     interface::Interface,
+    shards::{Sharding, Shards},
     spec::{Kind, Spec, StateClass},
 };
+pub(crate) use split::Split;
 
 /// The number of spec versions that are kept for a rollback.
 const HISTORY: usize = 20;
@@ -62,6 +67,8 @@ pub(crate) struct State {
     /// The assignments of the modules. Earlier versions called them parts, so the log still does.
     #[serde(rename = "parts")]
     pub(crate) assignments: BTreeMap<ModuleName, Assignment>,
+    #[serde(skip_serializing_if = "Shards::is_empty")]
+    pub(crate) shards: Shards,
     /// The kept versions of the spec, the newest last. Never empty once a spec was set.
     pub(crate) specs: VecDeque<SpecVersion>,
     /// The highest epoch that an earlier cluster has used. Each new epoch is above it.
@@ -122,6 +129,9 @@ pub(crate) struct Node {
     /// Whether the node's version forgets nodes that leave again. All versions must have the same state.
     #[serde(default)]
     pub(crate) forgets: bool,
+    /// Whether the node's version reads shards. An earlier version drops this from the records that it stores.
+    #[serde(default)]
+    pub(crate) reads_shards: bool,
 }
 
 /// A module as its registration declares it.
@@ -137,6 +147,8 @@ pub(crate) struct Declared {
     /// The digest of the services' descriptors, if the program has some.
     #[serde(default)]
     pub(crate) interface: Option<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) sharding: Option<Sharding>,
 }
 
 /// An interface that a module has on some nodes.
@@ -274,6 +286,10 @@ pub(crate) enum Command {
     /// The log of earlier versions calls an assignment a part.
     #[serde(rename = "part")]
     Assignment { module: ModuleName, expect: Version, change: AssignmentChange, why: String },
+    /// Begins to split a module or a shard.
+    Split(Split),
+    /// Changes the assignments of many shards. Each change is accepted or refused by itself.
+    Batch(Vec<Command>),
 }
 
 /// The reason why a command changed nothing.
@@ -307,6 +323,10 @@ pub(crate) enum CommandRejected {
     PartChanged { module: ModuleName, expected: Version, current: Version },
     #[error("can't make this change to module `{module}` now: {problem}")]
     Phase { module: ModuleName, problem: String },
+    #[error(
+        "this version would give a key of module `{module}` two owners: {problem}; keep the key, or rename the module"
+    )]
+    OtherKey { module: ModuleName, problem: String },
 }
 
 /// The result of a command: the index of its entry, or the reason why the command changed nothing.
@@ -325,6 +345,23 @@ impl State {
         Some(Incarnation { node: node.clone(), generation: record.generation })
     }
 
+    /// Returns the incarnation in force of each node that has not left.
+    pub(crate) fn incarnations(&self) -> impl Iterator<Item = Incarnation> {
+        self.nodes.keys().filter_map(|node| self.incarnation(node))
+    }
+
+    /// Returns the declaration of a module, or of a shard's module, as in [`State::declared`].
+    pub(crate) fn declaration(&self, module: &ModuleName) -> Option<&Declared> {
+        let nodes = self.nodes.values().filter(|node| !node.left);
+        let all = nodes.filter_map(|node| Some((node.generation, node.modules.get(module.module())?)));
+        all.max_by_key(|(generation, _)| *generation).map(|(_, declared)| declared)
+    }
+
+    /// Returns the state class of a module or a shard.
+    pub(crate) fn class(&self, module: &ModuleName) -> StateClass {
+        self.declaration(module).map(|declared| declared.state).unwrap_or_default()
+    }
+
     /// Returns the modules as the nodes declare them. Where versions of the program differ, the node with the newest
     /// generation counts.
     pub(crate) fn declared(&self) -> BTreeMap<&ModuleName, &Declared> {
@@ -336,20 +373,20 @@ impl State {
     /// Applies the log entry with this index.
     pub(crate) fn apply(&mut self, index: u64, proposal: &Proposal) -> Outcome {
         self.index = index;
-        let applied = match &proposal.notice {
-            Some(Notice { module, kind, text }) => {
-                Ok((kind.as_str(), Some(module.clone()), NodeId::parse(&proposal.by).ok(), text.clone()))
+        let events = match (&proposal.notice, &proposal.command) {
+            (Some(Notice { module, kind, text }), _) => {
+                vec![(kind.as_str(), Some(module.clone()), NodeId::parse(&proposal.by).ok(), text.clone())]
             }
-            None => self.change(index, proposal),
+            (None, Command::Batch(_)) => self.apply_batch(index, proposal)?,
+            (None, command) => vec![self.change(index, proposal, command)?],
         };
-        if let Ok(event) = applied {
-            let (kind, module, node, text) = event;
-            let Proposal { at, by, asked, .. } = proposal;
-            if let Some(Asked { node, from, kind, text }) = asked {
-                let (by, from) = (by.clone(), format!("{from} at {node}"));
-                let (kind, text) = (kind.clone(), text.clone());
-                self.audit.add(AuditEntry { index, at_ms: at.0, by, from, kind, text, hash: String::new() });
-            }
+        let Proposal { at, by, asked, .. } = proposal;
+        if let Some(Asked { node, from, kind, text }) = asked {
+            let (by, from) = (by.clone(), format!("{from} at {node}"));
+            let (kind, text) = (kind.clone(), text.clone());
+            self.audit.add(AuditEntry { index, at_ms: at.0, by, from, kind, text, hash: String::new() });
+        }
+        for (kind, module, node, text) in events {
             self.events.push_back(Event { index, at: *at, kind: kind.to_owned(), module, node, by: by.clone(), text });
             if self.events.len() > EVENTS {
                 // A module that keeps failing must not push all other events out.
@@ -357,13 +394,25 @@ impl State {
                 let oldest = self.events.iter().position(|event| !crowded || event.is_notice());
                 self.events.remove(oldest.unwrap_or_default());
             }
-            return Ok(index);
         }
-        applied.map(|_| index)
+        Ok(index)
     }
 
-    fn change(&mut self, index: u64, proposal: &Proposal) -> Result<Told, CommandRejected> {
-        match &proposal.command {
+    /// Checks that an assignment has a version. A module that was split has none, and never gets one again.
+    fn is_at(&self, module: &ModuleName, expected: Version) -> Result<(), CommandRejected> {
+        let current = self.assignments.get(module).map_or(0, |assignment| assignment.version);
+        let exists = if module.is_shard() { self.shards.has(module) } else { !self.shards.is_split(module.as_str()) };
+        if exists && current == expected {
+            Ok(())
+        } else {
+            Err(CommandRejected::PartChanged { module: module.clone(), expected, current })
+        }
+    }
+
+    fn change(&mut self, index: u64, proposal: &Proposal, command: &Command) -> Result<Told, CommandRejected> {
+        match command {
+            Command::Batch(_) => unreachable!("a batch is applied by its members"),
+            Command::Split(split) => self.begin_split(index, proposal, split),
             Command::Found { cluster } => {
                 if !self.cluster.is_empty() {
                     return Err(CommandRejected::Founded);
@@ -454,10 +503,7 @@ impl State {
                 Ok(("spec-changed", None, None, format!("the placement is now version {version}{why}")))
             }
             Command::Assignment { module, expect, change, why } => {
-                let current = self.assignments.get(module).map_or(0, |assignment| assignment.version);
-                if current != *expect {
-                    return Err(CommandRejected::PartChanged { module: module.clone(), expected: *expect, current });
-                }
+                self.is_at(module, *expect)?;
                 let (kind, node, text) = self.change_part(index, proposal, module, change, why)?;
                 let why = if why.is_empty() { String::new() } else { format!(": {why}") };
                 Ok((kind, Some(module.clone()), node, format!("{text}{why}")))
@@ -508,6 +554,7 @@ impl State {
                 text = format!("{node} has started again with another data directory");
             }
         }
+        self.admit_keys(&record)?;
         let interfaces = || record.modules.values().filter_map(|declared| declared.interface.as_ref());
         let unknown: Vec<&String> = interfaces().filter(|digest| !self.interfaces.contains_key(*digest)).collect();
         let brought = unknown.iter().all(|digest| brings.contains_key(*digest));
@@ -532,6 +579,7 @@ impl State {
             self.give_up_changed(index, node, &replaced, &record);
         }
         self.begin_epochs_above(index, record.epochs_above);
+        self.learn_keys(&record);
         self.nodes.insert(node.clone(), record);
         self.drop_interfaces();
         Ok(told_of_node("node-joined", node, text))
@@ -548,7 +596,7 @@ impl State {
             self.declared().into_iter().map(|(module, declared)| (module.clone(), declared.state)).collect();
         for (module, assignment) in &mut self.assignments {
             let Hosting::Exclusive { since, active, from: None, .. } = &mut assignment.hosting else { continue };
-            if assignment.epoch <= above && classes.get(module) == Some(&StateClass::Durable) {
+            if assignment.epoch <= above && classes.get(module.module()) == Some(&StateClass::Durable) {
                 let epoch = above.next();
                 (assignment.version, assignment.epoch, assignment.fence, *since, *active) =
                     (index, epoch, epoch, epoch, false);
@@ -614,7 +662,7 @@ impl State {
         why: &str,
     ) -> Result<ToldOfPart, CommandRejected> {
         let phase = |problem: &str| CommandRejected::Phase { module: module.clone(), problem: problem.to_owned() };
-        let class = self.declared().get(module).map(|declared| declared.state).unwrap_or_default();
+        let class = self.class(module);
         let loss = |text: String| Loss { index, at: proposal.at, text };
         let above = self.epochs_above;
         let known = self.assignments.get(module).cloned();
@@ -623,7 +671,13 @@ impl State {
             AssignmentChange::Assign(to) => {
                 self.in_force(to)?;
                 let epoch = assignment.epoch.max(above).next();
-                let served = known.as_ref().and_then(Assignment::served).cloned();
+                let served = match &assignment.hosting {
+                    // A new shard has acknowledged state before it has served.
+                    Hosting::Exclusive { owner, since, .. } if module.is_shard() && *since < assignment.epoch => {
+                        Some(owner.clone())
+                    }
+                    _ => assignment.served().cloned(),
+                };
                 let since = match known.map(|assignment| assignment.hosting) {
                     Some(Hosting::Replicated { hosts }) if hosts.iter().any(|host| *host != to.node) => {
                         return Err(phase("other nodes host it still"));
@@ -665,6 +719,9 @@ impl State {
                 self.assignments.insert(module.clone(), Assignment { version: index, epoch, hosting, ..assignment });
                 return Ok(("replicated", None, text));
             }
+            AssignmentChange::Split => {
+                return self.end_split(index, module, assignment).map_err(|problem| phase(&problem));
+            }
             _ => {}
         }
         let Hosting::Exclusive { owner, since, active, moving, from } = assignment.hosting.clone() else {
@@ -677,6 +734,13 @@ impl State {
             (AssignmentChange::BeginMove { .. }, None, None) if !active => {
                 return Err(phase(&format!("{} has not begun to serve it yet", owner.node)));
             }
+            // An operator gathers all shards. The balance must not take those away that are there already.
+            (AssignmentChange::BeginMove { to, chosen: true }, None, None) if *to == owner && module.is_shard() => (
+                "kept",
+                owner.node,
+                format!("{module} stays on {}", to.node),
+                Assignment { chosen: true, ..assignment },
+            ),
             (AssignmentChange::BeginMove { to, .. }, None, None) if *to == owner => {
                 return Err(phase(&format!("it is on {}", to.node)));
             }
@@ -685,12 +749,13 @@ impl State {
                 let text = format!("{module} moves from {} to {}", owner.node, to.node);
                 let (to, chosen, by) = (to.clone(), *chosen, proposal.by.clone());
                 let node = to.node.clone();
-                let moving = Some(Move { id: index, to, chosen, at: proposal.at, by });
+                let moving = Some(Move { id: index, to, chosen, at: proposal.at, by, split: None });
                 let hosting = Hosting::Exclusive { owner, since, active, moving, from: None };
                 ("move-begun", node, text, Assignment { hosting, ..assignment })
             }
             (AssignmentChange::AbortMove, Some(moving), from) => {
-                let text = format!("{module} stays on {}", owner.node);
+                let whole = if moving.split.is_some() { " whole" } else { "" };
+                let text = format!("{module} stays{whole} on {}", owner.node);
                 let hosting = Hosting::Exclusive { owner, since, active, moving: None, from };
                 ("move-aborted", moving.to.node, text, Assignment { hosting, ..assignment })
             }
@@ -756,7 +821,7 @@ impl State {
                 }
                 ("activated", node, text, Assignment { hosting, lost, ..assignment })
             }
-            (AssignmentChange::Assign(_) | AssignmentChange::Replicate(_), ..) => {
+            (AssignmentChange::Assign(_) | AssignmentChange::Replicate(_) | AssignmentChange::Split, ..) => {
                 unreachable!("these are answered above")
             }
         };

@@ -52,6 +52,8 @@ impl Scope {
     pub(crate) fn of_method(method: &str) -> Self {
         match method {
             "Describe" | "Watch" | "Explain" | "Tree" | "Events" | "Plan" | "History" | "Audit" => Self::Read,
+            // These two show keys, which are the data of the application.
+            "Top" | "Reminders" => Self::Operate,
             "Move" | "AbortMove" | "Scale" | "Pin" | "Unpin" | "Drain" | "Cordon" => Self::Operate,
             _ => Self::Admin,
         }
@@ -290,7 +292,7 @@ impl Operator {
     /// The operator may change only other modules.
     pub(crate) fn may_change(&self, module: &ModuleName) -> Result<(), Forbidden> {
         match &self.rights.modules {
-            Some(only) if !only.contains(module) => {
+            Some(only) if !only.contains(module.module()) => {
                 Err(Forbidden::Module { name: self.name(), module: module.clone(), only: only.clone() })
             }
             _ => Ok(()),

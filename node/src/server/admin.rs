@@ -7,6 +7,8 @@
 pub(crate) mod error;
 pub(crate) mod guard;
 mod render;
+mod shards;
+mod summary;
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -15,16 +17,21 @@ use outpost_proto::{
     admin::v1::{
         self as proto, AbortMoveRequest, ApplyRequest, AuditRequest, AuditResponse, Changed, CordonRequest,
         DescribeRequest, DescribeResponse, DrainRequest, EventsRequest, ExplainRequest, ExplainResponse, ForgetRequest,
-        HistoryRequest, HistoryResponse, MoveRequest, PinRequest, PlanRequest, PlanResponse, RollbackRequest,
-        ScaleRequest, SetVotersRequest, TreeRequest, TreeResponse, UnpinRequest, WatchRequest,
+        HistoryRequest, HistoryResponse, MoveRequest, PinRequest, PlanRequest, PlanResponse, RemindersRequest,
+        RemindersResponse, RollbackRequest, ScaleRequest, SetVotersRequest, SplitRequest, SplitResponse, TopRequest,
+        TopResponse, TreeRequest, TreeResponse, UnpinRequest, WatchRequest,
         admin_server::{Admin, AdminServer},
     },
     id::{Incarnation, ModuleName, NodeId, Timestamp},
+    shard::abbreviate,
 };
 use tokio::time::sleep;
 use tonic::{Request, Response, Status};
 
-use super::view::{Facts, View};
+use super::{
+    reports,
+    view::{Facts, View},
+};
 use crate::{
     consensus::{LeaseView, ProposeError, view},
     machine::clock,
@@ -101,6 +108,53 @@ impl Operators {
             let known = declared.keys().take(NAMED).map(ToString::to_string).collect();
             AdminError::NoModule { name: name.to_owned(), known }
         })
+    }
+
+    /// Finds a module, or one of its shards.
+    fn shard<'a>(&self, state: &'a State, name: &str) -> Result<(ModuleName, &'a Declared), AdminError> {
+        let Some((module, _)) = name.split_once('/') else { return self.module(state, name) };
+        let ((_, declared), shards) = (self.module(state, module)?, state.shards.of(module));
+        let found =
+            shards.iter().find(|(shard, _)| shard.as_str() == name).map(|(shard, _)| ((*shard).clone(), declared));
+        found.ok_or_else(|| {
+            let known = if shards.is_empty() {
+                "no shards".to_owned()
+            } else {
+                abbreviate(shards.iter().map(|(it, _)| it.as_str()))
+            };
+            AdminError::NoShard { name: name.to_owned(), known }
+        })
+    }
+
+    /// Checks that a module or a shard may be on a node, and returns the node's process. The error is for people.
+    fn target(
+        &self,
+        state: &State,
+        module: &ModuleName,
+        node: &NodeId,
+        lose_state: bool,
+    ) -> Result<Incarnation, String> {
+        if state.class(module) == StateClass::Fixed && !lose_state {
+            return Err("its state can't travel, and what it has in memory would be lost; move it all the same with \
+                        --lose-state, or register it with `.stateless()` if it has none"
+                .to_owned());
+        }
+        let (_, spec) = state.spec();
+        if let Some(pin) =
+            state.declaration(module).and_then(|declared| spec.effective(module, declared, clock::wall()).pin)
+        {
+            return Err(format!(
+                "it is pinned to {} ({}); use `outpost unpin {}` first",
+                pin.node,
+                pin.reason,
+                module.module()
+            ));
+        }
+        let explained = self.with_facts(state, spec, |facts| scheduler::explain(facts, module));
+        match explained.into_iter().flat_map(|it| it.nodes).find(|verdict| verdict.node == *node && !verdict.eligible) {
+            Some(verdict) => Err(verdict.reason),
+            None => state.incarnation(node).ok_or_else(|| "it has left the cluster".to_owned()),
+        }
     }
 
     fn node(&self, state: &State, name: &str) -> Result<NodeId, AdminError> {
@@ -198,6 +252,10 @@ fn told(command: &Command) -> (&'static str, String) {
             ("move", with(format!("{module} to {}", to.node), why))
         }
         Command::Assignment { module, why, .. } => ("abort-move", with(format!("{module} stays"), why)),
+        Command::Split(split) => ("split", format!("{} into {} shards", split.module, split.into.count)),
+        Command::Batch(moves) => {
+            ("move", format!("{} shards, such as {}", moves.len(), moves.first().map(told).unwrap_or_default().1))
+        }
         Command::Drain { node, why, .. } => ("drain", with(node.to_string(), why)),
         Command::Cordon { node, cordoned } => (if *cordoned { "cordon" } else { "uncordon" }, node.to_string()),
         Command::Forget(node) => ("forget", node.to_string()),
@@ -256,20 +314,43 @@ impl Admin for Operators {
     async fn explain(&self, request: Request<ExplainRequest>) -> Result<Response<ExplainResponse>, Status> {
         let name = request.into_inner().module;
         let state = self.state();
-        let (module, _) = self.module(&state, &name)?;
+        let (module, _) = self.shard(&state, &name)?;
         let (_, spec) = state.spec();
         let explained = self.with_facts(&state, spec, |facts| scheduler::explain(facts, &module));
-        let Some(explained) = explained else {
+        let Some(mut explained) = explained else {
             return Err(AdminError::NoModule { name, known: Vec::new() }.into());
         };
         let members = Arc::clone(&self.view.members.borrow());
+        let may_split =
+            |keys: &BTreeMap<ModuleName, String>| keys.contains_key(&module) && !state.shards.is_split(&name);
+        if members.values().filter_map(|member| member.keys.as_ref()).any(may_split) {
+            explained.rules.push(format!("registered as sharded, and whole until `outpost split {module}`"));
+        }
         let leadership = self.view.log.leadership().borrow().clone();
         let cluster = render::cluster(&self.view, &state, &members, &leadership);
         Ok(Response::new(render::explanation(&module, explained, cluster, &state)))
     }
 
     async fn tree(&self, _: Request<TreeRequest>) -> Result<Response<TreeResponse>, Status> {
-        Ok(Response::new(super::tree::collect(&self.facts, &self.view).await))
+        Ok(Response::new(reports::tree(&self.facts, &self.view).await))
+    }
+
+    async fn top(&self, request: Request<TopRequest>) -> Result<Response<TopResponse>, Status> {
+        asker(&request)?
+            .may_change(&self.module(&self.state(), &request.get_ref().module)?.0)
+            .map_err(AdminError::from)?;
+        Ok(Response::new(reports::top(&self.facts, &self.view, request.get_ref()).await))
+    }
+
+    async fn reminders(&self, request: Request<RemindersRequest>) -> Result<Response<RemindersResponse>, Status> {
+        asker(&request)?
+            .may_change(&self.module(&self.state(), &request.get_ref().module)?.0)
+            .map_err(AdminError::from)?;
+        Ok(Response::new(reports::reminders(&self.facts, &self.view, request.get_ref()).await))
+    }
+
+    async fn split(&self, request: Request<SplitRequest>) -> Result<Response<SplitResponse>, Status> {
+        Ok(Response::new(self.split_and_wait(&asker(&request)?, request.into_inner()).await?))
     }
 
     type EventsStream = Streamed<proto::Event>;
@@ -321,8 +402,10 @@ impl Admin for Operators {
         Ok(Response::new(PlanResponse {
             index: version,
             rules: document::diff(spec, &document.spec),
-            changes: foreseen.into_iter().map(render::foreseen).collect(),
-            unplaced: rest.unplaced.into_iter().chain(rest.misplaced).map(render::unmet).collect(),
+            changes: summary::changes(&foreseen.into_iter().map(render::foreseen).collect::<Vec<_>>()),
+            unplaced: summary::unplaced(
+                &rest.unplaced.into_iter().chain(rest.misplaced).map(render::unmet).collect::<Vec<_>>(),
+            ),
         }))
     }
 
@@ -417,10 +500,21 @@ impl Admin for Operators {
         let asker = asker(&request)?;
         let MoveRequest { module, node, check_index, lose_state, by, why } = request.into_inner();
         let state = self.state();
-        let (module, declared) = self.module(&state, &module)?;
+        let (module, _) = self.shard(&state, &module)?;
         asker.may_change(&module).map_err(AdminError::from)?;
         let node = self.node(&state, &node)?;
         let problem = |problem: String| AdminError::CannotMove { module: module.clone(), node: node.clone(), problem };
+        if state.shards.is_split(module.as_str()) {
+            if check_index.is_some() {
+                return Err(problem("each of its shards has an index of its own; name one shard".to_owned()).into());
+            }
+            let to = self.target(&state, &module, &node, lose_state).map_err(problem)?;
+            let moves = shards::gather(&state, &module, &to, &why).map_err(problem)?;
+            if moves.is_empty() {
+                return Ok(self.unchanged(&state));
+            }
+            return Ok(self.changed(self.propose(&asker, by, Command::Batch(moves)).await?));
+        }
         let Some(assignment @ Assignment { version, hosting, .. }) = state.assignments.get(&module) else {
             return Err(problem("it is not placed yet; `outpost why` tells the reason".to_owned()).into());
         };
@@ -448,27 +542,7 @@ impl Admin for Operators {
         if !assignment.is_settled() {
             return Err(problem(format!("{} has not begun to serve it yet; try again", owner.node)).into());
         }
-        if declared.state == StateClass::Fixed && !lose_state {
-            let text = "its state can't travel, and what it has in memory would be lost; move it all the same with \
-                        --lose-state, or register it with `.stateless()` if it has none";
-            return Err(problem(text.to_owned()).into());
-        }
-        let (_, spec) = state.spec();
-        let pin = spec.effective(&module, declared, clock::wall()).pin;
-        if let Some(pin) = pin {
-            let text = format!("it is pinned to {} ({}); use `outpost unpin {module}` first", pin.node, pin.reason);
-            return Err(problem(text).into());
-        }
-        let explained = self.with_facts(&state, spec, |facts| scheduler::explain(facts, &module));
-        let verdict = explained.and_then(|explained| {
-            explained.nodes.into_iter().find(|verdict| verdict.node == node && !verdict.eligible)
-        });
-        if let Some(verdict) = verdict {
-            return Err(problem(verdict.reason).into());
-        }
-        let Some(to) = state.incarnation(&node) else {
-            return Err(problem("it has left the cluster".to_owned()).into());
-        };
+        let to = self.target(&state, &module, &node, lose_state).map_err(problem)?;
         let change = AssignmentChange::BeginMove { to, chosen: true };
         let index = self.propose(&asker, by, Command::Assignment { module, expect: *version, change, why }).await?;
         Ok(self.changed(index))
@@ -481,7 +555,7 @@ impl Admin for Operators {
         let (mut asked, mut elsewhere) = (false, true);
         loop {
             let state = Arc::clone(&states.borrow_and_update());
-            let (module, _) = self.module(&state, &module)?;
+            let (module, _) = self.shard(&state, &module)?;
             asker.may_change(&module).map_err(AdminError::from)?;
             let assignment = state.assignments.get(&module);
             // The move may have begun at another node, and may not be known here yet.
@@ -501,6 +575,9 @@ impl Admin for Operators {
                 }
                 Some(Move { id, to, .. }) => {
                     return Err(cannot(format!("the move that is under way is {id}, to {}", to.node)).into());
+                }
+                None if state.shards.is_split(module.as_str()) => {
+                    return Err(cannot("name one of its shards, as `outpost moves` lists them".to_owned()).into());
                 }
                 None => return Err(cannot("no move of it is under way".to_owned()).into()),
             };
@@ -540,13 +617,14 @@ impl Admin for Operators {
         if known.draining && (known.lets_go || !lose_state) {
             return Ok(self.unchanged(&state));
         }
-        let declared = state.declared();
-        let fixed = |module: &ModuleName| declared.get(module).is_some_and(|known| known.state == StateClass::Fixed);
+        let fixed = |module: &ModuleName| state.class(module) == StateClass::Fixed;
         let hosted = state
             .assignments
             .iter()
             .filter(|(module, assignment)| assignment.hosts().contains(&&node) && fixed(module));
-        let modules: Vec<ModuleName> = hosted.map(|(module, _)| module.clone()).collect();
+        let mut modules: Vec<ModuleName> =
+            hosted.filter_map(|(name, _)| ModuleName::parse(name.module()).ok()).collect();
+        modules.dedup();
         if !modules.is_empty() && !lose_state {
             return Err(AdminError::WouldLose { node, modules }.into());
         }

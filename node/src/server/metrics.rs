@@ -41,7 +41,7 @@ use super::{
     view::{Facts, View},
 };
 use crate::{
-    call::{CODES, Codes, Connections, Counts, Durations, Endings, Link, Links, ModuleFacts},
+    call::{CODES, Codes, Connections, Counts, Durations, Endings, Link, Links, ModuleFacts, Usage},
     consensus::Role,
     machine::{LeaseEnd, TcpListener, clock},
     membership::Hosted,
@@ -236,6 +236,25 @@ impl Telemetry {
         )
     }
 
+    /// Writes sums over the shards of each module. A series for each shard would be thousands.
+    fn shards(&self, page: &mut Page<'_>) -> fmt::Result {
+        let sum = |value: fn(&Usage) -> u64| {
+            self.facts.modules().map(move |module| {
+                (of(&module.name), module.whole.leaves().iter().map(|shard| value(&shard.usage())).sum::<u64>())
+            })
+        };
+        page.gauge(
+            About("module_shards", "Shards of a module on this node; a module that is not split is one."),
+            sum(|it| it.is_here().into()),
+        )?;
+        page.gauge(About("module_entities", "Entities in the memory of this node."), sum(Usage::entities))?;
+        page.gauge_in(
+            Unit::Bytes,
+            About("module_state_size", "The size that the states on this node report."),
+            sum(|it| it.bytes),
+        )
+    }
+
     fn policy(&self, page: &mut Page<'_>) -> fmt::Result {
         page.counter(
             About("policy_refused_calls", "Calls that were refused for who made them."),
@@ -331,10 +350,10 @@ impl Joined {
 
     fn moves(&self, page: &mut Page<'_>, cluster: &admin::Cluster) -> fmt::Result {
         let phases: BTreeMap<&str, usize> =
-            count(cluster.modules.iter().filter_map(|module| module.movement.as_ref()).map(|moving| &*moving.phase));
+            count(cluster.placed().filter_map(|module| module.movement.as_ref()).map(|moving| &*moving.phase));
         page.gauge(
             About("cluster_moves", "Moves of modules that are under way, as this node sees them."),
-            ["starting", "copying", "draining", "sealed", "activating"]
+            ["starting", "copying", "draining", "sealed", "activating", "splitting"]
                 .map(|phase| ([("phase", phase)], phases.get(phase).copied().unwrap_or(0))),
         )?;
         page.durations(
@@ -457,7 +476,8 @@ impl Collector for Telemetry {
         self.calls(&mut page)?;
         self.policy(&mut page)?;
         self.trust(&mut page)?;
-        hosted(&mut page, &self.facts.hosting())?;
+        hosted(&mut page, &self.facts.hosted_modules())?;
+        self.shards(&mut page)?;
         supervision::write(&mut page, &self.facts.supervised())?;
         match self.joined.get() {
             None => Ok(()),

@@ -21,7 +21,7 @@ use crate::{
     call::ModuleFacts,
     consensus::{LeaseView, Log, leader},
     membership::{Hosted, Instance, Members},
-    placement::{Limits, State, Versions},
+    placement::{Limits, Sharding, State, Versions},
     supervision::Supervisor,
 };
 
@@ -48,6 +48,7 @@ pub(crate) struct ModuleEntry {
     pub(crate) services: Vec<String>,
     /// The modules that it declares as its dependencies.
     pub(crate) calls: Vec<String>,
+    pub(crate) sharding: OnceLock<Sharding>,
 }
 
 #[derive(Debug)]
@@ -88,13 +89,17 @@ impl Facts {
         self.modules.iter().map(|module| &*module.supervisor.facts)
     }
 
+    pub(crate) fn module(&self, name: &str) -> Option<&ModuleFacts> {
+        self.modules().find(|module| module.name.as_str() == name)
+    }
+
     pub(crate) fn supervisors(&self) -> impl Iterator<Item = &Arc<Supervisor>> {
         self.modules.iter().map(|module| &module.supervisor)
     }
 
     /// Describes the modules that run on this node or have a history here, in the order of their names.
     pub(crate) fn supervised(&self) -> Vec<admin::SupervisedModule> {
-        let hosting = self.hosting();
+        let hosting = self.hosted_modules();
         let describe = |supervisor: &Arc<Supervisor>| {
             let hosted = hosting.get(supervisor.module());
             let module = supervisor.describe(hosted.map_or("elsewhere", |hosted| hosted.state.as_str()));
@@ -105,7 +110,17 @@ impl Facts {
         modules
     }
 
-    /// Returns the modules that run on this node.
+    /// Returns the modules that run on this node. One shard stands for its module: a failed one, or else one that serves.
+    pub(crate) fn hosted_modules(&self) -> BTreeMap<ModuleName, Hosted> {
+        let mut instances: Vec<_> = self.hosting().into_iter().collect();
+        instances.sort_by_key(|(_, it)| (it.state == Instance::Failed, it.state == Instance::Serving, it.epoch));
+        instances
+            .into_iter()
+            .filter_map(|(name, hosted)| Some((ModuleName::parse(name.module()).ok()?, hosted)))
+            .collect()
+    }
+
+    /// Returns the modules and shards that run on this node.
     pub(crate) fn hosting(&self) -> BTreeMap<ModuleName, Hosted> {
         self.hosting.get().map(|hosting| hosting.borrow().clone()).unwrap_or_default()
     }
@@ -121,7 +136,7 @@ impl Facts {
     }
 
     pub(crate) fn describe(&self) -> DescribeResponse {
-        let hosting = self.hosting();
+        let hosting = self.hosted_modules();
         self.describe_as(|module| match hosting.get(&module.supervisor.facts.name).map(|hosted| hosted.state) {
             None => "elsewhere",
             Some(Instance::Starting) => "starting",

@@ -1,7 +1,9 @@
 //! Defines [`Supervisor`], which each module has on each node. A supervisor outlives the module's instances.
+//!
+//! The shards of a module share its budget and its history. Each shard fails, restarts and leaves by itself.
 
 use std::{
-    collections::BTreeSet,
+    collections::{BTreeMap, BTreeSet},
     sync::{Arc, Mutex, MutexGuard, PoisonError, atomic::Ordering},
     time::Duration,
 };
@@ -18,7 +20,7 @@ use super::{
     history::{History, clip, times},
 };
 use crate::{
-    call::{Executor, Limiter, ModuleFacts, Patience, Site},
+    call::{Executor, Limiter, ModuleFacts, Patience, Shard, Site},
     machine::{Threads, clock},
     membership::Trouble,
     placement::{Budget, Notice, RestartLimit, Spec, StateClass},
@@ -51,15 +53,30 @@ pub(crate) struct Supervisor {
 
 #[derive(Debug, Default)]
 struct Record {
-    escalation: Escalation,
     history: History,
-    /// Whether the module waits for its restart.
-    down: bool,
-    /// The reason why the module should be on another node.
-    avoided_for: String,
+    /// The standing of the module, and of each of its shards.
+    standings: BTreeMap<ModuleName, Standing>,
     /// The start of the minute in which stalls are added up, and their sum.
     stalled: (Tick, Duration),
 }
+
+#[derive(Debug, Default)]
+struct Standing {
+    escalation: Escalation,
+    /// Whether the instance waits for its restart.
+    down: bool,
+    /// The reason why the instance should be on another node.
+    avoided_for: String,
+}
+
+impl Record {
+    fn of(&mut self, shard: &ModuleName) -> &mut Standing {
+        self.standings.entry(shard.clone()).or_default()
+    }
+}
+
+/// The most shards of a module whose troubles other nodes hear of at a time.
+const TROUBLED_SHARDS: usize = 16;
 
 impl Supervisor {
     pub(crate) fn new(
@@ -180,9 +197,9 @@ impl Supervisor {
     }
 
     /// Counts a restart of a task against the limit. Returns the pause before it, or `None` if the limit is used up.
-    pub(crate) fn may_restart_task(&self) -> Option<Duration> {
+    pub(crate) fn may_restart_task(&self, shard: &ModuleName) -> Option<Duration> {
         let (limit, (mut record, now)) = (self.limit(), self.record());
-        record.escalation.restart_task(now, limit)
+        record.of(shard).escalation.restart_task(now, limit)
     }
 
     pub(crate) fn task_restarts(&self, name: &'static str, reason: &str) {
@@ -196,10 +213,10 @@ impl Supervisor {
     }
 
     /// Returns the reason why the module has failed, if most of its recent calls have panicked.
-    pub(crate) fn panics(&self) -> Option<String> {
-        let (calls, panics) = (self.facts.counts.admitted().0.iter().sum(), self.facts.panics.load(Ordering::Relaxed));
+    pub(crate) fn panics(&self, shard: &Shard) -> Option<String> {
+        let (calls, panics) = (shard.usage().calls(), shard.panics.load(Ordering::Relaxed));
         let (limit, (mut record, now)) = (self.limit(), self.record());
-        let panics = record.escalation.panics(now, limit, calls, panics)?;
+        let panics = record.of(&shard.name).escalation.panics(now, limit, calls, panics)?;
         Some(format!("{panics} calls have panicked, more than half of all"))
     }
 
@@ -229,47 +246,50 @@ impl Supervisor {
     }
 
     /// Counts a failure of the module, which is down now. Returns the pause before its restart.
-    pub(crate) fn module_failed(&self, reason: &str) -> Duration {
+    pub(crate) fn module_failed(&self, shard: &ModuleName, reason: &str) -> Duration {
         let (limit, (mut record, now)) = (self.limit(), self.record());
-        let pause = record.escalation.restart_module(now, limit);
-        let failures = record.escalation.failures(now, limit);
-        record.down = true;
+        let (standing, subject) = (record.of(shard), subject(shard));
+        let pause = standing.escalation.restart_module(now, limit);
+        let failures = standing.escalation.failures(now, limit);
+        standing.down = true;
         let row = if failures > 1 { " in a row" } else { "" };
         if failures > limit.max {
-            record.avoided_for = format!("the module has failed there {}{row}", times(failures));
+            standing.avoided_for = format!("{subject} has failed there {}{row}", times(failures));
         }
         drop(record);
         let loss = if self.class == StateClass::Fixed { ", and loses its memory" } else { "" };
-        let text = format!("the module has failed {}{row}{loss}: {reason}", times(failures));
+        let text = format!("{subject} has failed {}{row}{loss}: {reason}", times(failures));
         self.report(Incident::ModuleFailed, &failures.min(5).to_string(), &text);
         if failures == limit.max + 1 {
             self.note(
                 Incident::ModuleEscalated,
                 "",
-                "restarts do not help: the module moves, if another node may take it",
+                &format!("restarts do not help: {subject} moves, if another node may take it"),
             );
         }
         pause
     }
 
     /// Notes that the module serves again.
-    pub(crate) fn module_restarted(&self) {
-        self.module_left();
+    pub(crate) fn module_restarted(&self, shard: &ModuleName) {
+        self.module_left(shard);
         self.record().0.history.restarts += 1;
-        let text = match self.class {
-            StateClass::None => "the module has restarted",
-            StateClass::Fixed => "the module has restarted; what it had in memory is lost",
-            _ => "the module has restarted with its state",
+        let how = match self.class {
+            StateClass::None => "",
+            StateClass::Fixed => "; what it had in memory is lost",
+            _ => " with its state",
         };
+        let text = &format!("{} has restarted{how}", subject(shard));
         tracing::warn!(module = %self.module(), "{text}");
         self.note(Incident::ModuleRestarted, "", text);
     }
 
     /// Notes that the module's instance is gone.
-    pub(crate) fn module_left(&self) {
+    pub(crate) fn module_left(&self, shard: &ModuleName) {
         let (mut record, now) = self.record();
-        record.down = false;
-        record.escalation.recovered(now);
+        let standing = record.of(shard);
+        standing.down = false;
+        standing.escalation.recovered(now);
     }
 
     /// Returns the task of this module that has this site.
@@ -287,8 +307,9 @@ impl Supervisor {
         }
         record.stalled.1 += stall.held - stall.reported;
         if self.class != StateClass::Fixed && eject_after.is_some_and(|limit| record.stalled.1 >= limit) {
-            record.escalation.avoid(now);
-            "the module has held the shared threads there (supervision.eject)".clone_into(&mut record.avoided_for);
+            let standing = record.of(self.module());
+            standing.escalation.avoid(now);
+            "the module has held the shared threads there (supervision.eject)".clone_into(&mut standing.avoided_for);
         }
         drop(record);
         if stall.reported.is_zero() {
@@ -303,31 +324,38 @@ impl Supervisor {
         format!("set `threads = 1` in [module.{}] of the placement, or move the module", self.module())
     }
 
-    /// Returns what other nodes should know of the module, if anything. `hosted` says whether it has an instance here.
-    pub(crate) fn trouble(&self, hosted: bool) -> Option<Trouble> {
+    /// Returns what other nodes should know of the module and its shards. `hosted` names the instances here.
+    pub(crate) fn troubles(&self, hosted: &[&ModuleName]) -> Vec<(ModuleName, Trouble)> {
         let stopped = self.terms.borrow().named_tasks.clone();
-        let (limit, shares, (record, now)) = (self.limit(), self.threads() == 0, self.record());
+        let (limit, shares, (mut record, now)) = (self.limit(), self.threads() == 0, self.record());
         let stall =
             record.history.worst_stall(now).filter(|_| shares).map(|stall| format!("{stall}; {}", self.advice()));
         let misspelt = stopped.iter().flatten().find_map(|name| record.history.unknown_task(name));
-        let trouble = Trouble {
-            texts: if hosted {
-                record.history.troubles(now).chain(stall).chain(misspelt).collect()
-            } else {
-                Vec::new()
-            },
-            down: record.down,
-            avoid: record.escalation.is_avoided(now).then(|| record.avoided_for.clone()),
-            exhausted: hosted && record.escalation.is_exhausted(now, limit),
-        };
-        (trouble != Trouble::default()).then_some(trouble)
+        let mut texts: Vec<String> =
+            record.history.troubles(now).chain(stall).chain(misspelt).filter(|_| !hosted.is_empty()).collect();
+        // The module sorts before its shards, and so gets the texts.
+        record.of(self.module());
+        let troubles = record.standings.iter().filter_map(|(name, Standing { escalation, down, avoided_for })| {
+            let trouble = Trouble {
+                texts: std::mem::take(&mut texts),
+                down: *down,
+                avoid: escalation.is_avoided(now).then(|| avoided_for.clone()),
+                exhausted: escalation.is_exhausted(now, limit) && hosted.contains(&name),
+            };
+            (trouble != Trouble::default()).then(|| (name.clone(), trouble))
+        });
+        let mut troubles: Vec<_> = troubles.collect();
+        troubles.sort_by_key(|(name, _)| (name.is_shard(), !hosted.contains(&name)));
+        troubles.truncate(1 + TROUBLED_SHARDS);
+        troubles
     }
 
     /// Describes the module for operators. `state` is the state of its instance, apart from supervision.
     pub(crate) fn describe(&self, state: &str) -> admin::SupervisedModule {
         let terms = self.terms.borrow().clone();
         let (limit, (record, now)) = (self.limit(), self.record());
-        let state = match (record.down, record.escalation.is_exhausted(now, limit)) {
+        let worst = record.standings.values().map(|it| (it.down, it.escalation.is_exhausted(now, limit))).max();
+        let state = match worst.unwrap_or_default() {
             (true, true) => "failed",
             (true, false) => "restarting",
             (false, _) => state,
@@ -335,7 +363,12 @@ impl Supervisor {
         admin::SupervisedModule {
             name: self.module().to_string(),
             state: state.to_owned(),
-            failures_in_a_row: record.escalation.failures(now, limit),
+            failures_in_a_row: record
+                .standings
+                .values()
+                .map(|it| it.escalation.failures(now, limit))
+                .max()
+                .unwrap_or_default(),
             panics: self.facts.panics.load(Ordering::Relaxed),
             budget: terms.budget.values().into_iter().map(|(key, value)| format!("{key} = {value}")).collect(),
             queued: terms.limiter.map_or(0, |limiter| limiter.waiting() as u64),
@@ -344,4 +377,9 @@ impl Supervisor {
             ..record.history.report()
         }
     }
+}
+
+/// Returns the subject of a sentence about a module or a shard.
+fn subject(name: &ModuleName) -> String {
+    if name.is_shard() { format!("shard {name}") } else { "the module".to_owned() }
 }

@@ -13,7 +13,7 @@ use syn::{
 };
 
 use crate::{
-    names,
+    entities, names,
     options::{MethodOptions, Options, Place, Resume},
 };
 
@@ -79,6 +79,9 @@ fn add_handle(file: &mut File, service: &Service, options: &Options, suffix: &st
     server.announce_when_built();
     let carried = codec.as_ref().is_some_and(is_prost) && methods.iter().any(Method::is_unary);
     server.items().extend([reach(&names, carried), local(&names, &methods, carried)].into_iter().flatten());
+    if methods.iter().any(|method| method.options.entity) {
+        server.items().extend(entities::items(&names.service, &names.service_trait, &methods));
+    }
 
     let handle_mod = handle_module(&names, &methods, &docs, codec.as_ref());
     let (module, handle) = (&names.handle_mod, &names.handle);
@@ -209,20 +212,20 @@ impl<'a> Server<'a> {
 
 /// A method, with the facts that the handle needs. Types are written as in tonic's trait, relative to a module of the
 /// package.
-struct Method {
-    ident: Ident,
+pub(crate) struct Method {
+    pub(crate) ident: Ident,
     /// The path: "/shop.v1.Cart/Add".
-    path: String,
-    options: MethodOptions,
-    docs: Vec<Attribute>,
+    pub(crate) path: String,
+    pub(crate) options: MethodOptions,
+    pub(crate) docs: Vec<Attribute>,
     deprecated: bool,
     /// The request message, without `tonic::Request` or a stream around it. `response` is the same for answers.
-    request: Type,
-    response: Type,
+    pub(crate) request: Type,
+    pub(crate) response: Type,
     client_streams: bool,
     server_streams: bool,
     /// Whether the trait's method takes `self: Arc<Self>` instead of `&self` (tonic's setting `use_arc_self`).
-    takes_arc: bool,
+    pub(crate) takes_arc: bool,
 }
 
 fn methods(service_trait: &ItemTrait, service: &Service, options: &Options) -> Vec<Method> {
@@ -470,11 +473,22 @@ fn handle_function(method: &Method, codec: Option<&Expr>) -> proc_macro2::TokenS
     } else {
         quote! { #response }
     };
+    // A stream of requests has no key yet, so its node reads the key from the first message.
+    let (begin, route) = if method.options.key.is_empty() || method.client_streams {
+        (quote! { begin(#path, &mut request) }, quote! { self.route })
+    } else {
+        let (field, key) = key_of(&method.options.key, &quote!(request.get_ref()));
+        let shard = quote! { self.route.shard(#field, #key)? };
+        (quote! { begin_at(#shard, #path, &mut request) }, quote! { self.route.to(#shard) })
+    };
+    let begin = quote! {
+        let mut request = request.into_request();
+        let call = self.route.#begin?;
+    };
     let body = match (by, &method.options.resume) {
         // Such a call never goes directly to the module, since only the gRPC path has the table of kept answers.
         (None, _) if method.options.dedupe => quote! {
-            let mut request = request.into_request();
-            let call = self.route.begin(#path, &mut request)?;
+            #begin
             call.unary(request, #codec).await
         },
         // The code is generated inline and calls no function of the route: each function on the way copies the request
@@ -486,8 +500,7 @@ fn handle_function(method: &Method, codec: Option<&Expr>) -> proc_macro2::TokenS
                 quote!(unary(request, #codec))
             };
             quote! {
-                let mut request = request.into_request();
-                let call = self.route.begin(#path, &mut request)?;
+                #begin
                 match call.local::<dyn Local>() {
                     Some(service) => call.direct(|| service.#ident(request)).await,
                     None => call.#elsewhere.await,
@@ -497,10 +510,11 @@ fn handle_function(method: &Method, codec: Option<&Expr>) -> proc_macro2::TokenS
         (Some(_), Some(resume)) => {
             let go_on = go_on(resume);
             quote! {
-                self.route
+                let request = request.#into();
+                #route
                     .resumed_stream::<dyn Local, _, _, _>(
                         #path,
-                        request.#into(),
+                        request,
                         || #codec,
                         |service, request| service.#ident(request),
                         #go_on,
@@ -511,8 +525,9 @@ fn handle_function(method: &Method, codec: Option<&Expr>) -> proc_macro2::TokenS
         (Some(by), None) => {
             let by = format_ident!("{by}");
             quote! {
-                self.route
-                    .#by::<dyn Local, _, _, _>(#path, request.#into(), #codec, |service, request| service.#ident(request))
+                let request = request.#into();
+                #route
+                    .#by::<dyn Local, _, _, _>(#path, request, #codec, |service, request| service.#ident(request))
                     .await
             }
         }
@@ -527,6 +542,20 @@ fn handle_function(method: &Method, codec: Option<&Expr>) -> proc_macro2::TokenS
             #body
         }
     }
+}
+
+/// Returns the path of a key, and generates the `Option` of a reference to the key in `message`.
+pub(crate) fn key_of(fields: &[Place], message: &proc_macro2::TokenStream) -> (String, proc_macro2::TokenStream) {
+    let steps = fields.iter().map(|place| {
+        let name = field(place);
+        if place.optional {
+            quote! { .and_then(|it| it.#name.as_ref()) }
+        } else {
+            quote! { .map(|it| &it.#name) }
+        }
+    });
+    let path: Vec<&str> = fields.iter().map(|place| place.name.as_str()).collect();
+    (path.join("."), quote! { ::std::option::Option::Some(#message) #(#steps)* })
 }
 
 /// Generates the request for the rest of a stream, after the last message that arrived.

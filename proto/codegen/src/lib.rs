@@ -20,9 +20,12 @@
 //! `import "outpost/v1/options.proto"` works without a copy of that file. Its options declare what happens to a call
 //! whose answer was lost.
 
+mod entities;
 mod handle;
 mod names;
 mod options;
+#[expect(unreachable_pub, reason = "`outpost-proto` exports the same file")]
+mod routing;
 
 use std::{
     collections::HashSet,
@@ -382,6 +385,25 @@ mod tests {
             "shop/cart.proto: `CartHandle` has the name of the handle of service `Cart`; name handles otherwise, with \
              `outpost_build::configure().handle_suffix(\"Port\")`"
         );
+    }
+
+    #[test]
+    fn method_without_a_usable_key_is_refused_with_the_remedy() {
+        for (key, method, remedy) in [
+            ("user", "(Ask);", "has the fields [id, tags, weight]; give the method `option (outpost.v1.method_key)"),
+            ("id.name", "(Ask);", "the field before `name` is no message"),
+            ("tags", "(Ask);", "`Ask.tags` is repeated"),
+            ("weight", "(Ask);", "a key is an integer, string, bytes, bool or enum"),
+            ("id", "(Ask) { option (outpost.v1.keyless) = EACH; }", "return a stream"),
+            ("id", "(stream Ask); option (outpost.v1.entities) = true;", "must be unary"),
+        ] {
+            let text = error_of(&format!(
+                "syntax = 'proto3'; import 'outpost/v1/options.proto';\n\
+                 message Ask {{ string id = 1; repeated string tags = 2; float weight = 3; }}\n\
+                 service Cart {{ option (outpost.v1.key) = '{key}';\nrpc Add(Ask) returns {method} }}"
+            ));
+            assert!(text.starts_with("DIR/shop/cart.proto:4:1: method `Add`") && text.contains(remedy), "{text}");
+        }
     }
 
     /// Returns the error for one method with options. The method is in line 8 of its file.

@@ -5,6 +5,8 @@ use std::collections::HashMap;
 use prost_reflect::{Cardinality, DescriptorPool, FieldDescriptor, Kind, MessageDescriptor, MethodDescriptor, Value};
 use protox::file::{File, FileResolver};
 
+use crate::routing::{self, Routing};
+
 /// The import path of the options file.
 pub(crate) const FILE: &str = "outpost/v1/options.proto";
 /// The text of the options file. `outpost-proto` publishes it, and the package of this crate contains a copy through a
@@ -34,6 +36,12 @@ pub(crate) struct MethodOptions {
     /// Whether every call must pass through the table of kept answers.
     pub(crate) dedupe: bool,
     pub(crate) resume: Option<Resume>,
+    /// The fields that lead to the key. Empty if the method has none.
+    pub(crate) key: Vec<Place>,
+    /// Whether the method gets the entity of its key.
+    pub(crate) entity: bool,
+    /// Whether the method only reads its entity.
+    pub(crate) reads: bool,
 }
 
 /// The fields with which a handle requests the rest of a stream.
@@ -43,7 +51,7 @@ pub(crate) struct Resume {
     pub(crate) request: Place,
 }
 
-/// A field that holds a position in a stream.
+/// A field that generated code reads or writes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Place {
     /// The name of the field in the .proto file.
@@ -75,9 +83,18 @@ pub(crate) fn read(pool: &DescriptorPool) -> Result<Options, Vec<Fault>> {
             faults.push(fault(pool, &method, DELIVERY, problem));
             String::new()
         });
+        let entity =
+            routing::option(&method.parent_service().options(), "outpost.v1.entities") == Some(Value::Bool(true));
+        let level = method.method_descriptor_proto().options.as_ref().map(|options| options.idempotency_level());
         let own = MethodOptions {
+            key: key(&method, entity).unwrap_or_else(|problem| {
+                faults.push(fault(pool, &method, "", problem));
+                Vec::new()
+            }),
+            entity,
+            reads: entity && level == Some(prost_types::method_options::IdempotencyLevel::NoSideEffects),
             dedupe: delivery == "DEDUPE",
-            resume: resume(pool, &method).unwrap_or_else(|problem| {
+            resume: resume(&method).unwrap_or_else(|problem| {
                 faults.push(fault(pool, &method, RESUME, problem));
                 None
             }),
@@ -89,16 +106,33 @@ pub(crate) fn read(pool: &DescriptorPool) -> Result<Options, Vec<Fault>> {
     if faults.is_empty() { Ok(options) } else { Err(faults) }
 }
 
-/// Returns the value of an option, if the method sets it.
-fn value(pool: &DescriptorPool, method: &MethodDescriptor, option: &str) -> Option<Value> {
-    let extension = pool.get_extension_by_name(option)?;
-    let options = method.options();
-    options.has_extension(&extension).then(|| options.get_extension(&extension).into_owned())
+/// Returns the fields that lead to a method's key.
+fn key(method: &MethodDescriptor, entity: bool) -> Result<Vec<Place>, String> {
+    let fields = Routing::declared(method)?.map_or(Ok(Vec::new()), |routing| routing.fields(method))?;
+    if entity && (fields.is_empty() || method.is_client_streaming() || method.is_server_streaming()) {
+        return Err(format!(
+            "method `{}` of entities must be unary and have a key; write `option (outpost.v1.key) = \"FIELD\";` in the \
+             service, or move the method to a second service of the module",
+            method.name()
+        ));
+    }
+    Ok(fields.iter().map(Place::of).collect())
+}
+
+impl Place {
+    fn of(field: &FieldDescriptor) -> Self {
+        Self {
+            name: field.name().to_owned(),
+            optional: field.supports_presence() && field.cardinality() == Cardinality::Optional,
+        }
+    }
 }
 
 /// Returns the name of a method's delivery, or an empty name if the method sets none.
 fn delivery(pool: &DescriptorPool, method: &MethodDescriptor) -> Result<String, String> {
-    let Some(Value::EnumNumber(number)) = value(pool, method, DELIVERY) else { return Ok(String::new()) };
+    let Some(Value::EnumNumber(number)) = routing::option(&method.options(), DELIVERY) else {
+        return Ok(String::new());
+    };
     let name = pool.get_enum_by_name("outpost.v1.Delivery").and_then(|delivery| delivery.get_value(number));
     let name = name.map(|value| value.name().to_owned()).unwrap_or_default();
     if name == "DEDUPE" && (method.is_client_streaming() || method.is_server_streaming()) {
@@ -110,8 +144,8 @@ fn delivery(pool: &DescriptorPool, method: &MethodDescriptor) -> Result<String, 
     Ok(name)
 }
 
-fn resume(pool: &DescriptorPool, method: &MethodDescriptor) -> Result<Option<Resume>, String> {
-    let Some(Value::Message(resume)) = value(pool, method, RESUME) else { return Ok(None) };
+fn resume(method: &MethodDescriptor) -> Result<Option<Resume>, String> {
+    let Some(Value::Message(resume)) = routing::option(&method.options(), RESUME) else { return Ok(None) };
     if method.is_client_streaming() || !method.is_server_streaming() {
         return Err(format!(
             "method `{}` can't be resumed: only one with one request and a stream of responses can; remove the option",
@@ -133,11 +167,7 @@ fn resume(pool: &DescriptorPool, method: &MethodDescriptor) -> Result<Option<Res
             request.kind()
         ));
     }
-    let place = |field: FieldDescriptor| Place {
-        name: field.name().to_owned(),
-        optional: field.supports_presence() && field.cardinality() == Cardinality::Optional,
-    };
-    Ok(Some(Resume { response: place(response), request: place(request) }))
+    Ok(Some(Resume { response: Place::of(&response), request: Place::of(&request) }))
 }
 
 /// Returns the field of a message that an option names.
@@ -164,11 +194,12 @@ fn place(option: &str, name: &str, message: &MessageDescriptor) -> Result<FieldD
     Ok(field)
 }
 
+/// Returns a fault at an option of a method, or at the method itself if there is no such option.
 fn fault(pool: &DescriptorPool, method: &MethodDescriptor, option: &str, problem: String) -> Fault {
     const OPTIONS: i32 = 4; // `MethodDescriptorProto.options`
     let file = method.parent_file();
     let number = pool.get_extension_by_name(option).map(|extension| extension.number());
-    let path = [method.path(), &[OPTIONS, number.unwrap_or_default().cast_signed()]].concat();
+    let path = [method.path(), &number.map_or(Vec::new(), |number| vec![OPTIONS, number.cast_signed()])].concat();
     let info = file.file_descriptor_proto().source_code_info.as_ref();
     // An aggregate option may have positions only for its parts.
     let places = info.into_iter().flat_map(|info| &info.location);

@@ -3,13 +3,14 @@
 //! - `fleet`, or nothing: two modules with one host at a time, and one module on every node;
 //! - `kinds`: only the first two of these modules;
 //! - `whole`, `precopied`, `checkpointed`, or the address of a database: module `store` with that kind of state.
+//!   With `TEST_SHARDED`, a `whole` store is registered as sharded.
 
 use std::{process::ExitCode, time::Duration};
 
 use outpost::App;
 use outpost_tests::{
     Obedient, app, database, fleet,
-    store::{PreCopied, Whole, durable, store},
+    store::{PreCopied, Whole, durable, store, with_keys},
 };
 
 /// The time between two checkpoints of a `checkpointed` store.
@@ -21,6 +22,7 @@ fn main() -> ExitCode {
     let module = match std::env::var("TEST_APP").unwrap_or_default().as_str() {
         "" | "fleet" => return fleet().main(),
         "kinds" => return app(Obedient::default()).main(),
+        "whole" if std::env::var_os("TEST_SHARDED").is_some() => with_keys(store::<Whole>(&process)).shards(8),
         "whole" => store::<Whole>(&process),
         "precopied" => store::<PreCopied>(&process),
         "checkpointed" => store::<PreCopied>(&process).checkpointed(CHECKPOINTS),

@@ -19,6 +19,8 @@ from grpc_health.v1 import health_pb2, health_pb2_grpc
 from grpc_tools import protoc
 
 PROTO_ROOT = Path(__file__).resolve().parents[2] / "proto"
+# Outside this repository, `outpost options-proto` prints the file that cart.proto imports from here.
+OPTIONS_ROOT = PROTO_ROOT.parents[2] / "proto/proto"
 GOOD_CARD = "4111 1111 1111 1111"
 DECLINED_CARD = "4000 0000 0000 0002"
 REFUSED_POSTCODE = "00000"
@@ -43,6 +45,7 @@ def generate(folder, names):
     well_known = Path(protoc.__file__).parent / "_proto"
     failed = protoc.main(
         ["protoc", f"-I{PROTO_ROOT}", f"-I{well_known}", f"--python_out={folder}", f"--grpc_python_out={folder}"]
+        + [f"-I{OPTIONS_ROOT}", "outpost/v1/options.proto"]
         + [f"shop/v1/{name}.proto" for name in names]
     )
     if failed:

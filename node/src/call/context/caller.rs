@@ -3,8 +3,9 @@
 //! The node that a client calls identifies the client ([`security::callers`](crate::security::callers)). From there on
 //! the client is part of the call's [`CallContext`], and of the context of all calls that follow from it, on any node.
 //!
-//! A context is copied many times in a call. So it has a number for the client, and the call itself [holds](Held) the
-//! client. A call without a known client pays nothing for that.
+//! A context is copied many times in a call. So it has a number for its baggage: the client, and the
+//! [entities](super::chain) that the call is inside. The call itself [holds](Held) the baggage. A call without any pays
+//! nothing for that.
 //!
 //! **Invariant:** a number never stands for two clients. Code that outlives its call finds no client by the number, and
 //! never another one.
@@ -17,6 +18,10 @@ use std::{
         atomic::{AtomicU64, Ordering},
     },
 };
+
+use bytes::Bytes;
+use outpost_proto::cluster::v1::{EntityChain, entity_chain::Entity};
+use prost::Message as _;
 
 use crate::{
     call::{CallContext, CallPath},
@@ -45,8 +50,8 @@ impl Caller {
     /// it before, and hand it on to them.
     #[must_use]
     pub fn current() -> Self {
-        let CallContext { client, call_path, .. } = CallContext::current();
-        Self { client: client.and_then(ClientId::client), call_path }
+        let CallContext { baggage, call_path, .. } = CallContext::current();
+        Self { client: baggage.and_then(BaggageId::client), call_path }
     }
 
     /// Returns the outside client that began the call, however many modules the call has come through since.
@@ -67,50 +72,91 @@ impl Caller {
     }
 }
 
-/// The number of a client that a call holds.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub(crate) struct ClientId(NonZeroU64);
+/// The facts about a call that are too large for its context.
+#[derive(Debug, Clone, Default)]
+struct Baggage {
+    client: Option<Arc<Client>>,
+    entities: Vec<Entity>,
+}
 
-impl ClientId {
+/// The number of the baggage that a call holds. The number is odd if the baggage has entities.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub(crate) struct BaggageId(pub(crate) NonZeroU64);
+
+impl BaggageId {
     /// Returns the client, while a call holds it.
     pub(crate) fn client(self) -> Option<Arc<Client>> {
-        held().get(&self).cloned()
+        held().get(&self)?.client.clone()
+    }
+
+    /// Returns the entities that the call is inside, the outermost first.
+    pub(crate) fn entities(self) -> Vec<Entity> {
+        if self.0.get().is_multiple_of(2) {
+            return Vec::new();
+        }
+        held().get(&self).map(|baggage| baggage.entities.clone()).unwrap_or_default()
+    }
+
+    /// Returns the client and the entities, as other nodes receive them.
+    pub(crate) fn encode(self) -> (Bytes, Bytes) {
+        let client = self.client().map(|client| client.encoded().clone()).unwrap_or_default();
+        (client, EntityChain { entities: self.entities() }.encode_to_vec().into())
     }
 }
 
-/// Returns the clients of all calls in progress in this process, locked.
-fn held() -> MutexGuard<'static, HashMap<ClientId, Arc<Client>>> {
-    static HELD: LazyLock<Mutex<HashMap<ClientId, Arc<Client>>>> = LazyLock::new(Mutex::default);
+/// Returns the baggage of all calls in progress in this process, locked.
+fn held() -> MutexGuard<'static, HashMap<BaggageId, Baggage>> {
+    static HELD: LazyLock<Mutex<HashMap<BaggageId, Baggage>>> = LazyLock::new(Mutex::default);
     HELD.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Holds the client of a call, for as long as the call and its answer last.
+/// Holds the baggage of a call, for as long as the call and its answer last.
 #[derive(Debug)]
-pub(crate) struct Held(ClientId);
+pub(crate) struct Held(BaggageId);
 
 impl Held {
-    pub(crate) fn of(client: Arc<Client>) -> Self {
-        static NEXT: AtomicU64 = AtomicU64::new(1);
-        let number = NonZeroU64::new(NEXT.fetch_add(1, Ordering::Relaxed));
-        let id = ClientId(number.expect("a process makes fewer calls"));
-        held().insert(id, client);
+    fn new(baggage: Baggage) -> Self {
+        static NEXT: AtomicU64 = AtomicU64::new(2);
+        let number = NonZeroU64::new(NEXT.fetch_add(2, Ordering::Relaxed) + u64::from(!baggage.entities.is_empty()));
+        let id = BaggageId(number.expect("a process makes fewer calls"));
+        held().insert(id, baggage);
         Self(id)
     }
 
-    /// Holds a client for longer than the call that it came with.
-    pub(crate) fn again(id: Option<ClientId>) -> Option<Self> {
-        id.and_then(ClientId::client).map(Self::of)
+    pub(crate) fn of(client: Arc<Client>) -> Self {
+        Self::new(Baggage { client: Some(client), entities: Vec::new() })
     }
 
-    pub(crate) fn id(&self) -> ClientId {
+    /// Holds what another node has sent: the inverse of [`BaggageId::encode`].
+    #[inline]
+    pub(crate) fn decode(client: &Bytes, entities: &Bytes) -> Option<Self> {
+        (!client.is_empty() || !entities.is_empty()).then(|| {
+            let EntityChain { entities } = EntityChain::decode(&**entities).unwrap_or_default();
+            Self::new(Baggage { client: Client::decode(client.clone()).map(Arc::new), entities })
+        })
+    }
+
+    /// Holds baggage for longer than the call that it came with.
+    pub(crate) fn again(id: Option<BaggageId>) -> Option<Self> {
+        id.and_then(|id| held().get(&id).cloned()).map(Self::new)
+    }
+
+    /// Holds the baggage of a call with one more entity.
+    pub(super) fn inside(id: Option<BaggageId>, entity: Entity) -> Self {
+        let mut baggage = id.and_then(|id| held().get(&id).cloned()).unwrap_or_default();
+        baggage.entities.push(entity);
+        Self::new(baggage)
+    }
+
+    pub(crate) fn id(&self) -> BaggageId {
         self.0
     }
 }
 
 impl Drop for Held {
     fn drop(&mut self) {
-        let client = held().remove(&self.0);
-        drop(client);
+        let baggage = held().remove(&self.0);
+        drop(baggage);
     }
 }
 

@@ -24,7 +24,7 @@ use prost::{Message, encode_length_delimiter, length_delimiter_len};
 use tonic::{Status, body::Body};
 
 use super::headers;
-use crate::call::{Arrival, CallPath, ClientId, Reply, Request, Response, context::deadline};
+use crate::call::{Arrival, BaggageId, CallPath, Reply, Request, Response, context::deadline};
 
 /// The largest message on a shared stream, in bytes. Larger ones gain little, and would hold up small ones.
 pub(crate) const MAX_SIZE: usize = 32 << 10;
@@ -111,7 +111,7 @@ fn broken(head: &HeaderMap, status: Status) -> Reply {
 pub(crate) fn call(path: &PathAndQuery, headers: &HeaderMap, body: Bytes, way: Arrival) -> CarriedCall {
     let path = Bytes::copy_from_slice(path.as_str().as_bytes());
     let mut fields = fields(headers);
-    let head = (way.hops == 1).then(|| head(way, None));
+    let head = (way.hops == 1 && way.range.is_none()).then(|| head(way, None));
     if head.is_none() {
         let mut told = HeaderMap::new();
         headers::write_arrival(&mut told, way);
@@ -193,8 +193,8 @@ pub(crate) fn put_prefix(size: usize, to: &mut impl BufMut) {
 pub(crate) fn head(way: Arrival, left: Option<Duration>) -> CarriedHead {
     let (chain_low, chain_high) = way.call_path.to_bits();
     let timeout_us = left.map(|left| u64::try_from(left.as_micros()).unwrap_or(u64::MAX));
-    let client = way.client.and_then(ClientId::client).map(|client| client.encoded().clone()).unwrap_or_default();
-    CarriedHead { epoch: way.epoch.0, depth: way.depth.into(), chain_low, chain_high, timeout_us, client }
+    let (client, entities) = way.baggage.map(BaggageId::encode).unwrap_or_default();
+    CarriedHead { epoch: way.epoch.0, depth: way.depth.into(), chain_low, chain_high, timeout_us, client, entities }
 }
 
 /// Encodes header fields, without those of a connection. (The peer assumes that there are trailers.)
@@ -250,12 +250,15 @@ pub(crate) fn small_enough(answer: &CarriedAnswer) -> bool {
 
 /// Writes the head of a call as header fields.
 fn write_head(head: CarriedHead, headers: &mut HeaderMap) {
-    let CarriedHead { epoch, depth, chain_low, chain_high, timeout_us, client } = head;
+    let CarriedHead { epoch, depth, chain_low, chain_high, timeout_us, client, entities } = head;
     headers.entry(header::CONTENT_TYPE).or_insert(HeaderValue::from_static("application/grpc"));
     let depth = u8::try_from(depth).unwrap_or(u8::MAX);
     let call_path = CallPath::from_bits(chain_low, chain_high);
-    headers::write_arrival(headers, Arrival { hops: 1, epoch: Epoch(epoch), depth, call_path, client: None });
-    headers::write_client(headers, &client);
+    headers::write_arrival(
+        headers,
+        Arrival { hops: 1, epoch: Epoch(epoch), depth, call_path, baggage: None, range: None },
+    );
+    headers::write_baggage(headers, &client, &entities);
     if let Some(left) = timeout_us {
         headers.insert(deadline::HEADER, deadline::format(Duration::from_micros(left)));
     }
@@ -452,15 +455,21 @@ mod tests {
         for hops in 1..3 {
             let client = Arc::new(Client::new(Some("web".to_owned()), None));
             let held = Held::of(Arc::clone(&client));
-            let way =
-                Arrival { hops, epoch: Epoch(9), depth: 2, call_path: CallPath::of("cart"), client: Some(held.id()) };
+            let way = Arrival {
+                hops,
+                epoch: Epoch(9),
+                depth: 2,
+                call_path: CallPath::of("cart"),
+                baggage: Some(held.id()),
+                range: None,
+            };
             let sent = call(&path, &headers, Bytes::from_static(b"body"), way);
             let mut arrived = request(CarriedCall::decode(&*sent.encode_to_vec()).unwrap()).unwrap();
             assert_eq!(arrived.uri().path(), "/shop.v1.Cart/Add");
             assert_eq!((arrived.method(), arrived.version()), (&Method::POST, Version::HTTP_2));
             let (told, held) = Arrival::take(arrived.headers_mut());
             assert_eq!(held.unwrap().id().client(), Some(client));
-            assert_eq!(Arrival { client: way.client, ..told }, way);
+            assert_eq!(Arrival { baggage: way.baggage, ..told }, way);
             assert_eq!(arrived.headers(), &expected);
             assert_eq!(content(arrived.into_body()).await.0, "body");
         }
@@ -493,13 +502,27 @@ mod tests {
         let (chain_low, chain_high) = CallPath::of("cart").to_bits();
         let client = Client::new(Some("web".to_owned()), None);
         let told = client.encoded().clone();
-        let head = CarriedHead { epoch: 7, depth: 300, chain_low, chain_high, timeout_us: Some(1500), client: told };
+        let head = CarriedHead {
+            epoch: 7,
+            depth: 300,
+            chain_low,
+            chain_high,
+            timeout_us: Some(1500),
+            entities: Bytes::new(),
+            client: told,
+        };
         let call = CarriedCall { path: Bytes::from_static(b"/a/B"), head: Some(head), ..CarriedCall::default() };
         let mut arrived = request(CarriedCall::decode(&*call.encode_to_vec()).unwrap()).unwrap();
         let (way, held) = Arrival::take(arrived.headers_mut());
         assert_eq!(held.unwrap().id().client().as_deref(), Some(&client));
-        let expected =
-            Arrival { hops: 1, epoch: Epoch(7), depth: u8::MAX, call_path: CallPath::of("cart"), client: way.client };
+        let expected = Arrival {
+            hops: 1,
+            epoch: Epoch(7),
+            depth: u8::MAX,
+            call_path: CallPath::of("cart"),
+            baggage: way.baggage,
+            range: None,
+        };
         assert_eq!(way, expected);
         assert_eq!(
             arrived.headers(),

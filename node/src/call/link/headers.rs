@@ -1,27 +1,26 @@
 //! Reads and writes the headers that nodes add to each other's requests and answers.
 
-use std::sync::Arc;
-
+use bytes::Bytes;
 use http::{HeaderMap, HeaderName, HeaderValue};
 use outpost_proto::{
     id::{Epoch, NodeId},
     keys::metadata as keys,
+    shard::HashRange,
 };
 use tonic::{
     Status,
     metadata::{Binary, MetadataMap, MetadataValue},
 };
 
-use crate::{
-    call::{CallContext, CallPath, ClientId, Held},
-    security::Client,
-};
+use crate::call::{BaggageId, CallContext, CallPath, Held};
 
 const HOPS: HeaderName = HeaderName::from_static(keys::HOPS);
 const EPOCH: HeaderName = HeaderName::from_static(keys::EPOCH);
 const DEPTH: HeaderName = HeaderName::from_static(keys::DEPTH);
 const FENCE: HeaderName = HeaderName::from_static(keys::FENCE);
 const CLIENT: HeaderName = HeaderName::from_static(keys::CLIENT);
+const ENTITIES: HeaderName = HeaderName::from_static(keys::ENTITIES);
+const RANGE: HeaderName = HeaderName::from_static(keys::RANGE);
 const CHAIN: HeaderName = HeaderName::from_static(keys::CHAIN);
 const MOVED: HeaderName = HeaderName::from_static(keys::MOVED);
 const OUTCOME: HeaderName = HeaderName::from_static(keys::OUTCOME);
@@ -42,8 +41,9 @@ pub(crate) struct Arrival {
     pub(crate) depth: u8,
     /// The modules that the call has come through.
     pub(crate) call_path: CallPath,
-    /// The client that began the call, if known.
-    pub(crate) client: Option<ClientId>,
+    pub(crate) baggage: Option<BaggageId>,
+    /// The hashes that a call without a key is for.
+    pub(crate) range: Option<HashRange>,
 }
 
 impl Arrival {
@@ -54,7 +54,8 @@ impl Arrival {
             epoch,
             depth: context.depth().saturating_sub(1),
             call_path: context.call_path,
-            client: context.client,
+            baggage: context.baggage,
+            range: None,
         }
     }
 
@@ -67,7 +68,7 @@ impl Arrival {
     /// lasts.
     pub(crate) fn take(headers: &mut HeaderMap) -> (Self, Option<Held>) {
         let number = |name| headers.get(name).and_then(|value| value.to_str().ok()).and_then(|text| text.parse().ok());
-        let held = headers.get(CLIENT).and_then(client).map(|client| Held::of(Arc::new(client)));
+        let held = Held::decode(&binary(headers, &CLIENT), &binary(headers, &ENTITIES));
         let arrival = Self {
             hops: number(HOPS).unwrap_or(1).clamp(1, u64::from(u8::MAX)) as u8,
             epoch: Epoch(number(EPOCH).unwrap_or_default()),
@@ -77,7 +78,8 @@ impl Arrival {
                 .and_then(|call_path| call_path.to_str().ok())
                 .map(CallPath::from_text)
                 .unwrap_or_default(),
-            client: held.as_ref().map(Held::id),
+            baggage: held.as_ref().map(Held::id),
+            range: headers.get(RANGE).and_then(|range| range.to_str().ok()?.parse().ok()),
         };
         strip_request(headers);
         (arrival, held)
@@ -85,7 +87,10 @@ impl Arrival {
 }
 
 /// Writes the headers that [`Arrival::take`] removes.
-pub(crate) fn write_arrival(headers: &mut HeaderMap, Arrival { hops, epoch, depth, call_path, client }: Arrival) {
+pub(crate) fn write_arrival(
+    headers: &mut HeaderMap,
+    Arrival { hops, epoch, depth, call_path, baggage, range }: Arrival,
+) {
     headers.insert(HOPS, number(u64::from(hops)));
     headers.insert(EPOCH, number(epoch.0));
     headers.insert(DEPTH, number(u64::from(depth)));
@@ -94,19 +99,22 @@ pub(crate) fn write_arrival(headers: &mut HeaderMap, Arrival { hops, epoch, dept
     {
         headers.insert(CHAIN, call_path);
     }
-    if let Some(client) = client.and_then(ClientId::client) {
-        write_client(headers, client.encoded());
+    if let Some((client, entities)) = baggage.map(BaggageId::encode) {
+        write_baggage(headers, &client, &entities);
+    }
+    if let Some(Ok(range)) = range.map(|range| HeaderValue::try_from(range.to_string())) {
+        headers.insert(RANGE, range);
     }
 }
 
-/// Writes the client that began a call, if there is one.
-pub(crate) fn write_client(headers: &mut HeaderMap, encoded: &[u8]) {
-    if encoded.is_empty() {
-        return;
-    }
-    let value = MetadataValue::<Binary>::from_bytes(encoded);
-    if let Ok(value) = HeaderValue::from_bytes(value.as_encoded_bytes()) {
-        headers.insert(CLIENT, value);
+/// Writes the client that began a call, and the entities that the call is inside, if there are any.
+pub(crate) fn write_baggage(headers: &mut HeaderMap, client: &[u8], entities: &[u8]) {
+    for (name, encoded) in [(CLIENT, client), (ENTITIES, entities)] {
+        if !encoded.is_empty()
+            && let Ok(value) = HeaderValue::from_bytes(MetadataValue::<Binary>::from_bytes(encoded).as_encoded_bytes())
+        {
+            headers.insert(name, value);
+        }
     }
 }
 
@@ -114,10 +122,11 @@ fn number(number: u64) -> HeaderValue {
     HeaderValue::from(number)
 }
 
-/// Reads the client that another node wrote.
-fn client(value: &HeaderValue) -> Option<Client> {
-    let metadata = MetadataMap::from_headers(HeaderMap::from_iter([(CLIENT, value.clone())]));
-    Client::decode(metadata.get_bin(keys::CLIENT)?.to_bytes().ok()?)
+/// Reads a binary value that another node wrote. A missing or malformed value is empty.
+fn binary(headers: &HeaderMap, name: &HeaderName) -> Bytes {
+    let Some(value) = headers.get(name) else { return Bytes::new() };
+    let metadata = MetadataMap::from_headers(HeaderMap::from_iter([(name.clone(), value.clone())]));
+    metadata.get_bin(name.as_str()).and_then(|value| value.to_bytes().ok()).unwrap_or_default()
 }
 
 /// Removes the headers that only nodes may write. The call's id stays, since the caller may choose it.

@@ -24,7 +24,7 @@ use tonic::{Status, body::Body};
 
 use super::delivery;
 use crate::{
-    call::{CallError, ClientId, Request, Response, link::headers},
+    call::{BaggageId, CallError, Request, Response, link::headers},
     machine::probes::{self, Rule},
 };
 use book::{Book, Known};
@@ -64,7 +64,7 @@ impl Dedupe {
     pub(crate) async fn take_in(
         &self,
         path: &str,
-        client: Option<ClientId>,
+        baggage: Option<BaggageId>,
         request: Request,
     ) -> Result<(Key, Request), Status> {
         let (mut parts, body) = request.into_parts();
@@ -78,8 +78,8 @@ impl Dedupe {
         // A caller that asks again may read other compressions than the first one.
         parts.headers.remove("grpc-accept-encoding");
         let call_id = delivery::call_id(&parts.headers).unwrap_or_default().to_owned();
-        let client = client.and_then(ClientId::client).map(|client| client.key()).unwrap_or_default();
-        let key = Key { method: path.to_owned(), call_id, client };
+        let client = baggage.and_then(BaggageId::client).map(|client| client.key()).unwrap_or_default();
+        let key = Key { method: path.to_owned(), call_id, client, hash: None };
         Ok((key, Request::from_parts(parts, Body::new(Full::new(body.to_bytes())))))
     }
 
@@ -156,6 +156,12 @@ impl Dedupe {
             return Ok(());
         }
         self.book().decode(encoded)
+    }
+
+    /// Takes the answers for a range of keys from the shard that this one was split from.
+    pub(crate) fn inherit(&self, parent: &Self, range: outpost_proto::shard::HashRange) {
+        let (answers, mut book) = (parent.book().answers_in(range), self.book());
+        answers.into_iter().for_each(|(key, reply)| book.finish(key, reply));
     }
 
     /// Keeps the answer of a run, and gives it to all that wait. Does nothing if the run was cut before.
@@ -270,7 +276,12 @@ mod tests {
     }
 
     fn key(call_id: &str) -> Key {
-        Key { method: "/shop.v1.Payments/Charge".to_owned(), call_id: call_id.to_owned(), client: String::new() }
+        Key {
+            method: "/shop.v1.Payments/Charge".to_owned(),
+            call_id: call_id.to_owned(),
+            client: String::new(),
+            hash: None,
+        }
     }
 
     fn said(body: &'static str) -> Reply {

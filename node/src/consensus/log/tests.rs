@@ -251,6 +251,7 @@ impl Running {
             left: false,
             left_at: Timestamp(0),
             forgets: true,
+            reads_shards: true,
         }
     }
 }

@@ -1,7 +1,7 @@
 use outpost_proto::id::{NodeId, Timestamp};
 
 use super::*;
-use crate::placement::{Command as LogCommand, Declared, Kind, Node, Proposal, StateClass};
+use crate::placement::{Command as LogCommand, Declared, Kind, Node, Proposal, Sharding, Split, StateClass};
 
 fn node(name: &str) -> NodeId {
     NodeId::parse(name).unwrap()
@@ -43,7 +43,8 @@ impl World {
             done: Vec::new(),
         };
         for name in ["a", "b"] {
-            let declared = Declared { kind: Kind::Exclusive, state: class, services: Vec::new(), interface: None };
+            let declared =
+                Declared { kind: Kind::Exclusive, state: class, services: Vec::new(), interface: None, sharding: None };
             let record = Node {
                 generation: 1,
                 marker: name.to_owned(),
@@ -64,6 +65,7 @@ impl World {
                 left: false,
                 left_at: Timestamp(0),
                 forgets: true,
+                reads_shards: true,
             };
             world.log(LogCommand::Register {
                 node: node(name),
@@ -142,7 +144,8 @@ impl World {
                 return (target.to_string(), vec![given(id, move_id)]);
             }
             Command::Activate { module, id, .. } => vec![Event::Activated { module, id, restored: String::new() }],
-            Command::Open { .. } | Command::Close { .. } | Command::Retire { .. } => Vec::new(),
+            Command::Split { module, id, move_id, .. } => vec![Event::Closed { module, id }, divided(id, move_id)],
+            Command::Open { .. } | Command::Close { .. } | Command::Retire { .. } | Command::Adopt { .. } => Vec::new(),
         };
         (name, events)
     }
@@ -176,6 +179,8 @@ fn words(command: &Command) -> String {
         }
         Command::Close { .. } => "close".to_owned(),
         Command::Seal { .. } => "seal".to_owned(),
+        Command::Split { .. } => "divide".to_owned(),
+        Command::Adopt { .. } => "adopt".to_owned(),
         Command::Release { .. } => "give its word".to_owned(),
         Command::Retire { .. } => "retire".to_owned(),
         Command::Propose { change, .. } => change.to_string(),
@@ -587,4 +592,38 @@ fn failed_activation_counts_as_failed_start() {
     let failed = Event::Failed { module, id, error: "the database does not answer".to_owned() };
     assert_eq!(world.on("a", failed).iter().map(words).collect::<Vec<_>>(), ["retire"]);
     assert_eq!(world.stage("a"), Some(Stage::Failed));
+}
+
+fn divided(id: InstanceId, move_id: u64) -> Event {
+    Event::Divided { module: cart(), id, move_id, shards: cart().shards(2).map(|shard| (shard, false)).collect() }
+}
+
+/// Returns a world in which node a has closed the gate for a split, with the instance and the id of the split.
+fn sealed_for_split() -> (World, InstanceId, u64) {
+    let mut world = World::owned_by_a_of(StateClass::Ephemeral);
+    let (expect, checked) = (world.state.assignments[&cart()].version, world.state.incarnations().collect());
+    let into = Sharding { count: 2, keys: crate::placement::Keys::default() };
+    world.log(LogCommand::Split(Split { module: cart(), expect, into, checked }));
+    let [Command::Split { id, move_id, .. }] = *world.look("a") else { panic!("{:?}", world.done) };
+    world.on("a", Event::Closed { module: cart(), id });
+    (world, id, move_id)
+}
+
+#[test]
+fn parent_stays_sealed_once_it_has_proposed_the_split() {
+    let (mut world, id, move_id) = sealed_for_split();
+    assert_eq!(said(&world.on("a", divided(id, move_id))), ["split"]);
+    world.now += SEALED_FOR * 2;
+    assert_eq!(said(&world.on("a", Event::Asked { module: cart() })), ["split"]);
+    world.change(AssignmentChange::Split);
+    assert_eq!(said(&world.look("a")), ["adopt", "retire", "open 2", "activated", "open 2", "activated"]);
+}
+
+#[test]
+fn slow_split_is_aborted_and_its_late_heirs_are_ignored() {
+    let (mut world, id, move_id) = sealed_for_split();
+    world.now += SEALED_FOR;
+    assert_eq!(said(&world.look("a")), [&AssignmentChange::AbortMove.to_string(), "open 1"]);
+    world.on("a", divided(id, move_id));
+    assert_eq!(said(&world.on("a", Event::Asked { module: cart() })), [AssignmentChange::AbortMove.to_string()]);
 }

@@ -5,7 +5,7 @@ use std::{
     sync::{Arc, atomic::Ordering},
 };
 
-use futures_util::FutureExt as _;
+use futures_util::{FutureExt as _, future::BoxFuture};
 use outpost_proto::{
     id::{Epoch, Incarnation, ModuleName},
     text::with_causes,
@@ -53,7 +53,9 @@ impl Driver {
             limit: self.deps.max_state,
         };
         drop(members);
+        let transfers = module.is_shard().then(|| Arc::clone(&self.transfers).acquire_owned());
         self.work(&module.clone(), id, async move {
+            let _turn = futures_util::future::OptionFuture::from(transfers).await;
             let began = Instant::now();
             match taking.take().await {
                 Ok((bytes, word)) => {
@@ -88,10 +90,11 @@ impl Driver {
         let (hooks, state, kept) =
             (instance.running.activate(epoch), instance.running.state.clone(), Arc::clone(&instance.kept));
         let (checkpoints, limit) = (self.deps.checkpoints.clone(), self.deps.start_timeout);
+        let range = self.state.borrow().shards.range(&module);
         self.work(&module.clone(), id, async move {
             let activated = timeout(limit, async {
                 let restored = match state.filter(|_| restore) {
-                    Some(state) => match checkpoints.restore(&module, &state, &kept).await? {
+                    Some(state) => match checkpoints.restore_shard(&module, range, &state, &kept).await? {
                         Some(age) => format!("from a checkpoint that is {age:.0?} old"),
                         None => "from nothing, since there is no checkpoint".to_owned(),
                     },
@@ -124,12 +127,17 @@ impl Driver {
                 offer.over.cancel();
             }
             instance.cut = Arc::default();
+            instance.heirs.clear();
             instance.opened = Some(opened);
             instance.running.ownership.set(own);
             if instance.down.is_some() {
                 return instance.running.gate.give_up();
             }
             instance.running.gate.open(epoch, term.unwrap_or_default());
+            if let Some(runnable) = self.modules.get(module) {
+                let census = instance.running.state.as_ref().and_then(|state| state.census.clone());
+                runnable.shard.usage().served_by(Some(&instance.running.gate), census);
+            }
             instance.running.tasks.serve();
             tracing::debug!(%module, %epoch, "module is served here");
             if let Some(runnable) = self.modules.get(module)
@@ -152,16 +160,29 @@ impl Driver {
     }
 
     pub(super) fn seal(&mut self, module: ModuleName, id: InstanceId, move_id: u64, term: Option<u64>) {
-        let Some(instance) = self.instances.get_mut(&id) else { return };
+        if let Some(sealing) = self.sealing(module.clone(), id, move_id, term) {
+            self.work(&module, id, sealing.map(|()| Event::Look));
+        }
+    }
+
+    /// Returns the work that empties an instance. The instance serves until the work is first polled.
+    pub(super) fn sealing(
+        &mut self,
+        module: ModuleName,
+        id: InstanceId,
+        move_id: u64,
+        term: Option<u64>,
+    ) -> Option<BoxFuture<'static, ()>> {
+        let instance = self.instances.get_mut(&id)?;
         instance.opened = None;
         let (gate, tasks, empty) =
             (Arc::clone(&instance.running.gate), instance.running.tasks.clone(), instance.empty.clone());
         let (grace, limit, events) = (self.deps.stream_grace, self.deps.seal_timeout, self.events.0.clone());
         let (kept, cut, opening) = (Arc::clone(&instance.kept), Arc::clone(&instance.cut), gate.opening());
-        // Tasks and calls that go on by themselves should end, whether or not there is a stream.
-        tasks.drain();
         let travels = self.travels(&module);
-        self.work(&module.clone(), id, async move {
+        Some(Box::pin(async move {
+            // Tasks and calls that go on by themselves should end, whether or not there is a stream.
+            gate.during(opening, || tasks.drain());
             // The gate is still open, so no caller waits for a task.
             tasks.runs_ended(limit).await;
             gate.during(opening, || tasks.interrupt());
@@ -173,7 +194,7 @@ impl Driver {
                     gate.close();
                     empty.send_replace(move_id);
                 });
-                return Event::Look;
+                return;
             }
             if gate.streams() > 0 {
                 let _ = timeout(grace, gate.without_streams()).await;
@@ -189,7 +210,7 @@ impl Driver {
             let _ = events.send(Event::Closed { module: module.clone(), id }).await;
             if probes::is_broken(Rule::SealWaitsForCalls) {
                 empty.send_replace(move_id);
-                return Event::Look;
+                return;
             }
             if timeout(limit, gate.sealed(opening)).await.is_err() {
                 let calls = gate.inside();
@@ -206,8 +227,7 @@ impl Driver {
             gate.during(opening, || {
                 empty.send_replace(move_id);
             });
-            Event::Look
-        });
+        }))
     }
 
     /// Releases the module. From now on, the target serves.
@@ -235,7 +255,8 @@ impl Driver {
         instance.running.gate.give_up();
         let (limit, grace) = (self.deps.drain_timeout, self.deps.stream_grace);
         if let Some(runnable) = self.modules.get(&module) {
-            runnable.supervisor.module_left();
+            runnable.supervisor.module_left(&module);
+            runnable.shard.usage().served_by(None, None);
         }
         self.retiring.spawn(instance.end(limit, grace).boxed());
     }
@@ -247,16 +268,15 @@ impl Driver {
         let known = self.deps.offers.now();
         let mut offers: BTreeMap<ModuleName, Arc<Offer>> = BTreeMap::new();
         for (module, assignment) in &state.assignments {
-            let Hosting::Exclusive { owner, moving, from, .. } = &assignment.hosting else { continue };
+            let Hosting::Exclusive { owner, from, .. } = &assignment.hosting else { continue };
+            let Some(movement) = assignment.movement() else { continue };
             let travels = self.travels(module);
-            if travels && from.is_some() {
-                sealing = sealing.with(CallPath::of(module.as_str()));
+            if travels && (from.is_some() || movement.split.is_some()) {
+                sealing = sealing.with(CallPath::of(module.module()));
             }
-            let movement = match (moving, from) {
-                (Some(moving), _) if *owner == self.deps.me => moving,
-                (_, Some(from)) if from.who == self.deps.me => &from.by,
-                _ => continue,
-            };
+            if *from.as_ref().map_or(owner, |from| &from.who) != self.deps.me {
+                continue;
+            }
             let Some((id, instance)) = instances.get(module).and_then(|(id, _)| Some((*id, self.instances.get(id)?)))
             else {
                 continue;

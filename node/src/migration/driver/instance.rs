@@ -15,7 +15,7 @@ use tokio::{
 };
 use tokio_util::{sync::DropGuard, task::AbortOnDropHandle};
 
-use super::{CUT_OFF, restart::Down};
+use super::{CUT_OFF, restart::Down, split::Heir};
 use crate::{
     BoxError,
     call::{CallContext, Cut, Dedupe, Gate, Local},
@@ -47,6 +47,8 @@ pub(super) struct Instance {
     /// The answers that the instance keeps, for all of its services.
     pub(super) kept: Arc<Dedupe>,
     pub(super) cut: Arc<CutOff>,
+    /// The instances that wait for the end of a split.
+    pub(super) heirs: Vec<Heir>,
 }
 
 /// The values of [`Command::Open`](crate::migration::core::Command::Open).
@@ -70,6 +72,7 @@ impl Instance {
             checkpoints: None,
             kept,
             cut: Arc::default(),
+            heirs: Vec::new(),
         }
     }
 
@@ -88,7 +91,10 @@ impl Instance {
         finish_calls(module, &self.running.gate, &self.kept, limit, grace).await;
         self.checkpoints = None;
         let left = self.running.stop(limit.saturating_sub(began.elapsed()).max(LAST_GRACE)).await;
-        tracing::info!(%module, tasks_dropped = left, elapsed_ms = began.elapsed().as_millis() as u64, "module ended here");
+        // Shards leave by the hundred.
+        if !module.is_shard() || left > 0 {
+            tracing::info!(%module, tasks_dropped = left, elapsed_ms = began.elapsed().as_millis() as u64, "module ended here");
+        }
         left
     }
 }
@@ -124,9 +130,9 @@ pub(super) struct Running {
 }
 
 impl Running {
-    pub(super) fn new(supervisor: &Arc<Supervisor>, state: Option<Held>, gate: Gate) -> Self {
+    pub(super) fn new(name: &ModuleName, supervisor: &Arc<Supervisor>, state: Option<Held>, gate: Gate) -> Self {
         let gate = Arc::new(gate);
-        let tasks = Tasks::new(Arc::clone(supervisor), Arc::clone(&gate));
+        let tasks = Tasks::new(name.clone(), Arc::clone(supervisor), Arc::clone(&gate));
         Self { _end: tasks.end_on_drop(), tasks, state, ownership: Ownership::default(), gate }
     }
 

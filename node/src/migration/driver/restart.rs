@@ -57,7 +57,7 @@ impl Driver {
     /// Fails the instances whose calls keep panicking.
     pub(super) fn count_panics(&self) {
         for instance in self.instances.values().filter(|instance| instance.down.is_none()) {
-            if let Some(reason) = self.modules.get(&instance.module).and_then(|runnable| runnable.supervisor.panics()) {
+            if let Some(reason) = self.modules.get(&instance.module).and_then(|it| it.supervisor.panics(&it.shard)) {
                 instance.running.tasks.fail(reason);
             }
         }
@@ -82,7 +82,7 @@ impl Driver {
         let down = instance.down.get_or_insert_with(|| {
             gate.give_up();
             tasks.drain();
-            Down::after(supervisor.module_failed(tasks.failure().unwrap_or_default()))
+            Down::after(supervisor.module_failed(module, tasks.failure().unwrap_or_default()))
         });
         if opened.term.is_some() && opened.epoch <= ownership.epoch() {
             // The node assigns the module to itself once more, unless the module has begun to leave.
@@ -101,7 +101,7 @@ impl Driver {
         match down.job.as_mut().map(|(_, result)| result.try_recv()) {
             None => {}
             Some(Err(_)) => return,
-            Some(Ok(Err(error))) => *down = Down::after(supervisor.module_failed(&error)),
+            Some(Ok(Err(error))) => *down = Down::after(supervisor.module_failed(module, &error)),
             Some(Ok(Ok((running, built)))) => {
                 supervisor.facts.counts.watch(&running.gate);
                 let old = instance.replace(running, built);
@@ -112,7 +112,7 @@ impl Driver {
                 });
                 self.routes.remove(module);
                 self.open(module, id, opened);
-                return supervisor.module_restarted();
+                return supervisor.module_restarted(module);
             }
         }
         let due = down.due;
@@ -139,7 +139,8 @@ impl Driver {
         let (instance, deps) = (&self.instances[&id], &self.deps);
         let Running { gate, tasks, state, .. } = &instance.running;
         let (gate, tasks, state) = (Arc::clone(gate), tasks.clone(), state.clone());
-        let (kept, build, module) = (Arc::clone(&instance.kept), self.build(module), module.clone());
+        let (kept, build, module) =
+            (Arc::clone(&instance.kept), self.run_factory(self.prepare(module)), module.clone());
         let (seal_timeout, start_timeout) = (deps.seal_timeout, deps.start_timeout);
         async move {
             // Callers wait already, so streams get no time.
@@ -151,7 +152,7 @@ impl Driver {
             let (running, built) = build.await.map_err(|error| error.to_string())?;
             let activate = async {
                 if let Some((old, new)) = state.as_ref().zip(running.state.as_ref()) {
-                    old.copy_to(new).await?;
+                    new.load(old.save().await?).await?;
                 }
                 running.activate(epoch).await
             };

@@ -109,6 +109,13 @@ impl Check<'_> {
                 } else if !self.facts.declared.contains_key(other) {
                     let remedy = meant(other.as_str(), self.module_names());
                     self.fault(&path, format!("no program in the cluster has a module `{other}`; {remedy}"));
+                } else if self.facts.shards.is_split(other.as_str())
+                    && (rule == "with" || module.is_some_and(|module| self.facts.shards.is_split(module.as_str())))
+                {
+                    self.fault(
+                        &path,
+                        format!("`{other}` is sharded over many nodes; use `require` with labels instead"),
+                    );
                 }
             }
         }
@@ -127,7 +134,9 @@ impl Check<'_> {
     }
 
     fn kind(&mut self, section: &str, rules: &Rules, declared: &Declared) {
-        if declared.state.is_some() && rules.kind == Some(KindName::Replicated) {
+        if declared.sharding.is_some() && rules.kind == Some(KindName::Replicated) {
+            self.fault(&format!("{section}.kind"), "the module is sharded, so each key has one host; delete `kind`");
+        } else if declared.state.is_some() && rules.kind == Some(KindName::Replicated) {
             let problem = "a second host would not see the module's state; let `kind` be \"exclusive\", or register the module with \
                            `.stateless()` if it has none";
             self.fault(&format!("{section}.kind"), problem);
@@ -188,7 +197,7 @@ impl Check<'_> {
                 self.fault(rule, format!("node `{}` has left; pin it to one that is there", pin.node));
             }
             Some(node) => {
-                if let Some(module) = module.filter(|module| self.facts.declared.contains_key(module))
+                if let Some(module) = module.filter(|module| self.facts.declared.contains_key(*module))
                     && !node.modules.contains(module)
                 {
                     let problem =

@@ -177,7 +177,8 @@ impl Reader<'_> {
             kind => kind,
         };
         let problem = match (kind, alike(kind, ["exclusive", "replicated"])) {
-            ("sharded" | "external", _) => {
+            ("sharded", _) => "a placement can be rolled back, and a split can't; use `outpost split`".to_owned(),
+            ("external", _) => {
                 format!("`{kind}` is reserved for a later version; use \"exclusive\" or \"replicated\"")
             }
             (_, Some(meant)) => format!("unknown kind `{}`; did you mean \"{meant}\"?", clip(kind)),

@@ -113,7 +113,7 @@ pin = { nod = "a", expires = "tomorrow" }
     assert_eq!(
         faults_of(text, Format::Toml),
         [
-            "placement.toml:3: default.kind: `sharded` is reserved for a later version; use \"exclusive\" or \"replicated\"",
+            "placement.toml:3: default.kind: a placement can be rolled back, and a split can't; use `outpost split`",
             "placement.toml:4: default.pin: a default can't bind modules to a node; pin each by its name",
             "placement.toml:5: modul: unknown key; did you mean `module`?",
             "placement.toml:6: module.Cart: `Cart` can't name a module: use 1 to 63 lower-case letters, digits and \
@@ -295,7 +295,8 @@ impl Cluster {
         ];
         let declared = modules.iter().map(|name| {
             let state = if *name == "ledger" { StateClass::Fixed } else { StateClass::None };
-            let declared = Declared { kind: Kind::Exclusive, state, services: Vec::new(), interface: None };
+            let declared =
+                Declared { kind: Kind::Exclusive, state, services: Vec::new(), interface: None, sharding: None };
             (module(name), declared)
         });
         Self { nodes: nodes.into(), declared: declared.collect() }
@@ -314,6 +315,8 @@ impl Cluster {
             assignments: &BTreeMap::new(),
             ended: std::collections::BTreeSet::<Incarnation>::new(),
             applied_by_all: 0,
+            shards: Box::leak(Box::default()),
+            loads: BTreeMap::new(),
             limits: Limits { max_rebalancing: 1, max_moves: 32 },
         };
         told(&check(document, &facts))
@@ -512,6 +515,8 @@ fn faults_of_a_spec_without_a_text_have_no_line() {
         assignments: &BTreeMap::new(),
         ended: std::collections::BTreeSet::new(),
         applied_by_all: 0,
+        shards: Box::leak(Box::default()),
+        loads: BTreeMap::new(),
         limits: Limits { max_rebalancing: 1, max_moves: 32 },
     };
     let fault = "the placement: module.carts: no program in the cluster has a module `carts`; did you mean `cart`?";

@@ -13,7 +13,7 @@ use super::{
     survey::Survey,
     targets::{Targets, tie},
 };
-use crate::placement::assignment::{Assignment, AssignmentChange, Hosting};
+use crate::placement::assignment::AssignmentChange;
 
 /// The smallest difference between two nodes' loads, in modules, for which a module moves.
 const WORTH_IT: usize = 2;
@@ -48,19 +48,11 @@ pub(crate) fn balance(survey: &Survey<'_>, targets: &Targets<'_>, plan: &mut Pla
 
 /// Returns the node that a module could be moved from, if only the load counts.
 fn movable_from<'a>(survey: &Survey<'a>, targets: &Targets<'_>, module: &ModuleName) -> Option<&'a NodeId> {
-    let assignment = survey.assignment(module)?;
-    let Assignment {
-        hosting: Hosting::Exclusive { owner, active: true, moving: None, from: None, .. },
-        chosen: false,
-        ..
-    } = assignment
-    else {
-        return None;
-    };
+    let owner = survey.resting_on(module)?;
     let rules = survey.rules.get(module)?;
     let free = !survey.state(module).is_some() && rules.pin.is_none() && !survey.is_tied(module);
-    let settled = survey.exclusive(module) && targets.has(module, &owner.node) && !targets.is_homeless(module);
-    (free && settled && survey.facts.runs(owner)).then_some(&owner.node)
+    let settled = survey.exclusive(module) && targets.has(module, owner) && !targets.is_homeless(module);
+    (free && settled).then_some(owner)
 }
 
 /// Returns the number of moves that have begun or are about to.

@@ -1,8 +1,11 @@
 //! Explains why a module is where it is.
 
-use outpost_proto::id::{ModuleName, NodeId};
+use outpost_proto::{
+    id::{ModuleName, NodeId},
+    shard::abbreviate,
+};
 
-use super::{Facts, Standing, step, survey::Survey, targets::Targets};
+use super::{Facts, ShardLoad, Standing, step, survey::Survey, targets::Targets};
 use crate::placement::assignment::{Assignment, Hosting};
 
 /// The explanation, for people, why a module is where it is.
@@ -30,19 +33,49 @@ pub(crate) struct Verdict {
 pub(crate) fn explain(facts: &Facts<'_>, module: &ModuleName) -> Option<Explanation> {
     let survey = Survey::of(facts);
     let assignment = survey.assignment(module);
-    let rules = survey.rules.get(module);
+    let rules = survey.rules_of(module);
     if rules.is_none() && assignment.is_none() {
         return None;
     }
     let targets = Targets::find(&survey);
     let plan = step::steps(&survey, &targets);
     let unmet = plan.unplaced.into_iter().chain(plan.misplaced).filter(|unmet| unmet.module == *module);
-    let nodes = facts.nodes.keys().map(|node| verdict(&survey, &targets, module, assignment, node)).collect();
-    Some(Explanation {
-        rules: rules.map(|rules| rules.lines()).unwrap_or_default(),
-        nodes,
-        problems: unmet.flat_map(|unmet| unmet.reasons).collect(),
-    })
+    let shards: Vec<&ModuleName> = facts.shards.of(module.as_str()).into_iter().map(|(shard, _)| shard).collect();
+    let nodes = facts.nodes.keys().map(|node| match shards.as_slice() {
+        [] => verdict(&survey, &targets, module, assignment, node),
+        shards => share(&survey, &targets, module, shards, node),
+    });
+    let mut rules = rules.map(|rules| rules.lines()).unwrap_or_default();
+    // The first line names the kind.
+    match rules.first_mut() {
+        Some(kind) if module.is_shard() => {
+            *kind = format!("kind = shard, with the hashes {}", facts.shards.range(module))
+        }
+        Some(kind) if !shards.is_empty() => *kind = format!("kind = sharded, in {} shards", shards.len()),
+        _ => {}
+    }
+    Some(Explanation { rules, nodes: nodes.collect(), problems: unmet.flat_map(|unmet| unmet.reasons).collect() })
+}
+
+/// Returns the verdict on a node for all shards of a module.
+fn share(
+    survey: &Survey<'_>,
+    targets: &Targets<'_>,
+    module: &ModuleName,
+    shards: &[&ModuleName],
+    node: &NodeId,
+) -> Verdict {
+    let own = || shards.iter().filter(|shard| survey.assignment(shard).is_some_and(|it| it.hosts().contains(&node)));
+    let load: ShardLoad = own().filter_map(|shard| survey.facts.loads.get(*shard).copied()).sum();
+    let has = format!("it hosts {}{load}", abbreviate(own().map(|shard| shard.as_str())));
+    let (host, objection) = (own().next().is_some(), targets.objection(survey, module, node));
+    let reason = match (host, &objection) {
+        (true, None) => has,
+        (true, Some(objection)) => format!("{has}, and gets no more: {objection}"),
+        (false, None) => "it could; no shard has moved there".to_owned(),
+        (false, Some(objection)) => objection.clone(),
+    };
+    Verdict { node: node.clone(), host, eligible: objection.is_none(), reason }
 }
 
 fn verdict(

@@ -22,7 +22,10 @@ pub(crate) fn steps(survey: &Survey<'_>, targets: &Targets<'_>) -> Plan {
             Kind::Replicated(count) => step.replicated(count),
         }
     }
-    for module in survey.facts.assignments.keys().filter(|module| !survey.rules.contains_key(module)) {
+    for (module, _) in survey.sharded.keys().flat_map(|module| survey.facts.shards.of(module.as_str())) {
+        Step { survey, targets, module, plan: &mut plan }.exclusive();
+    }
+    for module in survey.facts.assignments.keys().filter(|module| survey.rules_of(module).is_none()) {
         let reasons = vec!["no program in the cluster has this module any more; its record is kept".to_owned()];
         plan.misplaced.push(Unmet { module: module.clone(), reasons });
     }
@@ -57,7 +60,7 @@ impl Step<'_, '_> {
 
     /// Returns, for each node where the module does not belong, the reason why.
     fn objections(&self) -> Vec<String> {
-        let pin = self.survey.rules.get(self.module).and_then(|rules| rules.pin.as_ref());
+        let pin = self.survey.rules_of(self.module).and_then(|rules| rules.pin.as_ref());
         let counts = |(node, facts): &(&NodeId, &NodeFacts)| {
             let left = facts.standing == Standing::Left && pin.is_none_or(|pin| pin.node != **node);
             !left && !self.targets.has(self.module, node)

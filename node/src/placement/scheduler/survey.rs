@@ -17,8 +17,10 @@ use crate::placement::{
 #[derive(Debug)]
 pub(crate) struct Survey<'a> {
     pub(crate) facts: &'a Facts<'a>,
-    /// The rules of each module that some program has.
+    /// The rules of each module that some program has, unless the module is sharded.
     pub(crate) rules: BTreeMap<&'a ModuleName, Effective>,
+    /// The rules of each sharded module. They hold for each of its shards.
+    pub(crate) sharded: BTreeMap<&'a ModuleName, Effective>,
     /// Modules that must not share a node, in both directions.
     apart: BTreeMap<&'a ModuleName, BTreeSet<&'a ModuleName>>,
     /// Modules that must be on each host of a module. Between two exclusive modules, this holds in both directions.
@@ -88,13 +90,13 @@ impl fmt::Display for Obstacle<'_> {
 
 impl<'a> Survey<'a> {
     pub(crate) fn of(facts: &'a Facts<'a>) -> Self {
-        let rules: BTreeMap<&ModuleName, Effective> = facts
+        let (sharded, rules): (BTreeMap<&ModuleName, Effective>, BTreeMap<_, _>) = facts
             .declared
             .iter()
             .map(|(module, declared)| (module, facts.spec.effective(module, declared, facts.now)))
-            .collect();
+            .partition(|(module, _)| facts.shards.is_split(module.as_str()));
         let mut apart: BTreeMap<&ModuleName, BTreeSet<&ModuleName>> = BTreeMap::new();
-        for (module, effective) in &rules {
+        for (module, effective) in rules.iter().chain(&sharded) {
             for other in &effective.apart {
                 // This takes the name that the facts own, and only if there is such a module.
                 let Some((other, _)) = facts.declared.get_key_value(other) else { continue };
@@ -105,8 +107,9 @@ impl<'a> Survey<'a> {
         let mut companions: BTreeMap<&ModuleName, BTreeSet<&ModuleName>> = BTreeMap::new();
         let mut wanted: BTreeMap<&ModuleName, BTreeSet<&ModuleName>> = BTreeMap::new();
         let exclusive = |module: &ModuleName| rules.get(module).is_some_and(|rules| rules.kind == Kind::Exclusive);
-        for (module, effective) in &rules {
-            for other in &effective.with {
+        for (module, effective) in rules.iter().chain(&sharded) {
+            // No node has all of a sharded module.
+            for other in effective.with.iter().filter(|other| !sharded.contains_key(other)) {
                 let Some((other, _)) = facts.declared.get_key_value(other) else { continue };
                 companions.entry(module).or_default().insert(other);
                 wanted.entry(other).or_default().insert(module);
@@ -115,7 +118,7 @@ impl<'a> Survey<'a> {
                 }
             }
         }
-        let mut survey = Self { facts, rules, apart, companions, wanted, places: BTreeMap::new() };
+        let mut survey = Self { facts, rules, sharded, apart, companions, wanted, places: BTreeMap::new() };
         survey.places = facts
             .assignments
             .iter()
@@ -124,16 +127,39 @@ impl<'a> Survey<'a> {
         survey
     }
 
+    /// Returns the module of a shard. Any other name stands for itself.
+    fn module_of<'m>(&'m self, name: &'m ModuleName) -> &'m ModuleName {
+        if self.sharded.is_empty() {
+            return name;
+        }
+        self.facts.declared.get_key_value(name.module()).map_or(name, |(module, _)| module)
+    }
+
+    /// Returns the rules of a module, or of one of its shards.
+    pub(crate) fn rules_of(&self, name: &ModuleName) -> Option<&Effective> {
+        self.rules.get(name).or_else(|| self.sharded.get(self.module_of(name)))
+    }
+
+    /// Returns the node that serves a module, if no move is under way and no operator has chosen the node.
+    pub(crate) fn resting_on(&self, module: &ModuleName) -> Option<&'a NodeId> {
+        match &self.assignment(module).filter(|assignment| !assignment.chosen)?.hosting {
+            Hosting::Exclusive { owner, active: true, moving: None, from: None, .. } if self.facts.runs(owner) => {
+                Some(&owner.node)
+            }
+            _ => None,
+        }
+    }
+
     pub(crate) fn exclusive(&self, module: &ModuleName) -> bool {
-        self.rules.get(module).is_some_and(|rules| rules.kind == Kind::Exclusive)
+        module.is_shard() || self.rules.get(module).is_some_and(|rules| rules.kind == Kind::Exclusive)
     }
 
     pub(crate) fn state(&self, module: &ModuleName) -> StateClass {
-        self.facts.declared.get(module).map(|declared| declared.state).unwrap_or_default()
+        self.facts.declared.get(module.module()).map(|declared| declared.state).unwrap_or_default()
     }
 
     pub(crate) fn apart(&self, module: &ModuleName) -> impl Iterator<Item = &'a ModuleName> + '_ {
-        self.apart.get(module).into_iter().flatten().copied()
+        self.apart.get(self.module_of(module)).into_iter().flatten().copied()
     }
 
     /// Returns whether a module must be kept apart from another one.
@@ -143,7 +169,7 @@ impl<'a> Survey<'a> {
 
     /// Returns the modules that must be on each host of a module.
     pub(crate) fn companions(&self, module: &ModuleName) -> impl Iterator<Item = &'a ModuleName> + '_ {
-        self.companions.get(module).into_iter().flatten().copied()
+        self.companions.get(self.module_of(module)).into_iter().flatten().copied()
     }
 
     /// Returns the modules that must have this module on each of their hosts.
@@ -164,10 +190,10 @@ impl<'a> Survey<'a> {
     /// the module already.
     pub(crate) fn obstacle(&self, module: &ModuleName, node: &NodeId, present: bool) -> Option<Obstacle<'_>> {
         self.firm_obstacle(module, node, present).or_else(|| {
-            let reason = self.facts.nodes.get(node)?.avoids.get(module)?;
+            let reason = self.facts.nodes.get(node)?.avoids(module)?;
             // A bad node is better than none. A module that must share its node needs a better one for all of them.
             let is_better = |(other, facts): (&NodeId, &NodeFacts)| {
-                let suits = |it| !facts.avoids.contains_key(it) && self.firm_obstacle(it, other, false).is_none();
+                let suits = |it| facts.avoids(it).is_none() && self.firm_obstacle(it, other, false).is_none();
                 let is_on_it = |it| self.assignment(it).is_some_and(|assignment| assignment.names(other));
                 suits(module) && self.companions(module).all(suits) && !self.apart(module).any(is_on_it)
             };
@@ -188,7 +214,7 @@ impl<'a> Survey<'a> {
         let cordoned = (facts.cordoned && !present).then_some(Obstacle::Cordoned);
         let unfit = facts
             .unfit
-            .get(module)
+            .get(module.module())
             .filter(|_| !(present && self.keeps(module, node)))
             .map(|problem| Obstacle::Unfit(problem));
         self.rule_against(module, node, facts).or(standing).or(failed).or(unfit).or(cordoned)
@@ -210,10 +236,10 @@ impl<'a> Survey<'a> {
 
     /// Returns the obstacle that the module's own rules see in a node, whatever the node's condition.
     fn rule_against(&self, module: &ModuleName, node: &NodeId, facts: &'a NodeFacts) -> Option<Obstacle<'_>> {
-        if !facts.modules.contains(module) {
+        if !facts.modules.contains(module.module()) {
             return Some(Obstacle::NoSuchModule);
         }
-        let rules = self.rules.get(module)?;
+        let rules = self.rules_of(module)?;
         if let Some(pin) = rules.pin.as_ref().filter(|pin| pin.node != *node) {
             return Some(Obstacle::Pinned(pin));
         }
@@ -315,6 +341,13 @@ impl<'a> Survey<'a> {
     pub(crate) fn candidates(&self, module: &ModuleName) -> BTreeSet<&'a NodeId> {
         let may = |node: &&NodeId| self.obstacle_now(module, node).is_none();
         self.facts.nodes.keys().filter(may).collect()
+    }
+}
+
+impl NodeFacts {
+    /// Returns why a module or a shard belongs on another node.
+    fn avoids(&self, name: &ModuleName) -> Option<&String> {
+        self.avoids.get(name).or_else(|| self.avoids.get(name.module()))
     }
 }
 

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use outpost_proto::id::{ModuleName, NodeId};
 
-use super::{exclusive, replicated, survey::Survey};
+use super::{exclusive, replicated, sharded, survey::Survey};
 use crate::placement::spec::{Count, Kind};
 
 /// The nodes where each module belongs. During the search, a module without a decision counts where it is.
@@ -45,10 +45,16 @@ impl<'a> Targets<'a> {
         }
         exclusive::decide(survey, &mut targets);
         replicated::decide(survey, &mut targets);
+        sharded::decide(survey, &mut targets);
         targets
     }
 
     fn count(&mut self, module: &'a ModuleName, nodes: BTreeSet<&'a NodeId>) {
+        // Shards have a balance of their own.
+        if module.is_shard() {
+            self.at.insert(module, nodes);
+            return;
+        }
         for node in &nodes {
             *self.load.entry(*node).or_default() += 1;
         }

@@ -22,7 +22,7 @@ pub(crate) fn node(name: &str) -> NodeId {
 
 pub(crate) fn declared(kind: Kind, stateful: bool) -> Declared {
     let state = if stateful { StateClass::Fixed } else { StateClass::None };
-    Declared { kind, state, services: Vec::new(), interface: None }
+    Declared { kind, state, services: Vec::new(), interface: None, sharding: None }
 }
 
 #[derive(Debug, Clone)]
@@ -90,6 +90,7 @@ impl World {
             left: false,
             left_at: Timestamp(0),
             forgets: true,
+            reads_shards: true,
         };
         self.command(Command::Register {
             node: name.clone(),

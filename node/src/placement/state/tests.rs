@@ -28,7 +28,13 @@ impl World {
         above: u64,
     ) -> Outcome {
         let declared = |(name, state): &(&str, StateClass)| {
-            let declared = Declared { kind: Kind::Exclusive, state: *state, services: Vec::new(), interface: None };
+            let declared = Declared {
+                kind: Kind::Exclusive,
+                state: *state,
+                services: Vec::new(),
+                interface: None,
+                sharding: None,
+            };
             (module(name), declared)
         };
         let record = Node {
@@ -51,6 +57,7 @@ impl World {
             left: false,
             left_at: Timestamp(0),
             forgets: true,
+            reads_shards: true,
         };
         let before = before.iter().map(ToString::to_string).collect();
         self.apply(Command::Register { node: node(name), record, brings: BTreeMap::new(), compared: 0, before })

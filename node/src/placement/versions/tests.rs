@@ -61,6 +61,7 @@ fn descriptors(methods: &[&str], kind: Type) -> Vec<u8> {
 fn record(generation: u64, version: &str, descriptors: &[u8]) -> (Node, BTreeMap<String, Interface>) {
     let (digest, interface) = Interface::pack(&BTreeMap::from([("a.S", descriptors)]));
     let declared = Declared {
+        sharding: None,
         kind: Kind::Exclusive,
         state: StateClass::None,
         services: vec!["a.S".to_owned()],
@@ -86,6 +87,7 @@ fn record(generation: u64, version: &str, descriptors: &[u8]) -> (Node, BTreeMap
         left: false,
         left_at: Timestamp(0),
         forgets: true,
+        reads_shards: true,
     };
     (record, BTreeMap::from([(digest, interface)]))
 }

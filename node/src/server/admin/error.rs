@@ -17,6 +17,10 @@ use crate::{
 pub(crate) enum AdminError {
     #[error("there is no module `{name}`; the modules are: {}", .known.join(", "))]
     NoModule { name: String, known: Vec<String> },
+    #[error("there is no shard `{name}`; the module has: {known}")]
+    NoShard { name: String, known: String },
+    #[error("`{module}` can't be split: {problem}")]
+    CannotSplit { module: ModuleName, problem: String },
     #[error("there is no node `{name}`; the nodes are: {}", .known.join(", "))]
     NoNode { name: String, known: Vec<String> },
     #[error("there is no version {version} of the placement; those from {first} to {last} are kept")]
@@ -64,7 +68,10 @@ impl From<AdminError> for Status {
     fn from(error: AdminError) -> Self {
         // No `_` arm, so a new variant must choose here.
         let code = match &error {
-            AdminError::NoModule { .. } | AdminError::NoNode { .. } | AdminError::NoVersion { .. } => Code::NotFound,
+            AdminError::NoModule { .. }
+            | AdminError::NoShard { .. }
+            | AdminError::NoNode { .. }
+            | AdminError::NoVersion { .. } => Code::NotFound,
             AdminError::TooLong { .. }
             | AdminError::NoFormat(_)
             | AdminError::NoReason
@@ -72,6 +79,7 @@ impl From<AdminError> for Status {
             | AdminError::Faults(_) => Code::InvalidArgument,
             AdminError::PlacementChanged { .. } | AdminError::ModuleChanged { .. } => Code::Aborted,
             AdminError::CannotMove { .. }
+            | AdminError::CannotSplit { .. }
             | AdminError::CannotAbort { .. }
             | AdminError::WouldLose { .. }
             | AdminError::StillAlive(_)
@@ -87,6 +95,7 @@ impl From<AdminError> for Status {
                 | CommandRejected::Copied { .. }
                 | CommandRejected::StillThere(_)
                 | CommandRejected::Voters(_)
+                | CommandRejected::OtherKey { .. }
                 | CommandRejected::Phase { .. } => Code::FailedPrecondition,
             },
             AdminError::Forbidden(forbidden) => match forbidden {

@@ -7,6 +7,7 @@ use outpost_proto::{
     id::{ModuleName, NodeId, RaftId},
 };
 
+use super::summary;
 use crate::{
     consensus::{Foreseen, Leadership, view},
     machine::clock,
@@ -32,10 +33,19 @@ pub(crate) fn cluster(view: &View, state: &State, members: &Members, leadership:
     for unmet in plan.unplaced.into_iter().chain(plan.misplaced) {
         problems.entry(unmet.module).or_default().extend(unmet.reasons);
     }
+    // Shards move in rounds. Between two rounds, their module is not at rest.
+    let is_due = |shard: &ModuleName| shard.is_shard() && plan.changes.iter().any(|planned| planned.module == *shard);
     let declared = state.declared();
-    let modules: BTreeSet<&ModuleName> = declared.keys().copied().chain(state.assignments.keys()).collect();
-    let modules = modules.into_iter().map(|module| {
-        let rules = declared.get(module).map(|declared| spec.effective(module, declared, now));
+    let modules: BTreeSet<&ModuleName> = declared
+        .keys()
+        .copied()
+        .chain(state.assignments.keys())
+        .chain(state.shards.splits().map(|(parent, _)| parent))
+        .filter(|name| !name.is_shard())
+        .collect();
+    let mut describe = |module: &ModuleName| {
+        let declared = state.declaration(module);
+        let rules = declared.map(|declared| spec.effective(module, declared, now));
         let assignment = state.assignments.get(module);
         let hosts = assignment.map(|assignment| hosts(module, assignment, members)).unwrap_or_default();
         let wanted = match rules.as_ref().map(|rules| rules.kind) {
@@ -55,9 +65,16 @@ pub(crate) fn cluster(view: &View, state: &State, members: &Members, leadership:
             name: module.to_string(),
             kind: kind.to_owned(),
             replicas: wanted as u32,
-            state_class: declared.get(module).map(|declared| declared.state).unwrap_or_default().as_str().to_owned(),
-            services: declared.get(module).map(|declared| declared.services.clone()).unwrap_or_default(),
-            state: module_state(assignment, &hosts, wanted, members).to_owned(),
+            state_class: declared.map(|declared| declared.state).unwrap_or_default().as_str().to_owned(),
+            services: declared
+                .filter(|_| !module.is_shard())
+                .map(|declared| declared.services.clone())
+                .unwrap_or_default(),
+            state: match module_state(assignment, &hosts, wanted, members) {
+                "serving" if is_due(module) => "moving",
+                state => state,
+            }
+            .to_owned(),
             epoch: assignment.map_or(0, |assignment| assignment.epoch.0),
             index: assignment.map_or(0, |assignment| assignment.version),
             hosts,
@@ -77,9 +94,19 @@ pub(crate) fn cluster(view: &View, state: &State, members: &Members, leadership:
                 .and_then(|assignment| assignment.lost.as_ref())
                 .filter(|lost| now.0.saturating_sub(lost.at.0) < TOLD_MS)
                 .map(|lost| proto::Loss { at_ms: lost.at.0, text: lost.text.clone() }),
+            ..proto::ClusterModule::default()
         }
+    };
+    let modules = modules.into_iter().map(|module| {
+        let shards = state.shards.of(module.as_str()).into_iter().map(|(shard, range)| proto::ClusterModule {
+            kind: "shard".to_owned(),
+            range: range.to_string(),
+            ..describe(shard)
+        });
+        let shards = shards.collect();
+        summary::module(describe(module), shards)
     });
-    let modules = modules.collect();
+    let modules: Vec<_> = modules.collect();
     let voters = leadership.voters.iter().map(|(id, node)| voter(*id, node, leadership, members)).collect();
     let votes: BTreeSet<&NodeId> = leadership.voters.values().collect();
     // A lost leader keeps its title until the other voters notice.
@@ -102,7 +129,16 @@ pub(crate) fn cluster(view: &View, state: &State, members: &Members, leadership:
             false if votes.contains(name) => "voter",
             false => "watcher",
         };
-        node(name, state.nodes.get(name), members.get(name), role)
+        let hosts = |module: &&proto::ClusterModule| {
+            !module.shards.is_empty() && module.hosts.iter().any(|host| host.node == name.as_str())
+        };
+        node(
+            name,
+            state.nodes.get(name),
+            members.get(name),
+            role,
+            modules.iter().filter(hosts).map(|module| &*module.name).collect(),
+        )
     });
     let mut faults = Vec::new();
     if leader.is_none() {
@@ -148,7 +184,14 @@ fn voter(raft_id: RaftId, node: &NodeId, leadership: &Leadership, members: &Memb
     proto::Voter { node: node.to_string(), raft_id, state: state.to_owned() }
 }
 
-fn node(name: &NodeId, record: Option<&Node>, member: Option<&Member>, role: &str) -> proto::ClusterNode {
+/// Describes a node. `modules` names the sharded modules on it, which gossip does not list.
+fn node<'a>(
+    name: &NodeId,
+    record: Option<&Node>,
+    member: Option<&'a Member>,
+    role: &str,
+    mut modules: BTreeSet<&'a str>,
+) -> proto::ClusterNode {
     let known = member.filter(|member| record.is_none_or(|record| member.generation >= record.generation));
     let state = match (record, known) {
         (Some(record), _) if record.left => "left",
@@ -161,6 +204,7 @@ fn node(name: &NodeId, record: Option<&Node>, member: Option<&Member>, role: &st
         },
         (_, None) => "dead",
     };
+    modules.extend(known.into_iter().flat_map(|member| member.hosting.keys()).map(ModuleName::module));
     let of = |get: fn(&Member) -> &String| known.map(get).cloned().unwrap_or_default();
     proto::ClusterNode {
         name: name.to_string(),
@@ -183,7 +227,7 @@ fn node(name: &NodeId, record: Option<&Node>, member: Option<&Member>, role: &st
         labels: record.map(|record| record.labels.clone().into_iter().collect()).unwrap_or_default(),
         modules: match state {
             "dead" | "left" => Vec::new(),
-            _ => known.map(|member| member.hosting.keys().map(ToString::to_string).collect()).unwrap_or_default(),
+            _ => modules.into_iter().map(str::to_owned).collect(),
         },
         calls_in_flight: known.map_or(0, |member| member.load.calls_in_flight),
         connections: known.map_or(0, |member| member.load.connections),
@@ -195,19 +239,25 @@ fn hosts(module: &ModuleName, assignment: &Assignment, members: &Members) -> Vec
         let member = members.get(node);
         let hosted = member.filter(|member| member.alive).and_then(|member| member.hosting.get(module));
         let down = member.and_then(|member| member.troubles.get(module)).filter(|trouble| trouble.down);
-        let state = match hosted.map(|hosted| hosted.state) {
-            Some(Instance::Starting) if down.is_some() => "restarting",
-            Some(Instance::Starting) => "starting",
-            Some(Instance::Failed) => "failed",
-            Some(Instance::Serving) => "serving",
-            Some(Instance::Draining) => "draining",
-            // Gossip is late: the assignment already says that the node serves the module.
-            Some(Instance::Ready) | None if assignment.is_settled() && member.is_some_and(|member| member.alive) => {
-                "serving"
-            }
-            Some(Instance::Ready) => "ready",
-            None => "unknown",
-        };
+        let state =
+            match hosted.map(|hosted| hosted.state) {
+                Some(Instance::Starting) | None if down.is_some() => "restarting",
+                Some(Instance::Starting) => "starting",
+                Some(Instance::Failed) => "failed",
+                Some(Instance::Serving) => "serving",
+                Some(Instance::Draining) => "draining",
+                // Gossip is late: the assignment already says that the node serves the module.
+                Some(Instance::Ready) | None
+                    if assignment.is_settled() && member.is_some_and(|member| member.alive) =>
+                {
+                    "serving"
+                }
+                Some(Instance::Ready) => "ready",
+                None if module.is_shard() && member.is_some_and(|member| member.alive) => {
+                    if assignment.source().is_some() { "draining" } else { "starting" }
+                }
+                None => "unknown",
+            };
         let error = hosted.and_then(|hosted| hosted.error.clone()).unwrap_or_default();
         proto::ModuleHost { node: node.to_string(), state: state.to_owned(), error }
     });
@@ -236,6 +286,7 @@ fn movement(
         _ if silent(to) => format!("{to}, which does not answer"),
         "activating" => format!("{to} to serve it{error}"),
         _ if silent(from) => format!("{from}, which does not answer"),
+        "splitting" => format!("{to} to start the new shards, and to divide the state"),
         "starting" => format!("{to} to start it{error}"),
         "copying" => format!("{to} to take a copy of its state"),
         _ if inside.streams > 0 => {
@@ -257,6 +308,7 @@ fn phase_of(module: &ModuleName, assignment: &Assignment, members: &Members) -> 
     let (target, source) = (hosted(&movement.to.node), hosted(from));
     let sealed = source.is_some_and(|hosted| hosted.state == Instance::Draining);
     let phase = match (assignment.source(), target.map(|hosted| hosted.state)) {
+        _ if movement.split.is_some() => "splitting",
         (None, Some(Instance::Ready)) => "copying",
         (None, _) => "starting",
         (Some(_), Some(Instance::Starting)) => "activating",
@@ -306,8 +358,11 @@ pub(crate) fn explanation(
     cluster: proto::Cluster,
     state: &State,
 ) -> ExplainResponse {
-    let found = cluster.modules.into_iter().find(|known| known.name == module.as_str());
-    let about = state.events.iter().filter(|event| event.module.as_ref() == Some(module));
+    let found = cluster.module(module.as_str()).cloned();
+    // An event of a batch names only the module of its shards.
+    let concerns =
+        |other: &ModuleName| other == module || other.module() == module.as_str() || other.as_str() == module.module();
+    let about = state.events.iter().filter(|event| event.module.as_ref().is_some_and(concerns));
     let mut events: Vec<proto::Event> = about.rev().take(EVENTS).map(event).collect();
     events.reverse();
     let verdicts = explained.nodes.into_iter().map(|verdict| proto::NodeVerdict {
@@ -316,13 +371,16 @@ pub(crate) fn explanation(
         eligible: verdict.eligible,
         reason: verdict.reason,
     });
-    let module = found.map(|found| proto::ClusterModule { problems: explained.problems, ..found });
+    let module = found.map(|found| {
+        if found.shards.is_empty() { proto::ClusterModule { problems: explained.problems, ..found } } else { found }
+    });
     ExplainResponse { module, rules: explained.rules, nodes: verdicts.collect(), events }
 }
 
 /// Returns the phases of moves that have no entries in the log, by module.
 pub(crate) fn phases(state: &State, members: &Members, leadership: &Leadership) -> BTreeMap<ModuleName, proto::Event> {
-    let moving = state.assignments.iter().filter(|(_, assignment)| assignment.movement().is_some());
+    // Shards move by the hundred, and each in a moment.
+    let moving = state.assignments.iter().filter(|(module, _)| !module.is_shard());
     let phases = moving.filter_map(|(module, assignment)| {
         let movement = movement(module, assignment, members, leadership)?;
         let proto::Movement { from, to, phase, waits_for, .. } = movement;

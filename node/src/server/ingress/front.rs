@@ -382,7 +382,7 @@ impl Calls {
                 stays = streams.filter(|_| fast_path::passes_on(&slot, request.uri().path())).cloned();
                 stays.iter().for_each(StreamExecutor::next_stays);
                 let held = client.map(Held::of);
-                (Origin::Client, (Arrival { client: held.as_ref().map(Held::id), ..Arrival::default() }, held))
+                (Origin::Client, (Arrival { baggage: held.as_ref().map(Held::id), ..Arrival::default() }, held))
             }
         };
         let (module, callers) = (slot.module().clone(), self.callers);

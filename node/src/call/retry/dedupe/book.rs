@@ -2,12 +2,16 @@
 
 use std::{
     collections::{HashMap, VecDeque},
+    hash::{Hash, Hasher},
     sync::Arc,
 };
 
 use bytes::{BufMut as _, Bytes, BytesMut};
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
-use outpost_proto::cluster::v1::{KeptAnswer, KeptAnswers, KeptHeader};
+use outpost_proto::{
+    cluster::v1::{KeptAnswer, KeptAnswers, KeptHeader},
+    shard::HashRange,
+};
 use prost::Message as _;
 
 use crate::call::retry::delivery;
@@ -18,7 +22,7 @@ const VERSION: u8 = 1;
 const OVERHEAD: usize = 256;
 
 /// The identity of a call.
-#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+#[derive(Debug, Clone, Eq)]
 pub(crate) struct Key {
     /// The path of the method: `/shop.v1.Payments/Charge`.
     pub(crate) method: String,
@@ -26,6 +30,30 @@ pub(crate) struct Key {
     /// The client that began the call, if it is known. Clients choose the ids of their calls, and two may choose the
     /// same.
     pub(crate) client: String,
+    /// The hash of the request's key. No part of the identity, since a version without keys may have kept the answer.
+    pub(crate) hash: Option<u16>,
+}
+
+impl Key {
+    pub(crate) fn with_hash(self, hash: Option<u16>) -> Self {
+        Self { hash, ..self }
+    }
+
+    fn identity(&self) -> [&str; 3] {
+        [&self.method, &self.call_id, &self.client]
+    }
+}
+
+impl PartialEq for Key {
+    fn eq(&self, other: &Self) -> bool {
+        self.identity() == other.identity()
+    }
+}
+
+impl Hash for Key {
+    fn hash<H: Hasher>(&self, hasher: &mut H) {
+        self.identity().hash(hasher);
+    }
 }
 
 /// The whole answer of a unary call: a message, or a status.
@@ -111,6 +139,12 @@ impl<R> Book<R> {
         self.shrink();
     }
 
+    /// Returns the answers that may be for keys in a range, the oldest first.
+    pub(crate) fn answers_in(&self, range: HashRange) -> Vec<(Key, Arc<Reply>)> {
+        let own = self.order.iter().filter(|key| key.hash.is_none_or(|hash| range.overlaps(HashRange::of(hash))));
+        own.filter_map(|key| Some((key.clone(), Arc::clone(&self.answers.get(key)?.0)))).collect()
+    }
+
     /// Forgets a call that did not run after all.
     pub(crate) fn forget(&mut self, key: &Key) {
         self.running.remove(key);
@@ -176,6 +210,7 @@ fn kept(key: &Key, reply: &Reply) -> KeptAnswer {
         method: key.method.clone(),
         call_id: key.call_id.clone(),
         client: key.client.clone(),
+        key_hash: key.hash.map(u32::from),
         http_status: u32::from(reply.status.as_u16()),
         headers: fields(&reply.headers),
         body: reply.body.to_vec(),
@@ -193,7 +228,7 @@ fn fields(headers: &HeaderMap) -> Vec<KeptHeader> {
 }
 
 fn unkept(answer: KeptAnswer) -> Result<(Key, Reply), Unreadable> {
-    let KeptAnswer { method, call_id, http_status, headers, body, trailers, has_trailers, client } = answer;
+    let KeptAnswer { method, call_id, http_status, headers, body, trailers, has_trailers, client, key_hash } = answer;
     let invalid = |what| Unreadable::Invalid { method: method.clone(), call_id: call_id.clone(), what };
     if !delivery::is_valid(call_id.as_bytes()) {
         return Err(invalid("its call id"));
@@ -205,7 +240,7 @@ fn unkept(answer: KeptAnswer) -> Result<(Key, Reply), Unreadable> {
         body: body.into(),
         trailers: if has_trailers { Some(headers_of(trailers).ok_or_else(|| invalid("a trailer"))?) } else { None },
     };
-    Ok((Key { method, call_id, client }, reply))
+    Ok((Key { method, call_id, client, hash: key_hash.and_then(|hash| hash.try_into().ok()) }, reply))
 }
 
 fn headers_of(fields: Vec<KeptHeader>) -> Option<HeaderMap> {
@@ -226,7 +261,12 @@ mod tests {
     type Plain = Book<()>;
 
     fn key(call_id: &str) -> Key {
-        Key { method: "/shop.v1.Payments/Charge".to_owned(), call_id: call_id.to_owned(), client: String::new() }
+        Key {
+            method: "/shop.v1.Payments/Charge".to_owned(),
+            call_id: call_id.to_owned(),
+            client: String::new(),
+            hash: None,
+        }
     }
 
     fn reply(body: &[u8]) -> Reply {

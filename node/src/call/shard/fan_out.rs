@@ -1,0 +1,78 @@
+//! Makes a call at each shard, and merges the streams of their answers.
+//!
+//! Messages pass whole and in no order. The first shard that fails ends the merged stream with its status.
+
+use std::sync::Arc;
+
+use bytes::{Bytes, BytesMut};
+use futures_util::{FutureExt as _, StreamExt as _, future::BoxFuture, stream};
+use http::{HeaderMap, HeaderValue, header};
+use http_body::Frame;
+use http_body_util::{BodyExt as _, Full, StreamBody};
+use outpost_proto::shard::HashRange;
+use tonic::{Code, Status, body::Body};
+
+use super::first_message::{self, framed_size};
+use crate::call::{Arrival, Call, IncomingCall, Origin, Request, Response, link::frame};
+
+/// Sends a call to each shard in `range`. Dropping the response ends all of these calls.
+pub(crate) fn each<'a>(
+    call: &'a Call<'a>,
+    range: HashRange,
+    mut request: Request,
+) -> BoxFuture<'a, Result<Response, Status>> {
+    Box::pin(async move {
+        let most = call.slot.router().map_or(0, |router| router.max_message);
+        let mut body = BytesMut::new();
+        if let Some(message) = first_message::peek(&mut request, most).await? {
+            frame::put_prefix(message.len(), &mut body);
+            body.extend_from_slice(&message);
+        }
+        let (body, (mut parts, _)) = (body.freeze(), request.into_parts());
+        // One stream can't have the compressions of several.
+        parts.headers.remove("grpc-accept-encoding");
+        parts.headers.remove(header::CONTENT_LENGTH);
+        let mut answers = stream::SelectAll::new();
+        for slot in call.slot.shards_in(range) {
+            let part = IncomingCall {
+                request: Request::from_parts(parts.clone(), Body::new(Full::new(body.clone()))),
+                origin: if call.origin == Origin::Client { Origin::Here } else { call.origin },
+                arrival: Arrival { range: Some(slot.shard().range), ..call.arrival },
+                ..IncomingCall::new(Arc::clone(slot), Request::default())
+            };
+            answers.push(call.context.around(part.serve().boxed()).map(messages).flatten_stream());
+        }
+        let frames = stream::unfold(Some(answers), |answers| async move {
+            let mut answers = answers?;
+            let status = match answers.next().await {
+                Some(Ok(message)) => return Some((Ok(Frame::data(message)), Some(answers))),
+                Some(Err(status)) => status,
+                None => Status::ok(""),
+            };
+            let mut trailers = HeaderMap::new();
+            Some((status.add_header(&mut trailers).map(|()| Frame::trailers(trailers)), None))
+        });
+        let mut response = Response::new(Body::new(StreamBody::new(frames.fuse())));
+        response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static("application/grpc"));
+        Ok(response)
+    })
+}
+
+/// Returns the messages of a response, each with its prefix, and then its status unless that is OK.
+fn messages(response: Response) -> stream::BoxStream<'static, Result<Bytes, Status>> {
+    let next = |(mut response, mut read): (Response, BytesMut)| async move {
+        let end = loop {
+            if let Some(size) = framed_size(&read).filter(|size| *size <= read.len()) {
+                return Ok(Some((read.split_to(size).freeze(), (response, read))));
+            }
+            match response.body_mut().frame().await.transpose()?.map(Frame::into_data) {
+                Some(Ok(data)) => read.extend_from_slice(&data),
+                Some(Err(frame)) => break frame.trailers_ref().and_then(Status::from_header_map),
+                None => break Status::from_header_map(response.headers()),
+            }
+        };
+        let status = end.unwrap_or_else(|| Status::unknown("the answer of a shard has no status"));
+        if status.code() == Code::Ok { Ok(None) } else { Err(status) }
+    };
+    stream::try_unfold((response, BytesMut::new()), next).boxed()
+}

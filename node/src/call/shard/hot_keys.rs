@@ -1,0 +1,99 @@
+//! Finds the busiest keys of a module in bounded memory, and only while an operator looks.
+//!
+//! The sketch is that of J. Misra and D. Gries, "Finding repeated elements" (1982). With `k` counters, each count is too
+//! low by less than one `k`th of all calls. The sum of several nodes' sketches keeps that bound.
+
+use std::{
+    collections::BTreeMap,
+    sync::{
+        Mutex, MutexGuard, PoisonError,
+        atomic::{AtomicBool, Ordering},
+    },
+};
+
+use outpost_proto::shard::Key;
+use slab::Slab;
+
+/// The counters of a sketch.
+const COUNTERS: usize = 128;
+
+type Sketch = BTreeMap<Key, u64>;
+
+#[derive(Debug, Default)]
+pub(crate) struct HotKeys {
+    is_watched: AtomicBool,
+    /// One sketch for each operator who looks.
+    sketches: Mutex<Slab<Sketch>>,
+}
+
+impl HotKeys {
+    /// Counts a call that begins at this node.
+    #[inline]
+    pub(crate) fn count(&self, key: &[u8]) {
+        if self.is_watched.load(Ordering::Relaxed) {
+            self.add(&Key::new(key));
+        }
+    }
+
+    #[cold]
+    fn add(&self, key: &Key) {
+        for (_, sketch) in self.sketches().iter_mut() {
+            *sketch.entry(key.clone()).or_default() += 1;
+            if sketch.len() > COUNTERS {
+                sketch.retain(|_, count| {
+                    *count -= 1;
+                    *count > 0
+                });
+            }
+        }
+    }
+
+    /// Counts calls until the watch is dropped.
+    pub(crate) fn watch(&self) -> Watch<'_> {
+        let mut sketches = self.sketches();
+        self.is_watched.store(true, Ordering::Relaxed);
+        Watch { keys: self, index: sketches.insert(Sketch::new()) }
+    }
+
+    fn sketches(&self) -> MutexGuard<'_, Slab<Sketch>> {
+        self.sketches.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+pub(crate) struct Watch<'a> {
+    keys: &'a HotKeys,
+    index: usize,
+}
+
+impl Watch<'_> {
+    pub(crate) fn end(self) -> Sketch {
+        std::mem::take(&mut self.keys.sketches()[self.index])
+    }
+}
+
+impl Drop for Watch<'_> {
+    fn drop(&mut self) {
+        let mut sketches = self.keys.sketches();
+        sketches.remove(self.index);
+        self.keys.is_watched.store(!sketches.is_empty(), Ordering::Relaxed);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn busy_key_stands_out_among_many() {
+        let keys = HotKeys::default();
+        keys.count(b"ada");
+        let watch = keys.watch();
+        for call in 0..10_000_u32 {
+            keys.count(if call % 20 == 0 { Key::new("ada") } else { Key::new(&call) }.as_bytes());
+        }
+        let sketch = watch.end();
+        assert!(sketch.len() <= COUNTERS);
+        assert!((500 - 10_000 / COUNTERS as u64..=500).contains(&sketch[&Key::new("ada")]), "{sketch:?}");
+        assert!(!keys.is_watched.load(Ordering::Relaxed));
+    }
+}

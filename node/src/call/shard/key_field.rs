@@ -1,0 +1,210 @@
+//! Finds the key in an encoded message, without decoding the other fields. Pure.
+//!
+//! **Invariant:** the key is the value that a protobuf decoder gives the field. So the last occurrence counts, and
+//! nested messages are merged. Otherwise a request could change a key in a shard that does not own it.
+
+use std::collections::HashMap;
+
+use outpost_proto::shard::{Key, MAX_KEY};
+use prost::encoding::{DecodeContext, WireType, decode_key, decode_varint, skip_field};
+use prost_reflect::{FieldDescriptor, Kind};
+
+use crate::call::CallError;
+
+/// The way in which the calls of a sharded module find their shard.
+#[derive(Debug, Default)]
+pub(crate) struct Router {
+    /// The routing of each method, by its path.
+    pub(crate) methods: HashMap<String, Lookup, foldhash::fast::FixedState>,
+    /// The most bytes of a message that is read for its key.
+    pub(crate) max_message: usize,
+}
+
+/// The routing of one method.
+#[derive(Debug)]
+pub(crate) enum Lookup {
+    Key(KeyReader),
+    Any,
+    Each,
+}
+
+/// The reader of one method's key.
+#[derive(Debug)]
+pub(crate) struct KeyReader {
+    /// The path of the field, for people.
+    name: String,
+    numbers: Vec<u32>,
+    kind: Kind,
+    /// Whether the wire tells an absent field from a zero.
+    has_presence: bool,
+}
+
+impl KeyReader {
+    /// Returns the reader for a path of fields, or `None` if the path is empty.
+    pub(crate) fn new(name: &str, fields: &[FieldDescriptor]) -> Option<Self> {
+        let (last, numbers) = (fields.last()?, fields.iter().map(FieldDescriptor::number).collect());
+        let kind = if last.kind().as_enum().is_some() { Kind::Int32 } else { last.kind() };
+        Some(Self { name: name.to_owned(), numbers, kind, has_presence: last.supports_presence() })
+    }
+
+    /// Returns a text that is the same for readers which find the same key in all requests.
+    pub(crate) fn signature(&self) -> String {
+        let numbers: Vec<String> = self.numbers.iter().map(u32::to_string).collect();
+        format!("field {}, {:?}", numbers.join("."), self.kind)
+    }
+
+    /// Returns the key of a message.
+    ///
+    /// # Errors
+    /// The key is missing, empty or too long, or the message is malformed.
+    pub(crate) fn read(&self, message: &[u8]) -> Result<Key, CallError> {
+        let mut found = None;
+        self.scan(message, &self.numbers, &mut found)
+            .ok_or_else(|| self.fault("can't be read: the request is malformed"))?;
+        let key = found.ok_or_else(|| self.fault("is missing"))?;
+        check(&self.name, key.as_bytes())?;
+        Ok(key)
+    }
+
+    pub(crate) fn fault(&self, problem: &'static str) -> CallError {
+        CallError::BadKey { field: self.name.clone(), problem }
+    }
+
+    /// Notes each occurrence of the field at `path`. Returns `None` if the message is malformed.
+    fn scan(&self, mut message: &[u8], path: &[u32], found: &mut Option<Key>) -> Option<()> {
+        let (wanted, inner) = path.split_first()?;
+        while !message.is_empty() {
+            match decode_key(&mut message).ok()? {
+                (number, wire) if number != *wanted => {
+                    skip_field(wire, number, &mut message, DecodeContext::default()).ok()?;
+                }
+                (_, wire) if inner.is_empty() && wire == self.kind.wire_type() => {
+                    *found = Some(self.value(&mut message)?)
+                }
+                (_, WireType::LengthDelimited) if !inner.is_empty() => {
+                    self.scan(delimited(&mut message)?, inner, found)?
+                }
+                _ => return None,
+            }
+        }
+        if inner.is_empty() && found.is_none() && !self.has_presence {
+            // Zeros read as the default of each type.
+            *found = self.value(&mut [0; 8].as_slice());
+        }
+        Some(())
+    }
+
+    fn value(&self, input: &mut &[u8]) -> Option<Key> {
+        let bits = match self.kind.wire_type() {
+            WireType::LengthDelimited => return delimited(input).map(Key::new),
+            WireType::ThirtyTwoBit => u32::from_le_bytes(input.split_off(..4)?.try_into().ok()?).into(),
+            WireType::SixtyFourBit => u64::from_le_bytes(input.split_off(..8)?.try_into().ok()?),
+            _ => decode_varint(input).ok()?,
+        };
+        let zigzag = |bits: u64| (bits >> 1) as i64 ^ -((bits & 1) as i64);
+        Some(match self.kind {
+            Kind::Bool => Key::new(&(bits != 0)),
+            Kind::Int32 | Kind::Sfixed32 => Key::new(&(bits as i32)),
+            Kind::Int64 | Kind::Sfixed64 => Key::new(&(bits as i64)),
+            Kind::Sint32 => Key::new(&zigzag((bits as u32).into())),
+            Kind::Sint64 => Key::new(&zigzag(bits)),
+            Kind::Uint32 => Key::new(&(bits as u32)),
+            _ => Key::new(&bits),
+        })
+    }
+}
+
+fn delimited<'a>(input: &mut &'a [u8]) -> Option<&'a [u8]> {
+    let length = usize::try_from(decode_varint(input).ok()?).ok()?;
+    input.split_off(..length)
+}
+
+/// Checks the length of a key.
+#[inline]
+pub(crate) fn check(field: &str, key: &[u8]) -> Result<(), CallError> {
+    match key.len() {
+        1..=MAX_KEY => Ok(()),
+        0 => Err(fault(field, "is empty")),
+        _ => Err(fault(field, "is longer than 1024 bytes")),
+    }
+}
+
+#[cold]
+pub(crate) fn fault(field: &str, problem: &'static str) -> CallError {
+    CallError::BadKey { field: field.to_owned(), problem }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+    use prost::Message;
+
+    use super::*;
+
+    #[derive(Clone, PartialEq, Message)]
+    struct Outer {
+        #[prost(message, optional, tag = "1")]
+        inner: Option<Inner>,
+        #[prost(string, tag = "2")]
+        other: String,
+    }
+
+    #[derive(Clone, PartialEq, Message)]
+    struct Inner {
+        #[prost(int32, tag = "1")]
+        int32: i32,
+        #[prost(sint32, tag = "2")]
+        sint32: i32,
+        #[prost(sint64, tag = "3")]
+        sint64: i64,
+        #[prost(sfixed32, tag = "4")]
+        sfixed32: i32,
+        #[prost(fixed64, tag = "5")]
+        fixed64: u64,
+        #[prost(bool, tag = "6")]
+        flag: bool,
+        #[prost(bytes, tag = "7")]
+        bytes: Vec<u8>,
+        #[prost(uint32, optional, tag = "8")]
+        optional: Option<u32>,
+    }
+
+    fn reader(number: u32, kind: Kind) -> KeyReader {
+        KeyReader { name: "inner.key".to_owned(), numbers: vec![1, number], kind, has_presence: number == 8 }
+    }
+
+    fn outer() -> impl Strategy<Value = Outer> {
+        let fields =
+            (prop_oneof![Just(0), any::<i64>()], prop::collection::vec(any::<u8>(), 0..3), any::<Option<u32>>());
+        let inner = fields.prop_map(|(n, bytes, optional)| {
+            let (int32, fixed64) = (n as i32, n as u64);
+            Inner { int32, sint32: int32, sint64: n, sfixed32: int32, fixed64, flag: n > 0, bytes, optional }
+        });
+        prop::option::of(inner).prop_map(|inner| Outer { inner, other: "other".to_owned() })
+    }
+
+    proptest! {
+        #[test]
+        fn key_is_what_prost_decodes(parts in prop::collection::vec(outer(), 0..4)) {
+            let message: Vec<u8> = parts.iter().flat_map(Message::encode_to_vec).collect();
+            let expected = Outer::decode(&*message).unwrap().inner.map(|it| [
+                Some(Key::new(&it.int32)), Some(Key::new(&it.sint32)), Some(Key::new(&it.sint64)),
+                Some(Key::new(&it.sfixed32)), Some(Key::new(&it.fixed64)), Some(Key::new(&it.flag)),
+                (!it.bytes.is_empty()).then(|| Key::new(&it.bytes)), it.optional.as_ref().map(Key::new),
+            ]);
+            let kinds =
+                [Kind::Int32, Kind::Sint32, Kind::Sint64, Kind::Sfixed32, Kind::Fixed64, Kind::Bool, Kind::Bytes, Kind::Uint32];
+            for ((number, kind), expected) in (1..).zip(kinds).zip(expected.unwrap_or_default()) {
+                prop_assert_eq!(reader(number, kind).read(&message).ok(), expected);
+            }
+        }
+
+        #[test]
+        fn any_bytes_give_an_error_or_the_decoded_key(message in prop::collection::vec(0_u8..12, 0..8)) {
+            let key = reader(1, Kind::Int32).read(&message).ok();
+            if let Ok(outer) = Outer::decode(&*message) {
+                prop_assert_eq!(key, outer.inner.map(|inner| Key::new(&inner.int32)));
+            }
+        }
+    }
+}

@@ -1,0 +1,53 @@
+//! Proposes the changes of a driver to the log. The changes of shards that come up during one proposal share the next.
+
+use futures_util::FutureExt as _;
+use outpost_proto::{id::ModuleName, shard::abbreviate};
+use tokio::time::sleep;
+
+use super::{Done, Driver, POLL_INTERVAL};
+use crate::{
+    machine::clock,
+    placement::{AssignmentChange, Command, Proposal, Version},
+};
+
+impl Driver {
+    pub(super) fn propose(&mut self, module: ModuleName, expect: Version, change: AssignmentChange, why: String) {
+        let is_shard = module.is_shard();
+        let command = Command::Assignment { module, expect, change, why };
+        if is_shard { self.batch.push(command) } else { self.send(command) }
+    }
+
+    /// Proposes the waiting changes of shards, unless an earlier batch has no answer yet.
+    pub(super) fn send_batch(&mut self) {
+        if self.batches.is_empty() {
+            Command::batched(std::mem::take(&mut self.batch)).into_iter().for_each(|batch| self.send(batch));
+        }
+    }
+
+    fn send(&mut self, command: Command) {
+        let (log, by, wake) = (self.deps.log.clone(), self.deps.me.node.to_string(), self.deps.wake.clone());
+        let counted = matches!(command, Command::Batch(_)).then(|| self.batches.token());
+        let modules = command.members().iter().filter_map(|command| match command {
+            Command::Assignment { module, .. } => Some(module.clone()),
+            _ => None,
+        });
+        let modules: Vec<ModuleName> = modules.collect();
+        let ask = async move {
+            let proposed = log.propose(Proposal::new(clock::wall(), by, command)).await;
+            drop(counted);
+            let module = abbreviate(modules.iter().map(ModuleName::as_str));
+            match proposed {
+                Ok(Ok(index)) => log.tell_loss(index),
+                // While the assignment stays as it is, the same proposal would be refused again.
+                Ok(Err(refused)) => {
+                    tracing::debug!(%module, %refused, "the placement has moved on");
+                    wake.notify_one();
+                    sleep(POLL_INTERVAL).await;
+                }
+                Err(error) => tracing::warn!(%module, %error, "the placement log did not take a change"),
+            }
+            Done::Asked { modules }
+        };
+        self.jobs.spawn(ask.boxed());
+    }
+}

@@ -1,0 +1,185 @@
+//! Gives each key of a module a state of its own, with one writer at a time.
+//!
+//! ```text
+//! call ─▶ table: the key's cell ─▶ turn: its lock ─▶ store: load, if it sleeps ─▶ the method ─▶ store: save, if durable
+//!            ▲                                                                        │
+//!            └─ eviction: idle, or over the budget          alarm ◀─ schedule ◀─ reminders
+//! ```
+//!
+//! An entity is an entry in the table of its shard. It has no task, no mailbox and no timer. The table is the shard's
+//! state, so it moves, splits and is checkpointed like any other.
+
+mod alarm;
+mod entity;
+mod eviction;
+mod reminder;
+mod schedule;
+mod snapshot;
+mod store;
+mod table;
+mod turn;
+
+use std::{
+    fmt,
+    sync::{Arc, OnceLock},
+    time::Duration,
+};
+
+use tokio::sync::{Mutex, Semaphore};
+
+use super::{Context, Held, Needs, Parameter, Restart, State, Supply};
+use crate::placement::StateClass;
+use alarm::Pace;
+pub use entity::{Entity, EntityState};
+pub use reminder::Reminder;
+use store::ErasedStore;
+pub use store::{Store, Stored};
+use table::Table;
+pub use turn::EntityService;
+
+/// The entities of one shard, each with a state `T`. A parameter of the module's factory, in place of a [`State`].
+///
+/// The service sets `option (outpost.v1.entities) = true;`, and `outpost-build` generates the trait `KeyedFoo` for it.
+/// The factory returns `FooServer::new(entities.serve(methods))`.
+pub struct Entities<T> {
+    table: State<Table<T>>,
+    context: Context,
+    class: StateClass,
+    store: Option<Box<dyn ErasedStore<T>>>,
+    idle: Option<Duration>,
+    memory: u64,
+    max_wait: Duration,
+    max_loads: u16,
+    reminder_rate: u32,
+    throttles: Arc<OnceLock<Throttles>>,
+    /// Held while entities are evicted.
+    evicting: Mutex<()>,
+}
+
+/// The limits that all shards of a module share on one node.
+#[derive(Debug)]
+pub(crate) struct Throttles {
+    loads: Semaphore,
+    reminders: Pace,
+}
+
+impl<T: EntityState> Parameter for Entities<T> {
+    fn declare(needs: &mut Needs) {
+        needs.states.push(|| {
+            let table = Arc::new(Table::<T>::default());
+            Held::of(Arc::clone(&table), Some(table))
+        });
+    }
+
+    fn take(supply: &mut Supply) -> Self {
+        Self {
+            table: State::take(supply),
+            context: supply.context.clone(),
+            class: supply.class,
+            store: None,
+            idle: None,
+            memory: 64 << 20,
+            max_wait: Duration::from_secs(5),
+            max_loads: 64,
+            reminder_rate: 1000,
+            throttles: Arc::clone(&supply.throttles),
+            evicting: Mutex::default(),
+        }
+    }
+}
+
+impl<T: EntityState> Entities<T> {
+    /// Keeps the entities in a store. An entity is loaded by its first call. It is saved when it leaves memory. In a
+    /// [`durable`](crate::Module::durable) module, each change is saved before its call is answered.
+    #[must_use]
+    pub fn store(self, store: impl Store<T>) -> Self {
+        Self { store: Some(Box::new(store)), idle: self.idle.or(Some(Duration::from_secs(15 * 60))), ..self }
+    }
+
+    /// Ends an entity that has had no call for this long, or up to a quarter and a second longer. The time begins again
+    /// after a move. With a store, the default is 15 minutes.
+    ///
+    /// Without a store, the entity's state is then gone, as suits a session. So there is no default, and an entity with
+    /// reminders stays.
+    #[must_use]
+    pub fn idle(self, after: Duration) -> Self {
+        Self { idle: Some(after), ..self }
+    }
+
+    /// Limits the memory of this shard's entities, in bytes. The default is 64 MiB. An entity counts with its fixed size
+    /// and the length of its JSON, which is measured within a second of a change.
+    ///
+    /// Above the limit, the least recently used entities go to the store. If there is no store, or if all are in use,
+    /// calls with new keys fail with RESOURCE_EXHAUSTED.
+    #[must_use]
+    pub fn memory(self, bytes: u64) -> Self {
+        Self { memory: bytes, ..self }
+    }
+
+    /// Limits how long a call waits for a busy entity, and for its turn to load one. The default is 5 seconds.
+    #[must_use]
+    pub fn max_wait(self, wait: Duration) -> Self {
+        Self { max_wait: wait, ..self }
+    }
+
+    /// Limits the loads that run at once on a node, for all shards of the module together. The default is 64.
+    #[must_use]
+    pub fn max_loads(self, loads: u16) -> Self {
+        Self { max_loads: loads.max(1), ..self }
+    }
+
+    /// Limits the reminders that fire in a second on a node, for all shards of the module together. The default is 1,000.
+    #[must_use]
+    pub fn reminder_rate(self, per_second: u32) -> Self {
+        Self { reminder_rate: per_second.max(1), ..self }
+    }
+
+    /// Joins the entities with their methods. The result implements tonic's trait of the service.
+    ///
+    /// Call this after the [`Context::on_activate`] that raises the store's fence: hooks run in their order, and the
+    /// entities add one that reads the store.
+    pub fn serve<S>(self, methods: S) -> Keyed<S, T> {
+        let entities = Arc::new(self);
+        let (context, [activated, swept, reminded]) = (&entities.context, [(); 3].map(|()| Arc::clone(&entities)));
+        if entities.store.is_some() || entities.is_durable() {
+            context.on_activate(move |epoch| Arc::clone(&activated).activate(epoch));
+        }
+        context.supervise("eviction", Restart::Always, move || Arc::clone(&swept).sweep());
+        context.supervise("reminders", Restart::Always, move || {
+            let entities = Arc::clone(&reminded);
+            async move { alarm::ring(&entities.context, &entities.table.schedule, &entities.throttles().reminders).await }
+        });
+        Keyed { methods, entities }
+    }
+
+    fn is_durable(&self) -> bool {
+        self.class == StateClass::Durable
+    }
+
+    fn throttles(&self) -> &Throttles {
+        let new =
+            || Throttles { loads: Semaphore::new(self.max_loads.into()), reminders: Pace::new(self.reminder_rate) };
+        self.throttles.get_or_init(new)
+    }
+}
+
+impl<T> fmt::Debug for Entities<T> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Entities").field("shard", self.context.module()).finish_non_exhaustive()
+    }
+}
+
+/// A service whose methods `S` each get the entity of their key. [`Entities::serve`] makes one.
+#[derive(Debug)]
+pub struct Keyed<S, T> {
+    methods: S,
+    entities: Arc<Entities<T>>,
+}
+
+impl<S, T> Keyed<S, T> {
+    /// Returns the methods.
+    #[inline]
+    pub fn methods(&self) -> &S {
+        &self.methods
+    }
+}

@@ -1,0 +1,126 @@
+//! Defines [`Entity`]: what a method gets of its key.
+
+use std::ops::{Deref, DerefMut};
+
+use outpost_proto::shard::{AsKey, Key};
+use serde::{Serialize, de::DeserializeOwned};
+use tokio::sync::oneshot;
+use tonic::Status;
+
+use super::reminder::{Kept, Reminder};
+
+/// A type that can be the state of an entity. It moves between nodes as JSON. With `#[serde(default)]`, the next version
+/// of a program reads what this one wrote.
+pub trait EntityState: Default + Serialize + DeserializeOwned + Send + Sync + 'static {}
+
+impl<T: Default + Serialize + DeserializeOwned + Send + Sync + 'static> EntityState for T {}
+
+/// The state of one key, and its reminders. Dereferences to the state, which is `T::default()` for a new key.
+///
+/// Each mutable access counts as a change, even if the method then returns an error. So check first, and change last.
+#[derive(Debug)]
+pub struct Entity<T> {
+    key: Key,
+    pub(super) state: T,
+    pub(super) rare: Option<Box<Rare>>,
+    /// Whether the state is known. If not, the store has it.
+    pub(super) is_loaded: bool,
+    /// Whether a call has ever changed the entity, and none has deleted it since.
+    pub(super) exists: bool,
+    /// Whether the store lacks a change.
+    pub(super) is_unsaved: bool,
+    /// Whether the current call has changed the entity.
+    pub(super) is_touched: bool,
+}
+
+/// The parts that most entities lack.
+#[derive(Debug, Default)]
+pub(super) struct Rare {
+    pub(super) reminders: Vec<Kept>,
+    /// The id of the firing that the current call is.
+    pub(super) firing: Option<String>,
+    /// The end of a save whose call has gone.
+    pub(super) saving: Option<oneshot::Receiver<()>>,
+}
+
+impl<T: Default> Entity<T> {
+    /// Creates an entity, for a module's own tests.
+    pub fn new(key: &(impl AsKey + ?Sized), state: T) -> Self {
+        Self { state, exists: true, ..Self::empty(Key::new(key), true) }
+    }
+
+    pub(super) fn empty(key: Key, is_loaded: bool) -> Self {
+        Self { key, state: T::default(), rare: None, is_loaded, exists: false, is_unsaved: false, is_touched: false }
+    }
+
+    /// Takes the entity out, and leaves one that must be loaded.
+    pub(super) fn unload(&mut self) -> Self {
+        std::mem::replace(self, Self::empty(self.key.clone(), false))
+    }
+
+    /// Deletes the state and the reminders, from the store too.
+    pub fn delete(&mut self) {
+        self.rare.iter_mut().for_each(|rare| rare.reminders.clear());
+        (self.state, self.exists, self.is_touched) = (T::default(), false, true);
+    }
+}
+
+impl<T> Entity<T> {
+    /// Returns the key.
+    pub fn key(&self) -> &Key {
+        &self.key
+    }
+
+    /// Asks for a later call of one of this entity's methods. Replaces the reminder of the same name.
+    ///
+    /// A reminder is part of the entity: it moves with it, and survives a crash if the state does.
+    ///
+    /// # Errors
+    /// INTERNAL if the reminder's request has another key, or if its period is under a millisecond.
+    pub fn remind(&mut self, name: &str, reminder: Reminder) -> Result<(), Status> {
+        let kept = reminder.keep(name, &self.key)?;
+        self.cancel(name);
+        self.rare.get_or_insert_default().reminders.push(kept);
+        (self.exists, self.is_touched) = (true, true);
+        Ok(())
+    }
+
+    /// Cancels a reminder, and returns whether there was one. Its method does not run after this.
+    pub fn cancel(&mut self, name: &str) -> bool {
+        let cancelled =
+            self.rare.as_mut().is_some_and(|it| it.reminders.extract_if(.., |it| it.name == name).count() > 0);
+        self.is_touched |= cancelled;
+        cancelled
+    }
+
+    /// Returns an id if a reminder makes the current call. The id stays the same when that call is made again, on any
+    /// node. Pass it on as the `outpost-call-id` of a `DEDUPE` method, or as the idempotency key of another system.
+    pub fn firing(&self) -> Option<&str> {
+        self.rare.as_ref()?.firing.as_deref()
+    }
+
+    pub(super) fn reminders(&self) -> &[Kept] {
+        self.rare.as_ref().map_or(&[], |rare| &rare.reminders)
+    }
+
+    pub(super) fn set_reminders(&mut self, reminders: Vec<Kept>) {
+        self.rare = (!reminders.is_empty()).then(|| Box::new(Rare { reminders, ..Rare::default() }));
+    }
+}
+
+impl<T> Deref for Entity<T> {
+    type Target = T;
+
+    #[inline]
+    fn deref(&self) -> &T {
+        &self.state
+    }
+}
+
+impl<T> DerefMut for Entity<T> {
+    #[inline]
+    fn deref_mut(&mut self) -> &mut T {
+        (self.exists, self.is_touched) = (true, true);
+        &mut self.state
+    }
+}

@@ -1,0 +1,146 @@
+//! Takes entities out of memory: empty ones, idle ones, and the least recently used ones of a full shard.
+//!
+//! **Invariant:** an entity leaves only while no call uses it, and only after its store has its changes. Without a store,
+//! state is dropped only where [`Entities::idle`] asks for that (INV-11).
+
+use std::{
+    collections::VecDeque,
+    sync::{Arc, atomic::Ordering::Relaxed},
+    time::Duration,
+};
+
+use futures_util::{FutureExt as _, StreamExt as _, TryStreamExt as _, stream};
+use outpost_proto::shard::Key;
+use tokio::{
+    task::coop::consume_budget,
+    time::{Instant, sleep, timeout},
+};
+use tonic::Status;
+
+use super::{
+    Entities, EntityState,
+    reminder::Kept,
+    table::{Cell, Cells},
+};
+use crate::BoxError;
+
+/// The longest time between two sweeps.
+const INTERVAL: Duration = Duration::from_secs(1);
+/// The most evictions of one shard at a time.
+const AT_ONCE: usize = 8;
+
+impl<T: EntityState> Entities<T> {
+    /// Sweeps until the future is dropped.
+    pub(super) async fn sweep(self: Arc<Self>) -> Result<(), BoxError> {
+        let idle = self.idle.unwrap_or(Duration::MAX);
+        // The number of uses at some past times. A cell without a later use has been idle since.
+        let mut marks: VecDeque<(Instant, u64)> = VecDeque::new();
+        loop {
+            if marks.back().is_none_or(|(at, _)| at.elapsed() >= idle / 4) {
+                marks.push_back((Instant::now(), self.table.cells().uses));
+            }
+            sleep(INTERVAL.min(idle / 4).max(INTERVAL / 100)).await;
+            self.make_room().await;
+            if let Some((_, until)) = marks.pop_front_if(|(at, _)| at.elapsed() >= idle) {
+                let idle = Cells::by_use(self.table.cells(), until);
+                self.evict(idle).await;
+            }
+        }
+    }
+
+    /// Returns the cell for a new key of a full shard.
+    pub(super) async fn open_when_full(self: &Arc<Self>, key: Key) -> Result<Arc<Cell<T>>, Status> {
+        let open = async {
+            loop {
+                let has_room = self.make_room().await;
+                match self.table.open(key.as_bytes(), self.memory, self.store.is_some()) {
+                    // Other calls have taken the room.
+                    None if has_room => {}
+                    cell => return cell,
+                }
+            }
+        };
+        timeout(self.max_wait, open).await.ok().flatten().ok_or_else(|| {
+            let why = if self.store.is_some() { "are in use, or can't be saved" } else { "have no store to go to" };
+            Status::resource_exhausted(format!(
+                "`{}` has no room for another entity: its entities take {} bytes (`Entities::memory`), and {why}",
+                self.context.module(),
+                self.memory
+            ))
+        })
+    }
+
+    /// Evicts a tenth of a full shard, so that few calls wait for that. Returns whether there was room, or some was made.
+    async fn make_room(self: &Arc<Self>) -> bool {
+        let _alone = self.evicting.lock().await;
+        self.measure().await;
+        let bytes = self.table.cells().bytes;
+        if bytes < self.memory || self.store.is_none() {
+            return bytes < self.memory;
+        }
+        let mut excess = bytes + 1 - self.memory / 10 * 9;
+        let mut oldest = Cells::by_use(self.table.cells(), u64::MAX);
+        oldest.retain(|(_, key, bytes)| {
+            let goes = excess > 0 && self.table.cells().get(key).is_some_and(|cell| Arc::strong_count(&cell) == 2);
+            excess = excess.saturating_sub(if goes { (*bytes).into() } else { 0 });
+            goes
+        });
+        !oldest.is_empty() && self.evict(oldest).await
+    }
+
+    /// Measures the entities that have changed, and removes those that hold nothing. Cancel safe.
+    async fn measure(&self) {
+        let (mut json, count) = (Vec::new(), self.table.cells().unmeasured.len());
+        for _ in 0..count {
+            consume_budget().await;
+            let key = self.table.cells().unmeasured.pop_front();
+            let Some(cell) = key.and_then(|key| self.table.cells().get(&key)) else { continue };
+            match cell.entity.try_read() {
+                Ok(entity) if entity.exists || (entity.is_unsaved && self.store.is_some()) => {
+                    json.clear();
+                    // The next move or checkpoint reports a state that can't be written.
+                    let _ = serde_json::to_writer(&mut json, &entity.state);
+                    self.table
+                        .cells()
+                        .measured(&cell, json.len() + entity.reminders().iter().map(Kept::size).sum::<usize>());
+                }
+                Ok(_empty) if self.table.cells().evict(&cell) => {}
+                _ => self.table.cells().list(&cell),
+            }
+        }
+        self.table.cells().unmeasured.shrink_to_fit();
+    }
+
+    /// Evicts entities that have had no call since they were chosen. Stops at the first error of the store, and returns
+    /// whether there was none.
+    async fn evict(self: &Arc<Self>, chosen: Vec<(u64, Key, u32)>) -> bool {
+        let evict = |(used, key, _)| Arc::clone(self).evict_one(used, key).boxed();
+        stream::iter(chosen).map(Ok).try_for_each_concurrent(AT_ONCE, evict).boxed().await.is_ok()
+    }
+
+    async fn evict_one(self: Arc<Self>, used: u64, key: Key) -> Result<(), ()> {
+        consume_budget().await;
+        let Some(cell) = self.table.cells().get(&key).filter(|cell| cell.used.load(Relaxed) == used) else {
+            return Ok(());
+        };
+        {
+            let Ok(entity) = cell.entity.try_write() else { return Ok(()) };
+            if self.store.is_none() && entity.reminders().is_empty() {
+                self.table.cells().evict(&cell);
+            }
+            if self.store.is_none() || (!entity.is_unsaved && self.table.cells().evict(&cell)) {
+                return Ok(());
+            }
+        }
+        let this = Arc::clone(&self);
+        let saved = self.finish(async move {
+            let mut entity = cell.entity.write().await;
+            if entity.is_unsaved {
+                this.save(&mut entity).await.map_err(drop)?;
+            }
+            this.table.cells().evict(&cell);
+            Ok(())
+        });
+        saved.await.unwrap_or(Err(()))
+    }
+}

@@ -1,0 +1,211 @@
+//! Keeps the entities of one shard in memory, and counts their bytes.
+//!
+//! **Invariant:** a key has at most one cell, and so one lock (INV-8). A cell is handed out only under the table's lock,
+//! and removed only while nobody else holds it.
+
+use std::{
+    borrow::Borrow,
+    collections::{HashSet, VecDeque},
+    fmt,
+    hash::{Hash, Hasher},
+    sync::{
+        Arc, Mutex, MutexGuard, PoisonError,
+        atomic::{AtomicBool, AtomicU16, AtomicU32, AtomicU64, Ordering::Relaxed},
+    },
+};
+
+use foldhash::fast::FixedState;
+use outpost_proto::{admin::v1 as admin, shard::Key};
+use tokio::sync::RwLock;
+
+use super::{Entity, EntityState, schedule::Schedule};
+use crate::{
+    call::Census,
+    machine::probes::{self, Rule},
+};
+
+pub(super) struct Table<T> {
+    cells: Mutex<Cells<T>>,
+    pub(super) schedule: Schedule,
+    /// The epoch at which the table was last checked against its store.
+    pub(super) epoch: AtomicU64,
+}
+
+pub(super) struct Cells<T> {
+    all: HashSet<ByKey<T>, FixedState>,
+    /// The number of uses so far. It orders the cells without a look at the clock.
+    pub(super) uses: u64,
+    pub(super) bytes: u64,
+    /// The keys whose size may have changed.
+    pub(super) unmeasured: VecDeque<Key>,
+    /// The keys that were removed during a pre-copy.
+    pub(super) removed: Option<Vec<Key>>,
+}
+
+/// The place of one entity.
+#[derive(Debug)]
+pub(super) struct Cell<T> {
+    pub(super) key: Key,
+    /// The lock is fair, so readers can't starve a writer.
+    pub(super) entity: RwLock<Entity<T>>,
+    /// The value of [`Cells::uses`] at the last call.
+    pub(super) used: AtomicU64,
+    bytes: AtomicU32,
+    /// Whether the entity has changed since a pre-copy began.
+    pub(super) is_changed: AtomicBool,
+    /// Whether the key is in [`Cells::unmeasured`].
+    is_listed: AtomicBool,
+    /// The method and the baggage of the call that has taken the lock last.
+    pub(super) method: AtomicU16,
+    pub(super) baggage: AtomicU64,
+}
+
+struct ByKey<T>(Arc<Cell<T>>);
+
+impl<T> Borrow<[u8]> for ByKey<T> {
+    #[inline]
+    fn borrow(&self) -> &[u8] {
+        self.0.key.as_bytes()
+    }
+}
+
+impl<T> Hash for ByKey<T> {
+    fn hash<H: Hasher>(&self, hasher: &mut H) {
+        self.0.key.as_bytes().hash(hasher);
+    }
+}
+
+impl<T> PartialEq for ByKey<T> {
+    fn eq(&self, other: &Self) -> bool {
+        self.0.key == other.0.key
+    }
+}
+
+impl<T> Eq for ByKey<T> {}
+
+impl<T> Default for Table<T> {
+    fn default() -> Self {
+        // Callers choose the keys, and must not know which ones collide.
+        #[expect(clippy::mutable_key_type, reason = "only the key is hashed, and it never changes")]
+        let all = HashSet::with_hasher(FixedState::with_seed(rand::random()));
+        let cells = Mutex::new(Cells { all, uses: 0, bytes: 0, unmeasured: VecDeque::new(), removed: None });
+        Self { cells, schedule: Schedule::default(), epoch: AtomicU64::new(0) }
+    }
+}
+
+impl<T: EntityState> Table<T> {
+    #[inline]
+    pub(super) fn cells(&self) -> MutexGuard<'_, Cells<T>> {
+        self.cells.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Returns the cell of a key for a call. Returns `None` if the key is new, and the table has `memory` bytes already.
+    #[inline]
+    pub(super) fn open(&self, key: &[u8], memory: u64, has_store: bool) -> Option<Arc<Cell<T>>> {
+        let mut cells = self.cells();
+        cells.uses += 1;
+        if let Some(ByKey(cell)) = cells.all.get(key) {
+            cell.used.store(cells.uses, Relaxed);
+            return Some(Arc::clone(cell));
+        }
+        (cells.bytes < memory).then(|| {
+            let cell = cells.insert(Entity::empty(Key::new(key), !has_store), 0);
+            cells.list(&cell);
+            cell
+        })
+    }
+
+    /// Notes a change of an entity. The caller must hold the entity's lock.
+    #[inline]
+    pub(super) fn changed(&self, cell: &Cell<T>) {
+        cell.is_changed.store(true, Relaxed);
+        if !cell.is_listed.load(Relaxed) {
+            self.cells().list(cell);
+        }
+    }
+}
+
+impl<T> Cells<T> {
+    /// The bytes of an entity without its key and its JSON: the cell, its counts, and its share of the set.
+    const FIXED: usize = size_of::<Cell<T>>() + 40;
+
+    pub(super) fn get(&self, key: &Key) -> Option<Arc<Cell<T>>> {
+        self.all.get(key.as_bytes()).map(|ByKey(cell)| Arc::clone(cell))
+    }
+
+    pub(super) fn iter(&self) -> impl Iterator<Item = &Cell<T>> {
+        self.all.iter().map(|ByKey(cell)| &**cell)
+    }
+
+    /// Adds an entity whose key has no cell. `size` is the length of its encoding.
+    pub(super) fn insert(&mut self, entity: Entity<T>, size: usize) -> Arc<Cell<T>> {
+        self.uses += 1;
+        let (bytes, is_changed, is_listed, method, baggage) = Default::default();
+        let (key, used) = (entity.key().clone(), self.uses.into());
+        let cell = Arc::new(Cell { key, entity: entity.into(), used, bytes, is_changed, is_listed, method, baggage });
+        self.measured(&cell, size);
+        self.all.insert(ByKey(Arc::clone(&cell)));
+        cell
+    }
+
+    /// Asks for an entity to be measured.
+    pub(super) fn list(&mut self, cell: &Cell<T>) {
+        cell.is_listed.store(true, Relaxed);
+        self.unmeasured.push_back(cell.key.clone());
+    }
+
+    /// Sets the length of an entity's encoding. The caller must hold the entity's lock.
+    pub(super) fn measured(&mut self, cell: &Cell<T>, size: usize) {
+        let bytes = u32::try_from(Self::FIXED + cell.key.as_bytes().len() + size).unwrap_or(u32::MAX);
+        self.bytes = (self.bytes + u64::from(bytes)).saturating_sub(cell.bytes.swap(bytes, Relaxed).into());
+        cell.is_listed.store(false, Relaxed);
+    }
+
+    /// Removes a cell, unless somebody else holds it. The caller must hold the entity's lock.
+    pub(super) fn evict(&mut self, cell: &Arc<Cell<T>>) -> bool {
+        let is_unused = Arc::strong_count(cell) == 2 || probes::is_broken(Rule::EntityStaysWhileUsed);
+        if is_unused {
+            self.removed.iter_mut().for_each(|removed| removed.push(cell.key.clone()));
+            self.remove(&cell.key);
+        }
+        is_unused
+    }
+
+    /// Removes a cell while no call runs.
+    pub(super) fn remove(&mut self, key: &Key) {
+        let bytes = self.all.take(key.as_bytes()).map_or(0, |ByKey(cell)| cell.bytes.load(Relaxed));
+        self.bytes = self.bytes.saturating_sub(bytes.into());
+    }
+
+    /// Removes cells while no call runs.
+    pub(super) fn retain(&mut self, keep: impl Fn(&Cell<T>) -> bool) {
+        self.all.retain(|ByKey(cell)| keep(cell));
+        self.all.shrink_to_fit();
+        self.bytes = self.iter().map(|cell| u64::from(cell.bytes.load(Relaxed))).sum();
+    }
+
+    /// Returns the last use, the key and the bytes of each cell that was last used at `until` or before, the oldest first.
+    pub(super) fn by_use(cells: MutexGuard<'_, Self>, until: u64) -> Vec<(u64, Key, u32)> {
+        let old = cells.iter().filter(|cell| cell.used.load(Relaxed) <= until);
+        let mut old: Vec<_> = old.map(|it| (it.used.load(Relaxed), it.key.clone(), it.bytes.load(Relaxed))).collect();
+        drop(cells);
+        old.sort_unstable_by_key(|(used, ..)| *used);
+        old
+    }
+}
+
+impl<T: EntityState> Census for Table<T> {
+    fn entities(&self) -> u64 {
+        self.cells().all.len() as u64
+    }
+
+    fn reminders(&self, key: Option<&Key>, limit: usize) -> (Vec<admin::Reminder>, u64) {
+        self.schedule.list(key, limit)
+    }
+}
+
+impl<T> fmt::Debug for Table<T> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Table").finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,106 @@
+//! Serves the requests that only shards have: a split, and a move of all shards of a module.
+
+use std::sync::Arc;
+
+use outpost_proto::{
+    admin::v1::{SplitRequest, SplitResponse},
+    id::{Incarnation, ModuleName},
+};
+
+use super::{AdminError, Operators, ended};
+use crate::{
+    placement::{Assignment, AssignmentChange, Command, Sharding, Split, State},
+    security::Operator,
+};
+
+impl Operators {
+    /// Splits a module or a shard, and waits for the end of the split.
+    pub(super) async fn split_and_wait(
+        &self,
+        asker: &Operator,
+        request: SplitRequest,
+    ) -> Result<SplitResponse, AdminError> {
+        let state = self.state();
+        let (module, _) = self.shard(&state, &request.module)?;
+        asker.may_change(&module)?;
+        let cannot = |problem: String| AdminError::CannotSplit { module: module.clone(), problem };
+        let registered = self.agreed_sharding(&state, &module).map_err(cannot)?;
+        let count = match request.into {
+            0 if module.is_shard() => 2,
+            0 => registered.count.max(2),
+            count => u16::try_from(count).unwrap_or(u16::MAX),
+        };
+        let expect = state.assignments.get(&module).map_or(0, |assignment| assignment.version);
+        let (into, checked) = (Sharding { count, ..registered }, state.incarnations().collect());
+        let split = Split { module: module.clone(), expect, into, checked };
+        let index = self.propose(asker, request.by, Command::Split(split)).await?;
+        let is_over = |state: &Arc<State>| {
+            state.index >= index
+                && state.assignments.get(&module).and_then(Assignment::moving).is_none_or(|it| it.id != index)
+        };
+        let state = Arc::clone(&*self.view.log.state().wait_for(is_over).await.map_err(|_| ended())?);
+        if state.shards.is_split(module.as_str()) {
+            return Ok(SplitResponse { shards: module.shards(count).map(String::from).collect() });
+        }
+        let mut later = state.events.iter().filter(|event| event.index > index && !event.is_notice());
+        let end = later.find(|event| event.module.as_ref() == Some(&module));
+        Err(cannot(
+            end.map_or_else(|| "the split was given up; see `outpost events`".to_owned(), |end| end.text.clone()),
+        ))
+    }
+
+    /// Returns the sharding of a module, if each node reads shards and has the same keys. The answer comes from gossip,
+    /// since an earlier version may have dropped it from the log.
+    fn agreed_sharding(&self, state: &State, module: &ModuleName) -> Result<Sharding, String> {
+        // Since the first split, the log has admitted only nodes that fit.
+        if let Some(known) = state.declaration(module).filter(|_| module.is_shard()).and_then(|it| it.sharding.clone())
+        {
+            return Ok(known);
+        }
+        let unsharded =
+            |node| format!("the program on {node} does not register it with `.sharded()` or `.keyed_by(..)`");
+        let own = self.facts.modules.iter().find(|entry| entry.supervisor.module() == module);
+        let own = own.and_then(|entry| entry.sharding.get()).ok_or_else(|| unsharded(&self.view.me))?;
+        let members = Arc::clone(&self.view.members.borrow());
+        for (node, record) in state.nodes.iter().filter(|(_, record)| !record.left) {
+            let member = members.get(node).filter(|member| member.generation == record.generation);
+            let keys = member.and_then(|member| member.keys.as_ref()).ok_or_else(|| {
+                format!(
+                    "node `{node}` is not known to run a version that reads shards; upgrade the node first, or remove it \
+                     with `outpost forget` if it is gone"
+                )
+            })?;
+            if record.modules.contains_key(module)
+                && *keys.get(module).ok_or_else(|| unsharded(node))? != own.keys.digest()
+            {
+                return Err(format!(
+                    "{node} and {} have other keys or methods; finish the rollout first",
+                    self.view.me
+                ));
+            }
+        }
+        Ok(own.clone())
+    }
+}
+
+/// Returns the moves that bring all shards of a module to one node.
+///
+/// # Errors
+/// A shard can't move now. The text is for people.
+pub(super) fn gather(state: &State, module: &ModuleName, to: &Incarnation, why: &str) -> Result<Vec<Command>, String> {
+    let mut moves = Vec::new();
+    for (shard, _) in state.shards.of(module.as_str()) {
+        match state.assignments.get(shard) {
+            Some(it) if it.is_chosen() && it.movement().map_or(it.hosts() == [&to.node], |moving| moving.to == *to) => {
+            }
+            Some(it) if it.is_settled() && it.movement().is_none() => {
+                let change = AssignmentChange::BeginMove { to: to.clone(), chosen: true };
+                // One reason stands for the whole batch.
+                let why = if moves.is_empty() { why.to_owned() } else { String::new() };
+                moves.push(Command::Assignment { module: shard.clone(), expect: it.version, change, why });
+            }
+            _ => return Err(format!("{shard} is starting or moving; try again")),
+        }
+    }
+    Ok(moves)
+}

@@ -1,0 +1,70 @@
+//! Sums up what operators see of many shards, so that a sharded module takes a few lines. Pure.
+
+use std::collections::BTreeMap;
+
+use outpost_proto::{
+    admin::v1::{ClusterModule, Loss, ModuleHost, PlannedChange, Unplaced},
+    shard::abbreviate,
+};
+
+/// The states of modules and of hosts, the worst first.
+const STATES: [&str; 9] =
+    ["unplaced", "failed", "restarting", "degraded", "unknown", "starting", "ready", "moving", "draining"];
+/// The most problems that are listed for the shards of one module.
+const MAX_PROBLEMS: usize = 20;
+
+fn health(state: &str) -> usize {
+    STATES.iter().position(|known| *known == state).unwrap_or(STATES.len())
+}
+
+/// Joins the shards of a module that have the same value. Other modules keep a line each.
+fn group<'a, V: Ord>(lines: impl Iterator<Item = (&'a str, V)>) -> impl Iterator<Item = (String, &'a str, V)> {
+    let mut groups: BTreeMap<_, Vec<&str>> = BTreeMap::new();
+    for (name, value) in lines {
+        groups.entry((name.split('/').next(), value)).or_default().push(name);
+    }
+    groups.into_iter().map(|((_, value), names)| (abbreviate(names.iter().copied()), names[0], value))
+}
+
+/// Returns a module with its shards, and with their sum in its own fields.
+pub(super) fn module(module: ClusterModule, shards: Vec<ClusterModule>) -> ClusterModule {
+    let Some(worst) = shards.iter().min_by_key(|shard| health(&shard.state)) else { return module };
+    let mut hosts: Vec<ModuleHost> = shards.iter().flat_map(|shard| shard.hosts.clone()).collect();
+    hosts.sort_by_key(|host| (host.node.clone(), health(&host.state)));
+    hosts.dedup_by(|a, b| a.node == b.node);
+    let problems = shards.iter().flat_map(|shard| shard.problems.iter().map(|problem| (&*shard.name, problem)));
+    let losers = || shards.iter().filter_map(|shard| Some((&*shard.name, shard.lost.as_ref()?)));
+    let lost = losers().max_by_key(|(_, lost)| lost.at_ms).map(|(last, lost)| {
+        let text = format!("in {}; of {last}, {}", abbreviate(losers().map(|(shard, _)| shard)), lost.text);
+        Loss { text, at_ms: lost.at_ms }
+    });
+    ClusterModule {
+        kind: "sharded".to_owned(),
+        state: if worst.state == "unplaced" && !hosts.is_empty() { "degraded".to_owned() } else { worst.state.clone() },
+        epoch: shards.iter().map(|shard| shard.epoch).max().unwrap_or_default(),
+        index: shards.iter().map(|shard| shard.index).max().unwrap_or_default(),
+        problems: group(problems)
+            .take(MAX_PROBLEMS)
+            .map(|(shards, _, problem)| format!("{shards}: {problem}"))
+            .collect(),
+        hosts,
+        lost,
+        shards,
+        ..module
+    }
+}
+
+/// Joins the shards that go the same way.
+pub(super) fn changes(changes: &[PlannedChange]) -> Vec<PlannedChange> {
+    let ways = group(changes.iter().map(|change| (&*change.module, (&change.from, &change.to))));
+    ways.filter_map(|(module, first, _)| {
+        Some(PlannedChange { module, ..changes.iter().find(|it| it.module == first)?.clone() })
+    })
+    .collect()
+}
+
+/// Joins the shards that have the same reasons.
+pub(super) fn unplaced(unplaced: &[Unplaced]) -> Vec<Unplaced> {
+    let groups = group(unplaced.iter().map(|it| (&*it.module, &it.reasons)));
+    groups.map(|(module, _, reasons)| Unplaced { module, reasons: reasons.clone() }).collect()
+}

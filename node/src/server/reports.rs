@@ -1,0 +1,190 @@
+//! Collects what only each node knows: its supervision tree, its busy shards and keys, and its reminders. The nodes are
+//! asked when an operator looks.
+
+use std::{cmp::Reverse, collections::BTreeMap, sync::Arc, time::Duration};
+
+use futures_util::future::join_all;
+use outpost_proto::{
+    admin::v1::{
+        BusyKey, BusyShard, Reminder, RemindersRequest, RemindersResponse, SupervisedNode, TopRequest, TopResponse,
+        TreeResponse,
+    },
+    cluster::v1::{
+        NodeRemindersRequest, NodeTopRequest, ReportRequest,
+        supervision_client::SupervisionClient,
+        supervision_server::{Supervision, SupervisionServer},
+    },
+    id::NodeId,
+    shard::Key,
+};
+use tokio::{
+    sync::watch,
+    time::{sleep, timeout},
+};
+use tonic::{Code, Request, Response, Status, transport::Channel};
+
+use super::view::{Facts, View};
+use crate::call::CallError;
+
+/// How long a node may take to answer.
+const TIMEOUT: Duration = Duration::from_secs(2);
+/// The most keys or reminders in an answer.
+const MAX_LISTED: usize = 1000;
+
+/// Returns the service by which other nodes ask for this node's part.
+pub(crate) fn server(facts: Arc<Facts>, cluster: watch::Receiver<String>) -> SupervisionServer<impl Supervision> {
+    SupervisionServer::new(Reporter { facts, cluster })
+}
+
+struct Reporter {
+    facts: Arc<Facts>,
+    cluster: watch::Receiver<String>,
+}
+
+impl Reporter {
+    fn facts(&self, cluster: &str) -> Result<&Facts, CallError> {
+        if cluster == *self.cluster.borrow() { Ok(&self.facts) } else { Err(CallError::OtherCluster) }
+    }
+}
+
+#[tonic::async_trait]
+impl Supervision for Reporter {
+    async fn report(&self, request: Request<ReportRequest>) -> Result<Response<SupervisedNode>, Status> {
+        Ok(Response::new(own_tree(self.facts(&request.get_ref().cluster)?)))
+    }
+
+    async fn top(&self, request: Request<NodeTopRequest>) -> Result<Response<TopResponse>, Status> {
+        let NodeTopRequest { cluster, request } = request.into_inner();
+        Ok(Response::new(own_top(self.facts(&cluster)?, &request.unwrap_or_default()).await))
+    }
+
+    async fn reminders(&self, request: Request<NodeRemindersRequest>) -> Result<Response<RemindersResponse>, Status> {
+        let NodeRemindersRequest { cluster, request } = request.into_inner();
+        Ok(Response::new(own_reminders(self.facts(&cluster)?, &request.unwrap_or_default())))
+    }
+}
+
+/// Asks all other nodes at once, while `own` makes this node's answer. `ask` gets a client and the cluster's id. A node
+/// that does not answer within `patience` is listed with the reason.
+async fn ask_all<T, F: Future<Output = Result<Response<T>, Status>>>(
+    view: &View,
+    patience: Duration,
+    own: impl Future<Output = T>,
+    ask: impl Fn(SupervisionClient<Channel>, String) -> F,
+) -> BTreeMap<NodeId, Result<T, String>> {
+    let (state, members) = (Arc::clone(&view.log.state().borrow()), Arc::clone(&view.members.borrow()));
+    let mut asked = Vec::new();
+    for (name, member) in members.iter().filter(|(name, _)| **name != view.me && state.incarnation(name).is_some()) {
+        let answer = member
+            .alive
+            .then(|| ask(SupervisionClient::new(view.log.channel(member.address, name)), state.cluster.clone()));
+        asked.push(async move {
+            let Some(answer) = answer else { return (name.clone(), Err("the node is dead".to_owned())) };
+            let answer = match timeout(patience, answer).await {
+                Ok(Ok(answer)) => Ok(answer.into_inner()),
+                Ok(Err(status)) if status.code() == Code::Unimplemented => {
+                    Err("the node's version is too old for this".to_owned())
+                }
+                Ok(Err(status)) => Err(format!("the node does not answer: {}", status.message())),
+                Err(_) => Err(format!("the node did not answer within {patience:?}")),
+            };
+            (name.clone(), answer)
+        });
+    }
+    let (others, own) = tokio::join!(join_all(asked), own);
+    others.into_iter().chain([(view.me.clone(), Ok(own))]).collect()
+}
+
+fn problems<T>(answers: &BTreeMap<NodeId, Result<T, String>>) -> Vec<String> {
+    answers.iter().filter_map(|(node, answer)| Some(format!("{node}: {}", answer.as_ref().err()?))).collect()
+}
+
+pub(super) async fn tree(facts: &Facts, view: &View) -> TreeResponse {
+    let ask =
+        |mut node: SupervisionClient<Channel>, cluster| async move { node.report(ReportRequest { cluster }).await };
+    let nodes =
+        ask_all(view, TIMEOUT, async { own_tree(facts) }, ask).await.into_iter().map(|(name, answer)| SupervisedNode {
+            name: name.to_string(),
+            ..answer.unwrap_or_else(|error| SupervisedNode { error, ..SupervisedNode::default() })
+        });
+    TreeResponse { nodes: nodes.collect() }
+}
+
+fn own_tree(facts: &Facts) -> SupervisedNode {
+    SupervisedNode { modules: facts.supervised(), ..SupervisedNode::default() }
+}
+
+pub(super) async fn top(facts: &Facts, view: &View, request: &TopRequest) -> TopResponse {
+    let ask = |mut node: SupervisionClient<Channel>, cluster| async move {
+        node.top(NodeTopRequest { cluster, request: Some(request.clone()) }).await
+    };
+    let answers = ask_all(view, TIMEOUT + window(request), own_top(facts, request), ask).await;
+    let (mut top, mut calls) =
+        (TopResponse { problems: problems(&answers), ..TopResponse::default() }, BTreeMap::new());
+    for (node, answer) in answers {
+        let TopResponse { shards, keys, .. } = answer.unwrap_or_default();
+        top.shards.extend(shards.into_iter().map(|shard| BusyShard { node: node.to_string(), ..shard }));
+        keys.into_iter().for_each(|it| *calls.entry((it.key, it.shard)).or_default() += it.calls);
+    }
+    top.keys = calls.into_iter().map(|((key, shard), calls)| BusyKey { key, shard, calls }).collect();
+    top.keys.sort_by_key(|key| Reverse(key.calls));
+    top.keys.truncate(MAX_LISTED);
+    top.shards.sort_by_key(|shard| Reverse((shard.calls, shard.bytes)));
+    top
+}
+
+fn window(request: &TopRequest) -> Duration {
+    Duration::from_millis(request.window_ms.clamp(100, 10_000).into())
+}
+
+async fn own_top(facts: &Facts, request: &TopRequest) -> TopResponse {
+    let Some(module) = facts.module(&request.module) else { return TopResponse::default() };
+    let (watch, shards) = (module.hot_keys.watch(), module.whole.leaves());
+    let before: Vec<u64> = shards.iter().map(|shard| shard.usage().calls()).collect();
+    sleep(window(request)).await;
+    let keys = watch.end().into_iter().filter_map(|(key, calls)| {
+        let shard = shards.iter().find(|shard| shard.range.contains(&key))?.name.to_string();
+        Some(BusyKey { key: key.to_string(), shard, calls })
+    });
+    let here = shards.iter().zip(before).filter_map(|(shard, before)| {
+        let usage = Some(shard.usage()).filter(|usage| usage.is_here())?;
+        let (calls, entities, bytes) = (usage.calls().saturating_sub(before), usage.entities(), usage.bytes);
+        Some(BusyShard { name: shard.name.to_string(), node: String::new(), calls, entities, bytes })
+    });
+    TopResponse { shards: here.collect(), keys: keys.collect(), problems: Vec::new() }
+}
+
+pub(super) async fn reminders(facts: &Facts, view: &View, request: &RemindersRequest) -> RemindersResponse {
+    let ask = |mut node: SupervisionClient<Channel>, cluster| async move {
+        node.reminders(NodeRemindersRequest { cluster, request: Some(request.clone()) }).await
+    };
+    let answers = ask_all(view, TIMEOUT, async { own_reminders(facts, request) }, ask).await;
+    let problems = problems(&answers);
+    RemindersResponse {
+        problems,
+        ..next_of(request, answers.into_values().flatten().map(|it| (it.reminders, it.total)))
+    }
+}
+
+fn own_reminders(facts: &Facts, request: &RemindersRequest) -> RemindersResponse {
+    let key = (!request.key.is_empty()).then(|| Key::new(&request.key));
+    let lists =
+        facts.module(&request.module).into_iter().flat_map(|module| module.whole.leaves()).filter_map(|shard| {
+            let census = shard.usage().census.clone()?;
+            let (mut next, total) = census.reminders(key.as_ref(), MAX_LISTED.min(request.limit as usize));
+            next.iter_mut().for_each(|reminder| reminder.shard = shard.name.to_string());
+            Some((next, total))
+        });
+    next_of(request, lists)
+}
+
+/// Merges lists of reminders, each with the number of all that it was taken from.
+fn next_of(request: &RemindersRequest, lists: impl Iterator<Item = (Vec<Reminder>, u64)>) -> RemindersResponse {
+    lists.fold(RemindersResponse::default(), |mut all, (next, total)| {
+        all.total += total;
+        all.reminders.extend(next);
+        all.reminders.sort_by_key(|reminder| reminder.due_ms);
+        all.reminders.truncate(MAX_LISTED.min(request.limit as usize));
+        all
+    })
+}

@@ -1,0 +1,1 @@
+../../src/routing.rs

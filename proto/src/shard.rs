@@ -1,0 +1,296 @@
+//! Keys, their hashes, and the ranges of hashes that shards own. All nodes and tools must agree on these for ever.
+//!
+//! ```text
+//! user_id = "ada" ─▶ key ─ XXH3, upper 16 bits ─▶ hash ─▶ the shard whose range has the hash
+//! ```
+
+use std::{collections::BTreeMap, fmt, str::FromStr, sync::Arc};
+
+use serde::{Deserialize, Serialize};
+use twox_hash::XxHash3_64;
+
+use crate::admin::v1::{Cluster, ClusterModule};
+
+/// The most shards of one module.
+pub const MAX_SHARDS: u16 = 1024;
+/// The most bytes of a key.
+pub const MAX_KEY: usize = 1024;
+/// The most bytes of a key that needs no allocation.
+const INLINE: usize = 22;
+
+/// A value that can be a key. A number counts as its decimal digits, and a bool as `true` or `false`. So a key keeps
+/// its shard when its field gets a wider type, and people can type each key.
+pub trait AsKey {
+    /// Calls `read` with the bytes of the key.
+    fn with_bytes<T>(&self, read: impl FnOnce(&[u8]) -> T) -> T;
+
+    /// Returns the hash that decides the key's shard: the upper 16 bits of XXH3-64 with seed 0.
+    #[inline]
+    fn key_hash(&self) -> u16 {
+        self.with_bytes(|bytes| (XxHash3_64::oneshot(bytes) >> 48) as u16)
+    }
+}
+
+macro_rules! as_key {
+    ($($type:ty),* => |$value:ident| $bytes:expr) => {$(
+        impl AsKey for $type {
+            #[inline]
+            fn with_bytes<T>(&self, read: impl FnOnce(&[u8]) -> T) -> T {
+                let $value = self;
+                read($bytes)
+            }
+        }
+    )*};
+}
+
+as_key!(str, String, Key => |text| text.as_bytes());
+as_key!([u8], Vec<u8>, prost::bytes::Bytes => |bytes| bytes);
+as_key!(i32, i64, u32, u64 => |number| itoa::Buffer::new().format(*number).as_bytes());
+as_key!(bool => |flag| if *flag { b"true" } else { b"false" });
+
+/// The key of an entity. Cheap to clone. `Display` escapes a key that is no UTF-8, so store [`Key::as_bytes`].
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct Key(Stored);
+
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
+enum Stored {
+    Inline([u8; INLINE], u8),
+    Shared(Arc<[u8]>),
+}
+
+impl Key {
+    /// Returns the key of a value.
+    #[inline]
+    pub fn new(value: &(impl AsKey + ?Sized)) -> Self {
+        value.with_bytes(|bytes| {
+            let mut inline = [0; INLINE];
+            let Some(used) = inline.get_mut(..bytes.len()) else { return Self(Stored::Shared(bytes.into())) };
+            used.copy_from_slice(bytes);
+            Self(Stored::Inline(inline, bytes.len() as u8))
+        })
+    }
+
+    /// Returns the bytes of the key.
+    #[inline]
+    #[must_use]
+    pub fn as_bytes(&self) -> &[u8] {
+        match &self.0 {
+            Stored::Inline(bytes, length) => &bytes[..usize::from(*length)],
+            Stored::Shared(bytes) => bytes,
+        }
+    }
+}
+
+impl fmt::Display for Key {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match str::from_utf8(self.as_bytes()) {
+            Ok(text) => f.write_str(text),
+            Err(_) => self.as_bytes().escape_ascii().fmt(f),
+        }
+    }
+}
+
+impl fmt::Debug for Key {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "\"{}\"", self.as_bytes().escape_ascii())
+    }
+}
+
+/// The hashes of the keys that one shard owns. Never empty. Written in hexadecimal: `1100-11ff`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(try_from = "String", into = "String")]
+pub struct HashRange {
+    first: u16,
+    last: u16,
+}
+
+impl HashRange {
+    /// The range of a module that is not sharded.
+    pub const ALL: Self = Self { first: 0, last: u16::MAX };
+
+    /// Returns the range of a single hash.
+    #[must_use]
+    pub fn of(hash: u16) -> Self {
+        Self { first: hash, last: hash }
+    }
+
+    /// Returns the lowest hash.
+    #[must_use]
+    pub fn first(self) -> u16 {
+        self.first
+    }
+
+    /// Returns the highest hash.
+    #[must_use]
+    pub fn last(self) -> u16 {
+        self.last
+    }
+
+    /// Returns the number of hashes.
+    #[inline]
+    #[must_use]
+    pub fn size(self) -> u32 {
+        u32::from(self.last - self.first) + 1
+    }
+
+    /// Returns whether a key belongs to this range.
+    pub fn contains(self, key: &(impl AsKey + ?Sized)) -> bool {
+        self.overlaps(Self::of(key.key_hash()))
+    }
+
+    /// Returns whether two ranges share a hash.
+    #[must_use]
+    pub fn overlaps(self, other: Self) -> bool {
+        self.first <= other.last && other.first <= self.last
+    }
+
+    /// Returns the smallest range that covers both ranges.
+    #[must_use]
+    pub fn join(self, other: Self) -> Self {
+        Self { first: self.first.min(other.first), last: self.last.max(other.last) }
+    }
+
+    /// Divides the range into `count` ranges, or into single hashes if it has fewer. Their sizes differ by one at most.
+    pub fn divide(self, count: u16) -> impl Iterator<Item = Self> {
+        let count = u32::from(count).min(self.size());
+        let start = move |index: u32| u32::from(self.first) + (index * self.size()).div_ceil(count);
+        (0..count).map(move |index| Self { first: start(index) as u16, last: (start(index + 1) - 1) as u16 })
+    }
+
+    /// Returns which of the `count` ranges of [`HashRange::divide`] is nearest to a hash.
+    #[inline]
+    #[must_use]
+    pub fn index_of(self, hash: u16, count: usize) -> usize {
+        (u32::from(hash.min(self.last).saturating_sub(self.first)) * count as u32 / self.size()) as usize
+    }
+}
+
+impl fmt::Display for HashRange {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:04x}-{:04x}", self.first, self.last)
+    }
+}
+
+/// A text that is no range of hashes.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("`{0}` is no range of hashes; a range reads 1100-11ff")]
+pub struct BadRange(String);
+
+impl FromStr for HashRange {
+    type Err = BadRange;
+
+    fn from_str(text: &str) -> Result<Self, BadRange> {
+        let hash = |digits| u16::from_str_radix(digits, 16).ok();
+        let range =
+            text.split_once('-').and_then(|(first, last)| Some(Self { first: hash(first)?, last: hash(last)? }));
+        range.filter(|range| range.first <= range.last).ok_or_else(|| BadRange(text.to_owned()))
+    }
+}
+
+impl TryFrom<String> for HashRange {
+    type Error = BadRange;
+
+    fn try_from(text: String) -> Result<Self, BadRange> {
+        text.parse()
+    }
+}
+
+impl From<HashRange> for String {
+    fn from(range: HashRange) -> Self {
+        range.to_string()
+    }
+}
+
+impl Cluster {
+    /// Returns all that has a place of its own: each shard, and each module without shards.
+    pub fn placed(&self) -> impl Iterator<Item = &ClusterModule> {
+        self.modules
+            .iter()
+            .flat_map(|module| if module.shards.is_empty() { std::slice::from_ref(module) } else { &module.shards })
+    }
+
+    /// Returns the module or the shard of this name.
+    #[must_use]
+    pub fn module(&self, name: &str) -> Option<&ClusterModule> {
+        self.modules.iter().chain(self.placed()).find(|module| module.name == name)
+    }
+}
+
+impl ClusterModule {
+    /// Returns the names of the shards on a node.
+    pub fn shards_on(&self, node: &str) -> impl Iterator<Item = &str> {
+        self.shards
+            .iter()
+            .filter(move |shard| shard.hosts.iter().any(|host| host.node == node))
+            .map(|shard| &*shard.name)
+    }
+
+    /// Returns the shard that owns a key. A module without shards owns all keys.
+    pub fn shard_of(&self, key: &(impl AsKey + ?Sized)) -> &Self {
+        self.shards
+            .iter()
+            .find(|shard| shard.range.parse().is_ok_and(|range: HashRange| range.contains(key)))
+            .unwrap_or(self)
+    }
+}
+
+/// Lists modules and shards for people, with runs of shards as one: `cart/0-84,90.1, orders`.
+pub fn abbreviate<'a>(names: impl IntoIterator<Item = &'a str>) -> String {
+    let mut modules: BTreeMap<&str, Vec<Vec<u32>>> = BTreeMap::new();
+    for name in names {
+        let (module, path) = name.split_once('/').map_or((name, None), |(module, path)| (module, Some(path)));
+        let numbers = path.map(|path| path.split('.').map(|number| number.parse().unwrap_or_default()).collect());
+        modules.entry(module).or_default().extend(numbers);
+    }
+    let follows = |a: &Vec<u32>, b: &Vec<u32>| {
+        a.split_last().zip(b.split_last()).is_some_and(|(a, b)| a.1 == b.1 && a.0.checked_add(1) == Some(*b.0))
+    };
+    let dotted = |path: &[u32]| path.iter().map(u32::to_string).collect::<Vec<_>>().join(".");
+    let list = modules.into_iter().map(|(module, mut paths)| {
+        paths.sort_unstable();
+        let runs = paths.chunk_by(follows).map(|run| match run {
+            [first, .., last] => format!("{}-{}", dotted(first), dotted(last)),
+            _ => dotted(&run[0]),
+        });
+        if paths.is_empty() { module.to_owned() } else { format!("{module}/{}", runs.collect::<Vec<_>>().join(",")) }
+    });
+    list.collect::<Vec<_>>().join(", ")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The values come from the reference implementation of XXH3. Other values would give stored keys other shards.
+    #[test]
+    fn hashes_never_change() {
+        assert_eq!(["ada".key_hash(), (-42_i32).key_hash(), true.key_hash()], [0x691d, 0x72a2, 0x40bb]);
+        assert_eq!(42_u32.key_hash(), "42".key_hash());
+    }
+
+    #[test]
+    fn each_hash_is_in_exactly_one_part() {
+        for (range, count) in [("0000-ffff", 256), ("0000-ffff", 1023), ("fffd-ffff", 3), ("0100-01ff", 7)] {
+            let range: HashRange = range.parse().unwrap();
+            let parts: Vec<_> = range.divide(count).collect();
+            assert_eq!(parts.iter().map(|part| part.size()).sum::<u32>(), range.size());
+            for hash in range.first..=range.last {
+                assert!(parts[range.index_of(hash, parts.len())].overlaps(HashRange::of(hash)), "{range} {hash}");
+            }
+        }
+    }
+
+    #[test]
+    fn short_and_long_keys_keep_their_bytes() {
+        for length in [0, INLINE, INLINE + 1] {
+            assert_eq!(Key::new(&vec![0_u8; length]).as_bytes().len(), length);
+        }
+        assert_eq!(size_of::<Key>(), 24);
+    }
+
+    #[test]
+    fn runs_of_shards_are_abbreviated() {
+        let names = ["orders", "cart/10", "cart/9", "cart/11.0", "cart/11.1", "cart/2"];
+        assert_eq!(abbreviate(names), "cart/2,9-10,11.0-11.1, orders");
+    }
+}

@@ -1,0 +1,219 @@
+//! Sharded modules: how calls find their shard, how shards move and split, and the entities in them.
+
+mod entities;
+mod keys;
+mod processes;
+mod reminders;
+mod splits;
+
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, atomic::Ordering::SeqCst},
+    time::Duration,
+};
+
+use futures_util::future::join_all;
+use outpost::{App, Module};
+use outpost_proto::admin::v1::{ClusterModule, DrainRequest, SplitRequest, TopRequest, TopResponse};
+use outpost_tests::{
+    cluster::{Setup, TestCluster, module, nodes},
+    keyed::{
+        Rig, Tune, counter,
+        v1::{CounterHandle, Step},
+    },
+    linear::{Deed, MOST, Operation, is_linearizable},
+    wait::{until, within},
+};
+use tokio::{sync::watch, task::JoinSet, time::Instant};
+use tonic::{Code, Status};
+
+const IN_MEMORY: Tune = |entities, _| entities;
+const STORED: Tune = |entities, rows| entities.store(rows);
+
+fn app(module: Module) -> App {
+    App::new("keyed", "1.0.0").with(module)
+}
+
+/// Returns nodes that spread their shards.
+fn balanced(count: usize) -> Setup {
+    nodes(count).voters(1).with("cluster.max_rebalancing", "2")
+}
+
+/// Starts nodes with module `counter`, and returns a handle at the first one.
+async fn start(setup: Setup, tune: Tune, register: fn(Module) -> Module) -> (TestCluster, CounterHandle, Arc<Rig>) {
+    let rig = Arc::new(Rig::default());
+    let shared = Arc::clone(&rig);
+    let cluster = setup.start(move |_| app(register(counter(&shared, tune)))).await;
+    at_rest(&cluster, "counter", |_| true).await;
+    let handle = cluster.handle("n1");
+    (cluster, handle, rig)
+}
+
+/// Waits until each node sees all shards of a module serve, and `fact` holds.
+async fn at_rest(cluster: &TestCluster, name: &str, fact: impl Fn(&ClusterModule) -> bool) -> ClusterModule {
+    let mut seen = ClusterModule::default();
+    for node in cluster.names() {
+        let look = |view: &_| {
+            module(view, name).cloned().and_then(|it| {
+                if it.state == "serving" && fact(&it) { Ok(it) } else { Err(format!("{} {:?}", it.state, shares(&it))) }
+            })
+        };
+        seen = cluster.wait_until_at(&node, "shards at rest", look).await;
+    }
+    seen
+}
+
+/// Returns the number of shards on each host.
+fn shares(module: &ClusterModule) -> Vec<usize> {
+    module.hosts.iter().map(|host| module.shards_on(&host.node).count()).collect()
+}
+
+fn add(key: &str, amount: i64) -> Step {
+    Step { key: key.to_owned(), amount, ..Step::default() }
+}
+
+async fn value(counters: &CounterHandle, key: &str) -> i64 {
+    counters.get(add(key, 0)).await.unwrap().into_inner().value
+}
+
+async fn split(cluster: &TestCluster, module: &str, into: u32) -> Result<Vec<String>, Status> {
+    let request = SplitRequest { module: module.to_owned(), into, by: String::new() };
+    Ok(cluster.any_admin().split(request).await?.into_inner().shards)
+}
+
+async fn top(cluster: &TestCluster) -> TopResponse {
+    cluster.any_admin().top(TopRequest { module: "counter".to_owned(), window_ms: 100 }).await.unwrap().into_inner()
+}
+
+#[track_caller]
+fn refused<T: std::fmt::Debug>(answer: Result<T, Status>, code: Code, part: &str) {
+    let status = answer.unwrap_err();
+    assert!(status.code() == code && status.message().contains(part), "{status}");
+}
+
+/// Callers that add to counters and read them, and note each call.
+struct Load {
+    /// The number of calls so far; `None` ends the callers.
+    calls: watch::Sender<Option<usize>>,
+    callers: JoinSet<Vec<(usize, Operation)>>,
+}
+
+impl Load {
+    /// Starts callers at some nodes. Four calls in a row have the same key, so they overlap. Each of the `keys` comes up
+    /// again and again, and is replaced before its history is too long to check.
+    fn on(cluster: &TestCluster, nodes: &[&str], keys: usize) -> Self {
+        let (calls, mut callers) = (watch::Sender::new(Some(0)), JoinSet::new());
+        for node in nodes.iter().cycle().take(6) {
+            let (counters, calls): (CounterHandle, _) = (cluster.handle(node), calls.clone());
+            callers.spawn(async move {
+                let mut history = Vec::new();
+                loop {
+                    let mut number = None;
+                    calls.send_modify(|calls| number = std::mem::replace(calls, calls.map(|it| it + 1)));
+                    let Some(number) = number else { return history };
+                    let key = number / 4 % keys + number / (keys * MOST / 2) * keys;
+                    let (sent, step) = (Instant::now(), add(&key.to_string(), 1));
+                    let (deed, answer) = match number % 4 {
+                        0 => (Deed::Get, counters.get(step).await),
+                        _ => (Deed::Add(1), counters.add(step).await),
+                    };
+                    history.push((
+                        key,
+                        Operation { deed, sent, answer: answer.ok().map(|it| (Instant::now(), it.get_ref().value)) },
+                    ));
+                }
+            });
+        }
+        Self { calls, callers }
+    }
+
+    async fn more(&self, calls: usize) {
+        let goal = self.calls.borrow().map(|now| now + calls);
+        within("more calls", self.calls.subscribe().wait_for(|now| *now >= goal)).await.unwrap();
+    }
+
+    /// Reads each key once more, and checks that its history is linearizable. Returns the number of failed calls.
+    async fn check(self, counters: &CounterHandle) -> usize {
+        self.calls.send_replace(None);
+        let mut histories: BTreeMap<usize, Vec<Operation>> = BTreeMap::new();
+        for (key, operation) in self.callers.join_all().await.into_iter().flatten() {
+            histories.entry(key).or_default().push(operation);
+        }
+        for (key, history) in &mut histories {
+            let (sent, last) = (Instant::now(), value(counters, &key.to_string()).await);
+            history.push(Operation { deed: Deed::Get, sent, answer: Some((Instant::now(), last)) });
+            assert!(is_linearizable(history), "key {key}: {history:#?}");
+        }
+        histories.values().flatten().filter(|operation| operation.answer.is_none()).count()
+    }
+}
+
+async fn drain(cluster: &TestCluster, node: &str) {
+    cluster.any_admin().drain(DrainRequest { node: node.to_owned(), ..DrainRequest::default() }).await.unwrap();
+    at_rest(cluster, "counter", |it| it.shards_on(node).count() == 0).await;
+}
+
+/// INV-2, INV-3 and INV-6 for shards.
+#[tokio::test(flavor = "multi_thread")]
+async fn new_node_gets_its_share_and_drained_node_gives_all_in_few_entries() {
+    let (mut cluster, counters, _) = start(balanced(1), IN_MEMORY, Module::sharded).await;
+    assert!(cluster.view_at("n1").await.index < 20, "256 shards take a few entries");
+    let load = Load::on(&cluster, &["n1"], 300);
+    load.more(1200).await;
+    cluster.add("n2").await;
+    at_rest(&cluster, "counter", |it| shares(it).len() == 2 && shares(it)[1] >= 100).await;
+    drain(&cluster, "n1").await;
+    assert_eq!(load.check(&counters).await, 0);
+    let entries = cluster.view_at("n1").await.index;
+    assert!(entries < 256, "{entries} entries for 256 moves of three steps");
+}
+
+/// INV-8, and INV-1 to INV-3 for shards.
+#[tokio::test(flavor = "multi_thread")]
+async fn thousands_of_keys_are_linearizable_through_moves_splits_and_a_crash() {
+    let few_in_memory: Tune = |entities, rows| entities.store(rows).memory(20_000);
+    let setup = nodes(3).voters(1).with("cluster.lease", "2s");
+    let (mut cluster, counters, _) = start(setup, few_in_memory, |it| it.shards(8).durable()).await;
+    let load = Load::on(&cluster, &["n1", "n2"], 2000);
+    for (shard, node) in [("counter/0", "n2"), ("counter", "n3"), ("counter/1", "n1"), ("counter/2", "n2")] {
+        load.more(2000).await;
+        cluster.gather(shard, node).await;
+    }
+    split(&cluster, "counter/3", 3).await.unwrap();
+    load.more(500).await;
+    cluster.begin_move("counter/4", "n1").await.unwrap();
+    cluster.kill("n3");
+    load.more(1000).await;
+    let failed = load.check(&counters).await;
+    assert!(failed <= 12, "{failed} calls have failed, far more than were under way in the crash");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn top_names_the_busiest_key_and_its_shard() {
+    let (cluster, counters, _) = start(balanced(2), IN_MEMORY, |it| it.shards(4)).await;
+    let shard = at_rest(&cluster, "counter", |_| true).await.shard_of("ada").name.clone();
+    let calls = async {
+        for other in 0.. {
+            join_all(["ada", "ada", &format!("{other}")].map(|key| counters.add(add(key, 1)))).await;
+        }
+    };
+    let busiest = until("calls in a window", async || {
+        Some(top(&cluster).await).filter(|it| it.keys.len() > 3).ok_or_else(String::new)
+    });
+    let top = tokio::select! { top = busiest => top, () = calls => unreachable!() };
+    assert_eq!([&top.keys[0].key, &top.keys[0].shard, &top.shards[0].name], ["ada", &shard, &shard]);
+}
+
+/// INV-9 for shards.
+#[tokio::test]
+async fn shard_restarts_alone_with_its_entities() {
+    let (cluster, counters, _) = start(nodes(1), IN_MEMORY, |it| it.shards(4)).await;
+    let failing = counters.add(add("ada", 7)).await.unwrap().into_inner().shard;
+    let restarted = until("a restart", async || {
+        counters.add(Step { panics: true, ..add("ada", 0) }).await.unwrap_err();
+        let view = cluster.view_at("n1").await;
+        let restarted: Vec<_> = view.placed().filter(|shard| shard.epoch > 1).map(|shard| shard.name.clone()).collect();
+        if restarted.is_empty() { Err(String::new()) } else { Ok(restarted) }
+    });
+    assert_eq!((restarted.await, value(&counters, "ada").await), (vec![failing], 7));
+}

@@ -1,0 +1,165 @@
+//! The life of an entity: turns, circles, its store, and its end.
+
+use std::pin::pin;
+
+use futures_util::FutureExt as _;
+
+use super::*;
+
+fn waiting(step: Step) -> Step {
+    Step { waits: true, ..step }
+}
+
+fn calling(key: &str, next: Step) -> Step {
+    Step { then: Some(Box::new(next)), ..add(key, 1) }
+}
+
+async fn in_memory(cluster: &TestCluster, count: u64) {
+    until("a number of entities in memory", async || {
+        let now: u64 = top(cluster).await.shards.iter().map(|shard| shard.entities).sum();
+        if now == count { Ok(()) } else { Err(now.to_string()) }
+    })
+    .await;
+}
+
+/// INV-8.
+#[tokio::test]
+async fn reads_run_together_and_a_write_runs_alone() {
+    let (_cluster, counters, rig) = start(nodes(1), IN_MEMORY, |it| it).await;
+    rig.calls.shut(true);
+    let read = || counters.get(waiting(add("ada", 0))).boxed();
+    let mut calls = pin!(join_all([read(), read(), counters.add(waiting(add("ada", 1))).boxed(), read()]));
+    assert!(calls.as_mut().now_or_never().is_none());
+    assert_eq!(rig.calls.arrivals(), 2, "the third read waits behind the write");
+    counters.add(add("bob", 1)).await.unwrap();
+    rig.calls.shut(false);
+    assert_eq!(calls.await.into_iter().map(|answer| answer.unwrap().get_ref().value).collect::<Vec<_>>(), [0, 0, 0, 1]);
+}
+
+#[tokio::test]
+async fn circle_is_refused_at_once_over_nodes_and_threads() {
+    let patient: Tune = |entities, _| entities.max_wait(Duration::from_secs(3600));
+    let (cluster, counters, _) = start(balanced(2), patient, |it| it.shards(2)).await;
+    at_rest(&cluster, "counter", |it| shares(it) == [1, 1]).await;
+    for budget in ["", "[module.counter]\nthreads = 1"] {
+        cluster.apply(budget).await.unwrap();
+        for other in ["bob", "eve", "ian", "joe", "kim", "lee"] {
+            let circle = format!(r#"keyed.v1.Counter "ada" -> keyed.v1.Counter "{other}" -> keyed.v1.Counter "ada""#);
+            let step = calling("ada", calling(other, add("ada", 1)));
+            refused(within("a refusal", counters.add(step.clone())).await, Code::FailedPrecondition, &circle);
+            refused(within("a refusal", counters.add_once(step)).await, Code::FailedPrecondition, &circle);
+            counters.add(calling("ada", calling(other, add("zoe", 1)))).await.unwrap();
+        }
+    }
+    assert_eq!(value(&counters, "ada").await, 12);
+}
+
+#[tokio::test]
+async fn calls_that_hold_what_the_other_needs_end_without_a_deadline() {
+    let (_cluster, counters, rig) = start(nodes(1), |it, _| it.max_wait(Duration::from_millis(50)), |it| it).await;
+    rig.calls.shut(true);
+    let first = counters.add(waiting(calling("ada", add("bob", 1))));
+    let second = counters.add(calling("eve", waiting(calling("bob", add("ada", 1)))));
+    let (first, second, ()) = tokio::join!(first, second, rig.calls.reached(2).map(|()| rig.calls.shut(false)));
+    match first {
+        Ok(_) => refused(second, Code::Aborted, r#""ada" is busy: a call of Add holds it"#),
+        Err(_) => refused(first, Code::Aborted, r#""bob" is busy: a call of Add from keyed.v1.Counter "eve" holds it"#),
+    }
+}
+
+#[tokio::test]
+async fn least_recently_used_go_to_the_store_and_one_in_use_stays() {
+    let (_cluster, counters, rig) = start(nodes(1), |it, rows| it.store(rows).memory(4000), |it| it).await;
+    rig.calls.shut(true);
+    let mut busy = pin!(counters.add(waiting(add("busy", 1))));
+    assert!(busy.as_mut().now_or_never().is_none());
+    for key in 0..100 {
+        counters.add(add(&key.to_string(), key)).await.unwrap();
+        counters.add(add("hot", 1)).await.unwrap();
+    }
+    assert_eq!(
+        [rig.stored("1"), rig.stored("70"), rig.stored("99"), rig.stored("hot")],
+        [Some(1), Some(70), None, None]
+    );
+    rig.calls.shut(false);
+    busy.await.unwrap();
+    assert_eq!((value(&counters, "busy").await, value(&counters, "1").await), (1, 1));
+}
+
+/// INV-11 for entities.
+#[tokio::test]
+async fn full_shard_refuses_new_keys_and_drops_nothing() {
+    let tunes: [Tune; 2] = [|it, _| it.memory(4000), |it, rows| it.store(rows).memory(4000)];
+    for tune in tunes {
+        let (_cluster, counters, rig) = start(nodes(1), tune, |it| it).await;
+        rig.is_broken.store(true, SeqCst);
+        for stranger in 100..200 {
+            assert_eq!(value(&counters, &stranger.to_string()).await, 0, "a read leaves nothing behind");
+        }
+        let mut kept = 0;
+        while kept < 30 && counters.add(add(&kept.to_string(), 1)).await.is_ok() {
+            kept += 1;
+        }
+        refused(counters.add(add("ada", 1)).await, Code::ResourceExhausted, "`Entities::memory`");
+        for key in 0..kept {
+            assert_eq!(
+                counters.add(Step { deletes: true, ..add(&key.to_string(), 0) }).await.unwrap().get_ref().value,
+                1
+            );
+        }
+        rig.is_broken.store(false, SeqCst);
+        counters.add(add("ada", 1)).await.unwrap();
+    }
+}
+
+#[tokio::test]
+async fn idle_entity_ends() {
+    const SOON: Duration = Duration::from_millis(40);
+    let cases: [(Tune, i64); 2] = [(|it, rows| it.store(rows).idle(SOON), 3), (|it, _| it.idle(SOON), 0)];
+    for (tune, left) in cases {
+        let (cluster, counters, _) = start(nodes(1), tune, |it| it).await;
+        counters.add(add("ada", 3)).await.unwrap();
+        in_memory(&cluster, 0).await;
+        assert_eq!(value(&counters, "ada").await, left);
+    }
+}
+
+#[tokio::test]
+async fn durable_entity_shows_only_what_its_store_has() {
+    let (_cluster, counters, rig) = start(nodes(1), STORED, Module::durable).await;
+    counters.add(add("ada", 1)).await.unwrap();
+    assert_eq!(rig.stored("ada"), Some(1));
+    counters.add(Step { panics: true, ..add("ada", 10) }).await.unwrap_err();
+    rig.is_broken.store(true, SeqCst);
+    refused(counters.add(add("ada", 100)).await, Code::Unavailable, "failed to save");
+    rig.is_broken.store(false, SeqCst);
+    assert_eq!(value(&counters, "ada").await, 1);
+
+    // The caller goes away during the save. The next call must wait for that save.
+    rig.saves.shut(true);
+    tokio::select! { _ = counters.add(add("ada", 1000)) => unreachable!(), () = rig.saves.reached(3) => {} }
+    let mut next = pin!(value(&counters, "ada"));
+    assert_eq!(next.as_mut().now_or_never(), None);
+    rig.saves.shut(false);
+    assert_eq!(next.await, 1001);
+    counters.add(Step { deletes: true, ..add("ada", 0) }).await.unwrap();
+    assert_eq!(rig.stored("ada"), None);
+}
+
+#[tokio::test]
+async fn entities_load_lazily_after_a_crash_and_few_at_once() {
+    let (mut cluster, counters, rig) =
+        start(nodes(1), |it, rows| it.store(rows).max_loads(3), |it| it.shards(8).durable()).await;
+    let keys: Vec<String> = (0..20).map(|key| key.to_string()).collect();
+    join_all(keys.iter().map(|key| counters.add(add(key, 1)))).await;
+    cluster.kill("n1");
+    cluster.restart("n1").await;
+    at_rest(&cluster, "counter", |_| true).await;
+    assert_eq!(rig.loads.arrivals(), 20);
+    rig.loads.shut(true);
+    let counters = cluster.handle("n1");
+    let mut values = pin!(join_all(keys.iter().map(|key| value(&counters, key))));
+    assert_eq!((values.as_mut().now_or_never(), rig.loads.arrivals()), (None, 23));
+    rig.loads.shut(false);
+    assert_eq!(values.await, [1; 20]);
+}

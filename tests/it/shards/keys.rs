@@ -1,0 +1,130 @@
+//! How a call finds its shard.
+
+use futures_util::{TryStreamExt as _, stream};
+use outpost_tests::{
+    keyed::{
+        v1::{Guest, Owner, VisitsHandle, counter_client::CounterClient, visits_client::VisitsClient},
+        visits,
+    },
+    store::{
+        Whole, store,
+        v1::{AddRequest, StoreHandle},
+        with_keys,
+    },
+};
+use tonic::codec::CompressionEncoding::{Gzip, Zstd};
+
+use super::*;
+
+fn guest(id: i64, luggage: usize) -> Guest {
+    Guest { owner: Some(Owner { id }), luggage: vec![7; luggage] }
+}
+
+async fn two_nodes() -> (TestCluster, ClusterModule) {
+    let cluster = balanced(2).start(|_| app(visits().shards(4))).await;
+    let placed = at_rest(&cluster, "visits", |it| shares(it) == [2, 2]).await;
+    (cluster, placed)
+}
+
+/// INV-5 for shards.
+#[tokio::test]
+async fn every_path_finds_the_same_shard() {
+    let (cluster, placed) = two_nodes().await;
+    for id in [0, -1, 5, 77, i64::MIN] {
+        let mut answers = Vec::new();
+        for node in ["n1", "n2"] {
+            let (handle, mut client) = (cluster.handle::<VisitsHandle>(node), VisitsClient::new(cluster.client(node)));
+            answers.push(handle.visit(guest(id, 0)).await);
+            answers.push(handle.upload(stream::iter([guest(id, 0)])).await);
+            answers.push(VisitsClient::new(cluster.node(node).channel()).visit(guest(id, 0)).await);
+            answers.push(client.visit(guest(id, 0)).await);
+            answers.push(client.visit(guest(id, 200_000)).await);
+            answers.push(client.clone().send_compressed(Gzip).visit(guest(id, 1000)).await);
+            answers.push(client.send_compressed(Zstd).upload(stream::iter([guest(id, 1000)])).await);
+            let followed = handle.follow(Owner { id }).await.unwrap().into_inner().message().await;
+            assert_eq!(followed.unwrap().unwrap().value, answers.len() as i64);
+        }
+        for (count, answer) in (1..).zip(answers) {
+            let answer = answer.unwrap().into_inner();
+            assert_eq!((answer.value, &answer.shard), (count, &placed.shard_of(&id).name));
+        }
+    }
+    let upload =
+        VisitsClient::new(cluster.client("n2")).upload(stream::iter((100..150).map(|id| guest(id, 9000)))).await;
+    assert_eq!(upload.unwrap().get_ref().value, 50, "the first message decides, and none is lost");
+}
+
+#[tokio::test]
+async fn any_stays_on_the_node_and_each_hears_all_shards_once() {
+    let (cluster, placed) = two_nodes().await;
+    let handle: VisitsHandle = cluster.handle("n2");
+    for id in 1..=40 {
+        handle.visit(guest(id, 0)).await.unwrap();
+        let near = handle.ping(Owner::default()).await.unwrap().into_inner().shard;
+        assert!(placed.shards_on("n2").any(|shard| shard == near));
+    }
+    split(&cluster, "visits/1", 3).await.unwrap();
+    for node in ["n1", "n2"] {
+        let client = VisitsClient::new(cluster.client(node)).send_compressed(Gzip);
+        let list = async |id| {
+            client.clone().list(Owner { id }).await?.into_inner().map_ok(|it| it.id).try_collect::<Vec<_>>().await
+        };
+        let mut owners = list(0).await.unwrap();
+        owners.sort_unstable();
+        assert_eq!(owners, (1..=40).collect::<Vec<_>>());
+        refused(list(3).await, Code::DataLoss, "a page is missing");
+    }
+    at_rest(&cluster, "visits", |it| shares(it).iter().sum::<usize>() == 6).await;
+    cluster.gather("visits", "n1").await;
+    handle.ping(Owner::default()).await.unwrap();
+}
+
+#[tokio::test]
+async fn bad_key_is_refused_with_its_field() {
+    let program = |_: &str| app(visits().shards(2)).with(counter(&Arc::default(), IN_MEMORY).shards(2));
+    let cluster = balanced(1).with("ingress.max_message_size", "64KiB").start(program).await;
+    let (mut client, invalid) = (VisitsClient::new(cluster.client("n1")), Code::InvalidArgument);
+    refused(cluster.handle::<VisitsHandle>("n1").visit(Guest::default()).await, invalid, "`owner.id` is missing");
+    refused(client.visit(Guest::default()).await, invalid, "`owner.id` is missing");
+    refused(client.upload(stream::empty()).await, invalid, "`owner.id` is missing: the call has no message");
+    refused(client.send_compressed(Gzip).visit(guest(1, 70_000)).await, Code::OutOfRange, "max_message_size");
+    for (key, problem) in [(String::new(), "`key` is empty"), ("k".repeat(1025), "`key` is longer")] {
+        refused(cluster.handle::<CounterHandle>("n1").add(add(&key, 1)).await, invalid, problem);
+        refused(CounterClient::new(cluster.client("n1")).add(add(&key, 1)).await, invalid, problem);
+    }
+}
+
+#[tokio::test]
+async fn registration_shards_a_service_and_other_keys_are_refused() {
+    let program = |node: &str| {
+        let plain = store::<Whole>(node);
+        app(match node {
+            "other-key" => with_keys(plain).method_keyed_by("Put", "value"),
+            "no-shards" => plain,
+            "no-key" => plain.sharded(),
+            "no-field" => plain.keyed_by("key"),
+            "no-method" => with_keys(plain).any_shard("list"),
+            "no-stream" => with_keys(plain).each_shard("List"),
+            "n1" => with_keys(plain).shards(4),
+            _ => with_keys(plain).shards(9),
+        })
+    };
+    let mut cluster = balanced(1).start(program).await;
+    cluster.add("n2").await;
+    at_rest(&cluster, "store", |it| shares(it) == [2, 2]).await;
+    for (before, node) in (0..).zip(["n1", "n2"]) {
+        let added = cluster.handle::<StoreHandle>(node).add(AddRequest { key: "ada".into(), by: 1 }).await;
+        assert_eq!(added.unwrap().get_ref().value, before);
+    }
+    for (node, problem) in [
+        ("other-key", "the key of /store.v1.Store/Put is `key` (field 1, string), and this version has `value`"),
+        ("no-shards", "this version does not register it so"),
+        ("no-key", "/store.v1.Store/Append has no key; write `option (outpost.v1.key)"),
+        ("no-field", "has the fields [id, take_ms]"),
+        ("no-method", "no method `list`"),
+        ("no-stream", "must take one request, and return a stream"),
+    ] {
+        let error = cluster.try_add(node).await.unwrap_err().to_string();
+        assert!(error.contains(problem), "{error}");
+    }
+}

@@ -1,0 +1,104 @@
+//! Shards in real processes: a frozen owner, and an earlier version of the program.
+
+use outpost_tests::{
+    processes::{Fleet, START},
+    store::v1::{AddRequest, GetRequest, store_client::StoreClient},
+};
+use tokio_util::sync::CancellationToken;
+
+use super::*;
+
+const PROGRAM: &str = env!("CARGO_BIN_EXE_node");
+const KEYS: usize = 40;
+
+/// Starts three nodes with a store that this version registers as sharded.
+async fn fleet(program: &str) -> Fleet {
+    let mut fleet = Fleet::of(program, 3, &["cluster.lease=2s"]);
+    for index in 0..3 {
+        fleet.node_mut(index).wrapper.extend(["env", "TEST_APP=whole", "TEST_SHARDED=1"].map(str::to_owned));
+    }
+    fleet.start_all().await;
+    fleet
+}
+
+/// Adds to all keys at a node while `change` runs. Each answer must show all `rounds` before it.
+async fn under_load(fleet: &mut Fleet, at: usize, rounds: &mut i64, change: impl AsyncFnOnce(&mut Fleet)) {
+    let (client, done) = (StoreClient::new(fleet.node(at).channel()), CancellationToken::new());
+    let load = async {
+        while !done.is_cancelled() {
+            let add = async |key: usize| {
+                client.clone().add(AddRequest { key: key.to_string(), by: 1 }).await.unwrap().get_ref().value
+            };
+            assert_eq!(join_all((0..KEYS).map(add)).await, [*rounds; KEYS]);
+            *rounds += 1;
+        }
+    };
+    tokio::join!(load, async {
+        change(fleet).await;
+        done.cancel();
+    });
+}
+
+/// INV-1 and INV-11 for shards.
+#[tokio::test]
+#[ignore = "slow"]
+async fn frozen_owner_loses_only_its_shards_and_never_answers_for_them() {
+    let (mut fleet, mut rounds) = (fleet(PROGRAM).await, 0);
+    under_load(&mut fleet, 0, &mut rounds, async |fleet| drop(fleet.settled(0, 3, START).await)).await;
+    let (before, frozen) = (fleet.settled(0, 3, START).await.modules.remove(0), fleet.node(2).name.clone());
+    fleet.freeze(2);
+    let is_taken =
+        |it: &ClusterModule| it.state == "serving" && it.shards_on(&frozen).count() == 0 && it.lost.is_some();
+    fleet.until(0, "the take-over", START, |view| is_taken(&view.modules[0])).await;
+    let client = StoreClient::new(fleet.node(2).channel());
+    let read = async |key: usize| {
+        let key = key.to_string();
+        let expected = if before.shard_of(&key).hosts[0].node == frozen { 0 } else { rounds };
+        assert_eq!(client.clone().get(GetRequest { key }).await.unwrap().get_ref().value, expected);
+    };
+    tokio::join!(join_all((0..KEYS).map(read)), async { fleet.thaw(2) });
+}
+
+mod upgrade {
+    use super::*;
+
+    async fn replace(fleet: &mut Fleet, index: usize, program: &str) {
+        fleet.terminate(index);
+        assert!(fleet.ended(index, START).await.success());
+        fleet.node_mut(index).program = Some(program.into());
+        fleet.start(index);
+        for at in 0..3 {
+            fleet.settled(at, 3, START).await;
+        }
+    }
+
+    async fn split(fleet: &Fleet) -> Result<(), Status> {
+        fleet.admin(0).split(SplitRequest { module: "store".to_owned(), ..SplitRequest::default() }).await.map(drop)
+    }
+
+    #[tokio::test]
+    #[ignore = "needs an earlier version"]
+    #[expect(clippy::print_stdout, reason = "the figure is for people")]
+    async fn module_stays_whole_through_upgrade_and_rollback_and_splits_afterwards() {
+        let before = std::env::var("TEST_OLDER").expect("tests/upgrade.sh sets it");
+        let (mut fleet, mut rounds) = (fleet(&before).await, 0);
+        for program in [PROGRAM, &before, PROGRAM] {
+            for index in 0..3 {
+                under_load(&mut fleet, (index + 1) % 3, &mut rounds, async |fleet| {
+                    replace(fleet, index, program).await
+                })
+                .await;
+                if program == PROGRAM && index < 2 {
+                    refused(split(&fleet).await, Code::FailedPrecondition, "upgrade the node first");
+                }
+            }
+        }
+        let split_and_restart = async |fleet: &mut Fleet| {
+            split(fleet).await.unwrap();
+            fleet.until(0, "shards on all nodes", START, |view| view.modules[0].hosts.len() == 3).await;
+            replace(fleet, 0, PROGRAM).await;
+        };
+        under_load(&mut fleet, 1, &mut rounds, split_and_restart).await;
+        println!("{} calls, 0 failed", rounds * KEYS as i64);
+    }
+}

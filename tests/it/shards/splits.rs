@@ -1,0 +1,68 @@
+//! A split loses nothing, whether it ends, is given up, or meets a crash.
+
+use super::*;
+
+#[tokio::test(flavor = "multi_thread")]
+async fn whole_module_and_its_shard_split_under_load() {
+    let setup = nodes(2).voters(1);
+    let (cluster, counters, _) = start(setup, IN_MEMORY, |it| it.shards(1)).await;
+    let once = async || {
+        let mut request = tonic::Request::new(add("ada", 5));
+        request.metadata_mut().insert("outpost-call-id", "first".parse().unwrap());
+        counters.add_once(request).await.unwrap().into_inner().value
+    };
+    once().await;
+    let load = Load::on(&cluster, &["n1", "n2"], 50);
+    for (parent, into, first) in
+        [("counter", 5, "counter/0"), ("counter/2", 0, "counter/2.0"), ("counter/2.1", 3, "counter/2.1.0")]
+    {
+        load.more(300).await;
+        assert_eq!(split(&cluster, parent, into).await.unwrap()[0], first);
+        at_rest(&cluster, first, |_| true).await;
+        cluster.gather(first, "n2").await;
+    }
+    assert_eq!(load.check(&counters).await, 0);
+    assert_eq!((once().await, value(&counters, "ada").await), (0, 5), "kept answers follow their keys");
+    refused(split(&cluster, "counter", 2).await, Code::FailedPrecondition, "split already");
+    refused(split(&cluster, "counter/2", 2).await, Code::NotFound, "counter/0-1,2.0,2.1.0-2.1.2,3-4");
+    refused(split(&cluster, "counter/0", 1020).await, Code::FailedPrecondition, "room for 1017");
+}
+
+#[tokio::test]
+async fn split_is_given_up_if_a_new_shard_does_not_start() {
+    let (cluster, counters, rig) = start(nodes(1), IN_MEMORY, |it| it.shards(1)).await;
+    join_all((0..20).map(|key| counters.add(add(&key.to_string(), 3)))).await;
+    rig.refuses_to_start.store(true, SeqCst);
+    refused(split(&cluster, "counter", 4).await, Code::FailedPrecondition, "no licence");
+    counters.add(add("7", 1)).await.unwrap();
+    rig.refuses_to_start.store(false, SeqCst);
+    split(&cluster, "counter", 4).await.unwrap();
+    assert_eq!(value(&counters, "7").await, 4);
+    assert_eq!(top(&cluster).await.shards.iter().map(|shard| shard.entities).sum::<u64>(), 20, "no key is there twice");
+}
+
+/// INV-11 for shards.
+#[tokio::test]
+async fn shard_without_a_checkpoint_restores_its_part_of_its_parents() {
+    let folder = tempfile::tempdir().unwrap();
+    let setup = nodes(1).with("checkpoints.url", &format!("file://{}", folder.path().display()));
+    let (mut cluster, counters, _) =
+        start(setup, IN_MEMORY, |it| it.shards(1).checkpointed(Duration::from_secs(60))).await;
+    join_all((0..20).map(|key| counters.add(add(&key.to_string(), 3)))).await;
+    cluster.stop("n1").await;
+    cluster.restart("n1").await;
+    at_rest(&cluster, "counter", |_| true).await;
+    let root = folder.path().join(cluster.view_at("n1").await.id);
+    // A file in the place of its folder keeps a shard from writing checkpoints.
+    std::fs::write(root.join("counter.1"), "").unwrap();
+    split(&cluster, "counter", 2).await.unwrap();
+    cluster.kill("n1");
+    std::fs::remove_file(root.join("counter.1")).unwrap();
+    cluster.restart("n1").await;
+    let lost = at_rest(&cluster, "counter", |it| it.lost.is_some()).await.lost.unwrap().text;
+    assert!(lost.contains("counter/0-1") && lost.contains("from a checkpoint"), "{lost}");
+    for key in 0..20 {
+        assert_eq!(value(&cluster.handle("n1"), &key.to_string()).await, 3);
+    }
+    assert_eq!(top(&cluster).await.shards.iter().map(|shard| shard.entities).sum::<u64>(), 20);
+}
