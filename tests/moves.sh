@@ -34,6 +34,11 @@ client=$!
 processes+=("$client")
 waits_for "$folder/client.log" '^calling' "the client"
 
+# The client in JavaScript runs where NODE_PATH has its packages.
+if [ -n "${NODE_PATH:-}" ] && [ -d "$NODE_PATH/@grpc" ]; then
+  node "$clients/../node/carts.js" "127.0.0.1:$((base + 1))" "127.0.0.1:$((base + 2))" "127.0.0.1:$((base + 3))"
+fi
+
 modules=(checkout support cart payment shipping orders)
 for move in $(seq "${2:-30}"); do
   # Each round goes to the next node.
