@@ -9,7 +9,7 @@ use tonic::{Request, Response, Status, service::Interceptor};
 use crate::{
     book,
     machine::turn,
-    pulse,
+    pulse, shards,
     state::{self, LEDGER, PAD, SHELF},
     v1::{
         Appended, Entry, RegisterHandle,
@@ -142,6 +142,7 @@ pub fn app(data_dir: &Path) -> App {
     ];
     modules
         .into_iter()
+        .chain(shards::modules())
         .fold(App::new("register", "1.0.0"), |app, it| app.with(it.restart(2, Duration::from_millis(500))))
 }
 

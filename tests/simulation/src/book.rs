@@ -14,6 +14,7 @@ use crate::{
     answers::Answers,
     machine::turn,
     paths::{Hops, Paths},
+    shards::has_keys,
     state::Lists,
 };
 
@@ -346,6 +347,18 @@ pub fn applied(node: &str, placement: &Placement) {
 #[must_use]
 pub fn truth(module: &str) -> Option<Record> {
     BOOK.with_borrow(|book| book.truth.get(module).cloned())
+}
+
+/// Returns the modules and shards with keys: those that exist now, and the number of those that were split.
+#[must_use]
+pub fn shards() -> (Vec<String>, u64) {
+    BOOK.with_borrow(|book| {
+        let is_split =
+            |name: &String| ["/0", ".0"].iter().any(|first| book.truth.contains_key(&format!("{name}{first}")));
+        let (split, present): (Vec<_>, _) =
+            book.truth.keys().filter(|name| has_keys(name)).cloned().partition(is_split);
+        (present, split.len() as u64)
+    })
 }
 
 /// The sums; finds out what is lost.

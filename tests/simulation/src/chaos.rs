@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, net::IpAddr, time::Duration};
 
-use rand::{RngExt as _, rngs::StdRng};
+use rand::{RngExt as _, rngs::StdRng, seq::IndexedRandom as _};
 use serde::{Deserialize, Serialize};
 
 use crate::{
@@ -10,8 +10,12 @@ use crate::{
     book,
     network::{Link, MS, Quality, Shared},
     pulse,
+    shards::has_keys,
     site::{Site, Standing},
 };
+
+/// The number of shards at which the operator stops splitting.
+const MOST_SHARDS: usize = 10;
 
 /// A kind of fault.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -123,6 +127,8 @@ pub struct Order {
     pub module: &'static str,
     /// Where it should move to; none to give up the move that is under way.
     pub to: Option<String>,
+    /// Whether to split it instead.
+    pub splits: bool,
 }
 
 /// A step of a move, as the placement log shows it, or the source and the target do.
@@ -266,21 +272,27 @@ impl Chaos {
         }
         if now >= self.next_move {
             self.next_move = self.after(now, self.move_every_ms);
-            orders.extend(self.begin_move(now, sites));
+            let module = self.one();
+            orders.extend(self.begin_move(now, sites, module, false));
+            let (shards, _) = book::shards();
+            if let Some(shard) = shards.choose(&mut self.random) {
+                let splits = shards.len() < MOST_SHARDS && self.random.random_bool(0.5);
+                orders.extend(self.begin_move(now, sites, shard.clone().leak(), splits));
+            }
         }
         orders
     }
 
-    /// A move to ask for, and perhaps something that will happen to it.
-    fn begin_move(&mut self, now: u64, sites: &mut [Site]) -> Option<Order> {
-        let module = self.one();
+    /// Returns a move or a split to ask for. May set a trap for it.
+    fn begin_move(&mut self, now: u64, sites: &[Site], module: &'static str, splits: bool) -> Option<Order> {
         let record = book::truth(module)?;
         let (source, _) = record.owner.clone()?;
-        let others: Vec<&Site> = sites.iter().filter(|site| site.name != source).collect();
+        let others: Vec<&Site> = sites.iter().filter(|site| (site.name == source) == splits).collect();
         let target = others.get(self.random.random_range(0..others.len()))?.name.clone();
         let at = self.any_that_serves(sites)?;
-        if self.traps.is_empty() && self.random.random_bool(0.7) {
-            let step = Step::ALL[self.random.random_range(0..Step::ALL.len())];
+        let has_trap = self.traps.iter().any(|trap| has_keys(trap.module) == has_keys(module));
+        if !has_trap && self.random.random_bool(if has_keys(module) { 0.3 } else { 0.7 }) {
+            let step = if splits { Step::Begun } else { Step::ALL[self.random.random_range(0..Step::ALL.len())] };
             let victim = Victim::ALL[self.random.random_range(0..Victim::ALL.len())];
             let fault = Fault::OF_ONE[self.random.random_range(0..Fault::OF_ONE.len())];
             let trap = Trap {
@@ -306,12 +318,12 @@ impl Chaos {
                 // When the source is about to hand over, or has just done so.
                 1 | 2 => {
                     let step = [Step::HandedOver, Step::Sealed, Step::Taken][self.random.random_range(0..3)];
-                    self.traps.push(Trap { step, act: Act::GiveUp, ..trap });
+                    self.traps.push(Trap { step: if splits { Step::Begun } else { step }, act: Act::GiveUp, ..trap });
                 }
                 _ => self.traps.push(trap),
             }
         }
-        Some(Order { at, module, to: Some(target) })
+        Some(Order { at, module, to: Some(target), splits })
     }
 
     /// A node that an operator can ask.
@@ -351,7 +363,7 @@ impl Chaos {
                 }
                 Act::GiveUp => {
                     let at = self.any_that_serves(sites);
-                    orders.extend(at.map(|at| Order { at, module: trap.module, to: None }));
+                    orders.extend(at.map(|at| Order { at, module: trap.module, to: None, splits: false }));
                     continue;
                 }
             };

@@ -60,7 +60,7 @@ pub fn channel(board: &Arc<Board>, address: SocketAddr) -> Channel {
     }))
 }
 
-fn end_of(outcome: &Result<(), Status>) -> End {
+pub(crate) fn end_of(outcome: &Result<(), Status>) -> End {
     let Err(status) = outcome else { return End::Acknowledged };
     match status.metadata().get(keys::OUTCOME).and_then(|outcome| outcome.to_str().ok()) {
         Some("not-executed") => End::NotExecuted,

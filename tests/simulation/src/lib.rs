@@ -28,6 +28,7 @@ pub mod network;
 pub mod paths;
 pub mod pulse;
 pub mod run;
+pub mod shards;
 pub mod site;
 pub mod state;
 

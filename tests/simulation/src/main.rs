@@ -118,6 +118,10 @@ enum Broken {
     Crowd,
     /// They wait for as long as their callers do.
     EndlessWait,
+    /// A split divides the state while calls are inside.
+    EarlySplit,
+    /// An entity leaves memory while a call or a save uses it.
+    EarlyEviction,
 }
 
 #[derive(Debug, Clone, Copy, ValueEnum)]
@@ -143,6 +147,8 @@ impl Options {
             Broken::OldRoute => Rule::EpochsRise,
             Broken::Crowd => Rule::WaitingAreFew,
             Broken::EndlessWait => Rule::WaitingEnds,
+            Broken::EarlySplit => Rule::SplitSealsFirst,
+            Broken::EarlyEviction => Rule::EntityStaysWhileUsed,
         });
         let with = self.with.iter().map(|extra| match extra {
             Extra::Suspend => Fault::Suspend,
@@ -241,6 +247,7 @@ struct Sums {
     given_up: (u64, u64),
     moves: u64,
     take_overs: u64,
+    splits: u64,
     faults: BTreeMap<String, u64>,
     sprung: u64,
     starts: u64,
@@ -277,6 +284,7 @@ impl Sums {
         self.given_up.1 += report.given_up.1;
         self.moves += report.moves;
         self.take_overs += report.take_overs;
+        self.splits += report.splits;
         self.sprung += report.sprung;
         self.starts += report.starts;
         self.slowest_recovery_ms = self.slowest_recovery_ms.max(report.recovered_ms);
@@ -323,6 +331,7 @@ impl fmt::Display for Sums {
         writeln!(f, "processes     {} started; slowest recovery {} ms", self.starts, self.slowest_recovery_ms)?;
         let faults: u64 = self.faults.values().sum();
         let kinds: Vec<String> = self.faults.iter().map(|(kind, count)| format!("{kind} {count}")).collect();
+        writeln!(f, "splits        {}", self.splits)?;
         write!(f, "faults        {faults}, {} of them at a step of a move: {}", self.sprung, kinds.join(", "))
     }
 }

@@ -24,7 +24,7 @@ use crate::{
     machine::{Machine, Names, set_right_time},
     network::{Counts, MS, Quality, Shared},
     paths::Hops,
-    pulse,
+    pulse, shards,
     site::{Ended, Seen, Site},
 };
 
@@ -97,6 +97,8 @@ pub struct Report {
     pub moves: u64,
     /// Changes of the owner without a move.
     pub take_overs: u64,
+    /// Splits that were made.
+    pub splits: u64,
     /// Faults by kind.
     pub faults: BTreeMap<String, u64>,
     /// Faults that hit a move at a step.
@@ -176,6 +178,7 @@ impl World {
         for client in 0..clients {
             let board = Arc::clone(&self.clients.board);
             let orders = Rc::clone(&self.orders);
+            self.clients.spawn(shards::call(format!("k{client}"), Arc::clone(&board), Rc::clone(&orders)));
             self.clients.spawn(clients::call(format!("c{client}"), board, orders, pause_ms, favourite));
         }
         self.orders.borrow_mut().crowds = true;
@@ -220,9 +223,13 @@ impl World {
     fn check(&mut self) {
         let now = self.now;
         let mut admit: [Vec<usize>; SERVICES.len()] = Default::default();
+        let mut hashes: [Vec<_>; 2] = Default::default();
         for site in &mut self.sites {
             let stands = site.standing.is_some_and(|(until, _)| now < until);
             let Some(seen) = site.see() else { continue };
+            for (all, own) in hashes.iter_mut().zip(&seen.hashes).filter(|_| !stands) {
+                all.extend(own.iter().map(|(first, last)| (*first, *last, site.index + 1)));
+            }
             for (admit, admits) in admit.iter_mut().zip(seen.admits) {
                 if admits && !stands {
                     admit.push(site.index);
@@ -252,6 +259,15 @@ impl World {
                 book::violation("INV-1, I2", format!("{service} is served by {names:?} at once"));
             }
         }
+        for (service, mut ranges) in shards::SERVICES.iter().zip(hashes) {
+            ranges.sort_unstable();
+            if ranges.array_windows().any(|[(_, last, _), (first, ..)]| first <= last) {
+                book::violation(
+                    "INV-1, I2",
+                    format!("a key of {service} has two owners; ranges and nodes: {ranges:?}"),
+                );
+            }
+        }
         if let Some(panic) = PANIC.lock().unwrap_or_else(PoisonError::into_inner).take() {
             book::violation("no panic", panic);
         }
@@ -274,18 +290,23 @@ impl World {
         if differs {
             return Some(format!("nodes have applied different placements: {placements:?}"));
         }
-        for (module, service) in MODULES.into_iter().zip(SERVICES) {
-            let Some(record) = placements[0].records.get(module) else {
-                return Some(format!("`{module}` is not placed"));
-            };
-            let Some((owner, generation)) = &record.owner else { return Some(format!("nobody owns `{module}`")) };
-            if live.get(owner) != Some(generation)
-                || !record.active
-                || record.moving_to.is_some()
-                || record.from.is_some()
-            {
+        for (module, record) in &placements[0].records {
+            let is_owned = record.owner.as_ref().is_some_and(|(owner, generation)| live.get(owner) == Some(generation));
+            if !is_owned || !record.active || record.moving_to.is_some() || record.from.is_some() {
                 return Some(format!("`{module}` is not settled: {record:?}; nodes: {live:?}"));
             }
+        }
+        for service in shards::SERVICES {
+            let ranges =
+                self.sites.iter_mut().filter_map(|site| site.look(|seen| seen.admitted_hashes(service))).flatten();
+            if ranges.map(|(first, last)| (first..=last).len()).sum::<usize>() < 1 << 16 {
+                return Some(format!("some keys of {service} are not served"));
+            }
+        }
+        for (module, service) in MODULES.into_iter().zip(SERVICES) {
+            let Some((owner, _)) = placements[0].records.get(module).and_then(|record| record.owner.as_ref()) else {
+                return Some(format!("`{module}` is not placed"));
+            };
             for site in &mut self.sites {
                 let admits = site.look(|seen| seen.admits(service)) == Some(true);
                 if admits != (site.name == *owner) {
@@ -341,6 +362,7 @@ pub fn run(plan: &Plan, data: &Path) -> Report {
         waits: world.waits,
         moves,
         take_overs,
+        splits: book::shards().1,
         faults: std::mem::take(&mut chaos.counts),
         sprung: chaos.sprung,
         starts: world.starts,
@@ -454,6 +476,7 @@ fn story(
         }
     }
     book::last_check();
+    shards::last_check();
     if fine() {
         for site in &mut world.sites {
             let waiting = site.look(|seen| seen.waiting()).unwrap_or_default();

@@ -10,7 +10,7 @@ use std::{
 };
 
 use outpost::{Sources, simulation::Observer};
-use outpost_proto::admin::v1::{AbortMoveRequest, MoveRequest, admin_client::AdminClient};
+use outpost_proto::admin::v1::{AbortMoveRequest, MoveRequest, SplitRequest, admin_client::AdminClient};
 use tokio::sync::Notify;
 
 use crate::{
@@ -19,6 +19,7 @@ use crate::{
     clients,
     machine::{Machine, Names},
     network::{MS, Shared},
+    shards,
 };
 
 /// The port for clients.
@@ -47,8 +48,10 @@ pub enum Ended {
 }
 
 /// What is checked each millisecond.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Seen {
+    /// The ranges of hashes whose calls would be let in, for each service with keys.
+    pub hashes: [Vec<(u16, u16)>; 2],
     /// Whether a call of each of the services would be let in.
     pub admits: [bool; app::SERVICES.len()],
     /// The term that the node leads in.
@@ -285,7 +288,8 @@ impl Site {
             let news = (observer.index() != before).then(|| observer.placement());
             let admits = app::SERVICES.map(|service| observer.admits(service));
             let leads_in = observer.leads().then(|| observer.term());
-            let mut seen = Seen { admits, leads_in, waiting: 0, waited: [Duration::ZERO; 2] };
+            let hashes = shards::SERVICES.map(|service| observer.admitted_hashes(service));
+            let mut seen = Seen { hashes, admits, leads_in, waiting: 0, waited: [Duration::ZERO; 2] };
             for waits in app::SERVICES.map(|service| observer.waits(service)) {
                 seen.waiting = seen.waiting.max(waits.len());
                 for (waited, starts) in waits {
@@ -315,13 +319,17 @@ impl Site {
             let mut client = AdminClient::new(clients::channel(&board, address));
             let module = order.module.to_owned();
             let asking = async {
-                match order.to {
+                if order.splits {
+                    return client.split(SplitRequest { module, into: 2, ..SplitRequest::default() }).await.map(|_| 0);
+                }
+                let changed = match order.to {
                     Some(node) => client.r#move(MoveRequest { module, node, ..MoveRequest::default() }).await,
                     None => client.abort_move(AbortMoveRequest { module, ..AbortMoveRequest::default() }).await,
-                }
+                };
+                Ok(changed?.into_inner().index)
             };
             answered(match tokio::time::timeout(Duration::from_secs(15), asking).await {
-                Ok(Ok(changed)) => Ok(changed.into_inner().index),
+                Ok(Ok(index)) => Ok(index),
                 Ok(Err(status)) => Err(status.message().to_owned()),
                 Err(_) => Err("no answer in time".to_owned()),
             });

@@ -81,6 +81,8 @@ fn simulation_detects_each_broken_rule() {
         ("old-route", SEEDS, ["I8"; 2]),
         ("crowd", SEEDS, ["I10"; 2]),
         ("endless-wait", SEEDS, ["I10"; 2]),
+        ("early-split", SEEDS, ["I3"; 2]),
+        ("early-eviction", SEEDS, ["INV-8", "I3"]),
     ];
     for (broken, seeds, noticed) in rules {
         let options: Vec<&str> = broken.split(' ').collect();

@@ -1,0 +1,232 @@
+//! Runs two modules of entities, calls them, and checks each key. An entity is a list of the calls that it has had.
+//!
+//! - `tally` lives in memory. It begins whole, and an operator splits it.
+//! - `vault` is durable, and begins with shards. Its entities soon leave memory, and have reminders.
+
+use std::{
+    cell::RefCell,
+    collections::{BTreeMap, BTreeSet},
+    rc::Rc,
+    sync::Arc,
+    time::{Duration, UNIX_EPOCH},
+};
+
+use outpost::{BoxError, Context, Entities, Entity, HashRange, Key, Module, Store, Stored};
+use tokio::time::{sleep, timeout};
+use tonic::{Request, Status};
+
+use crate::{
+    app::CALL,
+    book,
+    clients::{self, Orders},
+    machine::{Board, turn},
+    v1::{
+        KeyedEntry, Listed,
+        tally_client::TallyClient,
+        tally_server::{KeyedTally, TallyServer},
+        vault_client::VaultClient,
+        vault_server::{KeyedVault, VaultReminder, VaultServer},
+    },
+};
+
+const TALLY: &str = "tally";
+const VAULT: &str = "vault";
+/// The services of the two modules.
+pub const SERVICES: [&str; 2] = ["register.v1.Tally", "register.v1.Vault"];
+/// The number of keys. They are few, so that calls meet.
+const KEYS: u32 = 6;
+
+type List = Vec<String>;
+
+#[derive(Debug, Default)]
+struct Notes {
+    /// The store: the fence of each key, and its entity.
+    rows: BTreeMap<Key, (u64, Option<Stored<List>>)>,
+    /// The shard, the epoch and the key of each method that runs.
+    writers: BTreeSet<(String, u64, u32)>,
+    /// The answered calls of each module and key, with their epochs.
+    answered: BTreeMap<(&'static str, u32), Vec<(String, u64)>>,
+    /// The answered calls that have set a reminder.
+    promised: Vec<KeyedEntry>,
+}
+
+thread_local! {
+    static NOTES: RefCell<Notes> = RefCell::default();
+}
+
+/// Returns the two modules.
+#[must_use]
+pub fn modules() -> [Module; 2] {
+    let tally =
+        async |ctx: Context, lists: Entities<List>| Ok::<_, BoxError>(TallyServer::new(lists.serve(Shard(ctx))));
+    let vault = async |ctx: Context, lists: Entities<List>| {
+        let range = ctx.range();
+        ctx.on_activate(move |epoch| async move {
+            raise_fence(range, epoch);
+            Ok::<_, BoxError>(())
+        });
+        let lists = lists.store(Shard(ctx.clone())).idle(Duration::from_millis(80));
+        Ok::<_, BoxError>(VaultServer::new(lists.serve(Shard(ctx))))
+    };
+    [Module::new(TALLY, tally).shards(1), Module::new(VAULT, vault).durable().shards(2)]
+}
+
+/// Returns whether a name is one of the two modules, or a shard.
+#[must_use]
+pub fn has_keys(name: &str) -> bool {
+    name.starts_with(TALLY) || name.starts_with(VAULT)
+}
+
+/// A method that runs.
+struct Writer((String, u64, u32));
+
+impl Drop for Writer {
+    fn drop(&mut self) {
+        NOTES.with_borrow_mut(|notes| notes.writers.remove(&self.0));
+    }
+}
+
+struct Shard(Context);
+
+impl Shard {
+    async fn push(&self, list: &mut Entity<List>, KeyedEntry { key, id, work_ms, .. }: KeyedEntry) -> Listed {
+        let (shard, epoch) = (self.0.module().to_string(), self.0.epoch());
+        let writer = Writer((shard.clone(), epoch, key));
+        if !NOTES.with_borrow_mut(|notes| notes.writers.insert(writer.0.clone())) || !self.0.range().contains(&key) {
+            book::violation("INV-8", format!("{id} writes key {key} in `{shard}`, which has another writer"));
+        }
+        sleep(Duration::from_millis(work_ms.into())).await;
+        if list.contains(&id) {
+            book::violation("I4", format!("{id} has its effect twice in `{shard}`"));
+        }
+        if let (None, Some(board)) = (list.firing(), turn()) {
+            book::executed(&id, board.name(), 0);
+        }
+        list.push(id);
+        Listed { ids: list.to_vec(), shard, epoch }
+    }
+
+    /// Reads or writes a row, some time after it was asked for.
+    async fn row<T>(&self, key: &Key, act: impl FnOnce(&mut Option<Stored<List>>) -> T) -> Result<T, BoxError> {
+        let (epoch, is_slow) = (self.0.epoch(), book::lists(|lists| lists.slow) && rand::random_ratio(1, 10));
+        sleep(Duration::from_millis(rand::random_range(0..if is_slow { 600 } else { 5 }))).await;
+        NOTES.with_borrow_mut(|notes| {
+            let (fence, row) = notes.rows.entry(key.clone()).or_default();
+            if epoch < *fence { Err("fenced".into()) } else { Ok(act(row)) }
+        })
+    }
+}
+
+impl KeyedTally for Shard {
+    type State = List;
+
+    async fn append(&self, list: &mut Entity<List>, entry: KeyedEntry) -> Result<Listed, Status> {
+        Ok(self.push(list, entry).await)
+    }
+}
+
+impl KeyedVault for Shard {
+    type State = List;
+
+    async fn append(&self, list: &mut Entity<List>, entry: KeyedEntry) -> Result<Listed, Status> {
+        if entry.reminds {
+            // Wall clocks jump here, so the reminder is due at any time.
+            list.remind(&entry.id, VaultReminder::append(&echo(&entry)).at(UNIX_EPOCH))?;
+        }
+        Ok(self.push(list, entry).await)
+    }
+}
+
+/// Returns the request of a call's reminder.
+fn echo(entry: &KeyedEntry) -> KeyedEntry {
+    KeyedEntry { id: format!("echo-{}", entry.id), reminds: false, ..*entry }
+}
+
+impl Store<List> for Shard {
+    async fn load(&self, key: &Key) -> Result<Option<Stored<List>>, BoxError> {
+        self.row(key, |row| row.clone()).await
+    }
+
+    async fn save(&self, key: &Key, entity: Option<Stored<&List>>) -> Result<(), BoxError> {
+        self.row(key, |row| *row = entity.map(|it| Stored { state: it.state.clone(), reminders: it.reminders })).await
+    }
+
+    async fn reminders(&self, _: HashRange) -> Result<Vec<(Key, Vec<u8>)>, BoxError> {
+        NOTES.with_borrow(|notes| {
+            Ok(notes
+                .rows
+                .iter()
+                .filter_map(|(key, (_, row))| Some((key.clone(), row.as_ref()?.reminders.clone())))
+                .collect())
+        })
+    }
+}
+
+/// Raises the fence of a shard's rows.
+fn raise_fence(range: HashRange, epoch: u64) {
+    for key in (0..KEYS).filter(|key| range.contains(key)) {
+        NOTES.with_borrow_mut(|notes| {
+            let (fence, _) = notes.rows.entry(Key::new(&key)).or_default();
+            *fence = epoch.max(*fence);
+        });
+    }
+}
+
+/// Calls random keys at random nodes. Each answer must have all calls that were answered before its own began (I3).
+pub async fn call(name: String, board: Arc<Board>, orders: Rc<RefCell<Orders>>) {
+    let mut channels = BTreeMap::new();
+    for number in (0_u64..).take_while(|_| !orders.borrow().stop) {
+        let (nodes, calm) = (orders.borrow().nodes.clone(), orders.borrow().calm);
+        let (node, module) = (nodes[rand::random_range(0..nodes.len())], if rand::random() { TALLY } else { VAULT });
+        // A connection may have been lost unnoticed during the faults.
+        let channel = channels.entry((node, calm)).or_insert_with(|| clients::channel(&board, node)).clone();
+        let (id, key) = (format!("{name}-{number}"), rand::random_range(0..KEYS));
+        let work_ms = if rand::random_ratio(1, 3) { rand::random_range(0..300) } else { 0 };
+        let entry =
+            KeyedEntry { key, id: id.clone(), work_ms, reminds: module == VAULT && !calm && rand::random_ratio(1, 4) };
+        let mut request = Request::new(entry.clone());
+        request.metadata_mut().insert(CALL, id.parse().expect("an id is ASCII"));
+        let limit = Duration::from_millis(if calm { 5000 } else { rand::random_range(50..900) });
+        request.set_timeout(limit);
+        let earlier = NOTES.with_borrow(|notes| notes.answered.get(&(module, key)).cloned()).unwrap_or_default();
+        book::sent(&id, node.ip());
+        orders.borrow_mut().under_way += 1;
+        let calling = timeout(limit, async {
+            match module {
+                TALLY => TallyClient::new(channel).append(request).await,
+                _ => VaultClient::new(channel).append(request).await,
+            }
+        });
+        let answer = calling.await.unwrap_or_else(|_| Err(Status::deadline_exceeded("gave up")));
+        orders.borrow_mut().under_way -= 1;
+        let outcome = answer.map(|listed| answered(module, entry, listed.get_ref(), &earlier));
+        book::ended(&id, clients::end_of(&outcome));
+        if let (Err(status), true) = (outcome, calm) {
+            book::violation("I11", format!("{id} of `{module}` at {node} failed although no fault is left: {status}"));
+        }
+        sleep(Duration::from_millis(rand::random_range(0..60))).await;
+    }
+}
+
+fn answered(module: &'static str, entry: KeyedEntry, Listed { ids, shard, epoch }: &Listed, earlier: &[(String, u64)]) {
+    // A take-over may lose what was only in memory.
+    let kept_since = book::truth(shard).filter(|_| module == TALLY).map_or(0, |record| record.fence);
+    if let Some((lost, at)) = earlier.iter().find(|(id, at)| *at >= kept_since && !ids.contains(id)) {
+        book::violation("I3", format!("{lost} was answered at epoch {at}, and `{shard}` lacks it at epoch {epoch}"));
+    }
+    NOTES.with_borrow_mut(|notes| {
+        notes.answered.entry((module, entry.key)).or_default().push((entry.id.clone(), *epoch));
+        notes.promised.extend(entry.reminds.then(|| echo(&entry)));
+    });
+}
+
+/// Checks that each reminder has fired.
+pub fn last_check() {
+    NOTES.with_borrow(|notes| {
+        for KeyedEntry { key, id, .. } in &notes.promised {
+            if notes.rows[&Key::new(key)].1.as_ref().is_none_or(|row| !row.state.contains(id)) {
+                book::violation("a reminder fires", format!("key {key} lacks {id}"));
+            }
+        }
+    });
+}
