@@ -74,7 +74,7 @@ pub struct Rig {
     pub loads: Latch,
     /// The latch of saves.
     pub saves: Latch,
-    /// Whether saves fail.
+    /// Whether saves fail. Those of keys that begin with `huge` always do.
     pub is_broken: AtomicBool,
     /// Whether factories fail.
     pub refuses_to_start: AtomicBool,
@@ -115,7 +115,7 @@ impl Store<i64> for Rows {
 
     async fn save(&self, key: &Key, entity: Option<Stored<&i64>>) -> Result<(), BoxError> {
         self.0.saves.pass().await;
-        if self.0.is_broken.load(SeqCst) {
+        if self.0.is_broken.load(SeqCst) || key.as_bytes().starts_with(b"huge") {
             return Err("the disk is full".into());
         }
         self.fenced(key, |row| *row = entity.map(|it| Stored { state: *it.state, reminders: it.reminders }))

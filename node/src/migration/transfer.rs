@@ -361,6 +361,7 @@ impl Offer {
     async fn section(&self, out: &mut Out, section: Section, hooks: &Arc<dyn Hooks>) -> Result<(), Status> {
         out.step(Step::Begin(section.into())).await?;
         let (mut writer, mut chunks) = SnapshotWriter::new(self.limit.saturating_sub(out.bytes));
+        writer.is_precopy = section == Section::Base;
         let hooks = Arc::clone(hooks);
         // The module writes on a task of its own, so that one core writes while another one sends. The task ends with this
         // future.

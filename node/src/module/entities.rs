@@ -107,7 +107,7 @@ impl<T: EntityState> Entities<T> {
     }
 
     /// Limits the memory of this shard's entities, in bytes. The default is 64 MiB. An entity counts with its fixed size
-    /// and the length of its JSON, which is measured within a second of a change.
+    /// and the length of its encoding, which is measured within a second of a change.
     ///
     /// Above the limit, the least recently used entities go to the store. If there is no store, or if all are in use,
     /// calls with new keys fail with RESOURCE_EXHAUSTED.

@@ -278,13 +278,15 @@ pub struct SnapshotWriter {
     buffer: BytesMut,
     left: u64,
     limit: u64,
+    /// Whether [`Snapshot::changes`] will follow.
+    pub(crate) is_precopy: bool,
 }
 
 impl SnapshotWriter {
     /// Creates a writer, and the receiver of its chunks.
     pub(crate) fn new(limit: u64) -> (Self, mpsc::Receiver<Bytes>) {
         let (to, from) = mpsc::channel(QUEUE);
-        (Self { to, buffer: BytesMut::new(), left: limit, limit }, from)
+        (Self { to, buffer: BytesMut::new(), left: limit, limit, is_precopy: false }, from)
     }
 
     /// Writes bytes after those that were written before. Waits while the receiver is slow. Pass large data as `Bytes` or

@@ -163,3 +163,30 @@ async fn entities_load_lazily_after_a_crash_and_few_at_once() {
     rig.loads.shut(false);
     assert_eq!(values.await, [1; 20]);
 }
+
+#[tokio::test]
+async fn entities_that_the_store_refuses_keep_no_others_in_memory() {
+    let (_cluster, counters, _) = start(nodes(1), |it, rows| it.store(rows).memory(4000), |it| it).await;
+    for key in (0..10).map(|key| format!("huge-{key}")).chain((0..20).map(|key| key.to_string())) {
+        until("room", async || counters.add(add(&key, 1)).await.map_err(|status| status.to_string())).await;
+    }
+    assert_eq!(value(&counters, "huge-0").await, 1);
+}
+
+#[tokio::test]
+async fn stuck_writer_holds_up_no_move_and_a_durable_version_saves_what_it_gets() {
+    let rig = Arc::new(Rig::default());
+    let shared = Arc::clone(&rig);
+    let program =
+        move |node: &str| app(if node == "n1" { counter(&shared, STORED) } else { counter(&shared, STORED).durable() });
+    let cluster = nodes(2).voters(1).with("cluster.seal_timeout", "100ms").start(program).await;
+    let counters: CounterHandle = cluster.handle("n2");
+    counters.add(add("ada", 7)).await.unwrap();
+    assert_eq!(rig.stored("ada"), None);
+    rig.calls.shut(true);
+    let (stuck, _) = tokio::join!(
+        counters.add(waiting(add("ada", 1))),
+        rig.calls.reached(1).then(|()| cluster.move_module("counter", "n2"))
+    );
+    assert_eq!((stuck.is_err(), rig.stored("ada")), (true, Some(7)));
+}

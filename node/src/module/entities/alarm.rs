@@ -22,8 +22,10 @@ use crate::{
     module::Context,
 };
 
-/// The most firings of one shard at a time. So one slow method delays no other reminder.
+/// The most firings of one shard at a time. So one slow method delays no other entity.
 const AT_ONCE: usize = 32;
+/// The text in a call id between the id of a firing and the number of its attempt.
+pub(super) const ATTEMPT: &str = "~try";
 /// The deadline of a firing, as `grpc-timeout` has it.
 const DEADLINE: &str = "60S";
 /// The longest sleep, since the wall clock may jump meanwhile.
@@ -114,7 +116,7 @@ impl Attempt<'_> {
             .header(http::header::CONTENT_TYPE, "application/grpc")
             .header("grpc-timeout", DEADLINE)
             // A `DEDUPE` method would give the same id the same error for ever.
-            .header(CALL_ID, format!("{}.{attempts}", reminder.firing()));
+            .header(CALL_ID, format!("{}{ATTEMPT}{attempts}", reminder.firing()));
         let response = context.channel().oneshot(request.body(Body::new(Full::new(body.freeze())))?).await?;
         let reply = Reply::read(response).await;
         Ok(Status::from_header_map(reply.trailers.as_ref().unwrap_or(&reply.headers))

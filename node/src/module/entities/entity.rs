@@ -9,8 +9,11 @@ use tonic::Status;
 
 use super::reminder::{Kept, Reminder};
 
-/// A type that can be the state of an entity. It moves between nodes as JSON. With `#[serde(default)]`, the next version
-/// of a program reads what this one wrote.
+/// The most reminders of an entity. Each change of the entity compares them all with the schedule.
+const MAX_REMINDERS: usize = 128;
+
+/// A type that can be the state of an entity. It moves between nodes as MessagePack. With `#[serde(default)]`, the next
+/// version of a program reads what this one wrote.
 pub trait EntityState: Default + Serialize + DeserializeOwned + Send + Sync + 'static {}
 
 impl<T: Default + Serialize + DeserializeOwned + Send + Sync + 'static> EntityState for T {}
@@ -76,10 +79,17 @@ impl<T> Entity<T> {
     /// A reminder is part of the entity: it moves with it, and survives a crash if the state does.
     ///
     /// # Errors
-    /// INTERNAL if the reminder's request has another key, or if its period is under a millisecond.
+    /// INTERNAL if the reminder's request has another key, or if its period is under a millisecond. RESOURCE_EXHAUSTED if
+    /// the entity has 128 other reminders.
     pub fn remind(&mut self, name: &str, reminder: Reminder) -> Result<(), Status> {
         let kept = reminder.keep(name, &self.key)?;
         self.cancel(name);
+        if self.reminders().len() >= MAX_REMINDERS {
+            return Err(Status::resource_exhausted(format!(
+                "entity {:?} has {MAX_REMINDERS} reminders already",
+                self.key
+            )));
+        }
         self.rare.get_or_insert_default().reminders.push(kept);
         (self.exists, self.is_touched) = (true, true);
         Ok(())
@@ -94,7 +104,7 @@ impl<T> Entity<T> {
     }
 
     /// Returns an id if a reminder makes the current call. The id stays the same when that call is made again, on any
-    /// node. Pass it on as the `outpost-call-id` of a `DEDUPE` method, or as the idempotency key of another system.
+    /// node. Pass it on as the idempotency key of an effect elsewhere.
     pub fn firing(&self) -> Option<&str> {
         self.rare.as_ref()?.firing.as_deref()
     }

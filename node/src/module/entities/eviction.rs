@@ -20,14 +20,15 @@ use tonic::Status;
 use super::{
     Entities, EntityState,
     reminder::Kept,
+    snapshot::encode,
     table::{Cell, Cells},
 };
 use crate::BoxError;
 
 /// The longest time between two sweeps.
 const INTERVAL: Duration = Duration::from_secs(1);
-/// The most evictions of one shard at a time.
-const AT_ONCE: usize = 8;
+/// The most saves of one shard at a time that no call has asked for.
+pub(super) const AT_ONCE: usize = 8;
 
 impl<T: EntityState> Entities<T> {
     /// Sweeps until the future is dropped.
@@ -90,19 +91,19 @@ impl<T: EntityState> Entities<T> {
 
     /// Measures the entities that have changed, and removes those that hold nothing. Cancel safe.
     async fn measure(&self) {
-        let (mut json, count) = (Vec::new(), self.table.cells().unmeasured.len());
+        let (mut encoded, count) = (Vec::new(), self.table.cells().unmeasured.len());
         for _ in 0..count {
             consume_budget().await;
             let key = self.table.cells().unmeasured.pop_front();
             let Some(cell) = key.and_then(|key| self.table.cells().get(&key)) else { continue };
             match cell.entity.try_read() {
                 Ok(entity) if entity.exists || (entity.is_unsaved && self.store.is_some()) => {
-                    json.clear();
+                    encoded.clear();
                     // The next move or checkpoint reports a state that can't be written.
-                    let _ = serde_json::to_writer(&mut json, &entity.state);
+                    let _ = encode(&entity.state, &mut encoded);
                     self.table
                         .cells()
-                        .measured(&cell, json.len() + entity.reminders().iter().map(Kept::size).sum::<usize>());
+                        .measured(&cell, encoded.len() + entity.reminders().iter().map(Kept::size).sum::<usize>());
                 }
                 Ok(_empty) if self.table.cells().evict(&cell) => {}
                 _ => self.table.cells().list(&cell),
@@ -120,11 +121,14 @@ impl<T: EntityState> Entities<T> {
 
     async fn evict_one(self: Arc<Self>, used: u64, key: Key) -> Result<(), ()> {
         consume_budget().await;
-        let Some(cell) = self.table.cells().get(&key).filter(|cell| cell.used.load(Relaxed) == used) else {
+        let Some(cell) = self.table.cells().get(&key) else {
             return Ok(());
         };
         {
-            let Ok(entity) = cell.entity.try_write() else { return Ok(()) };
+            // A whole call may pass until the lock is taken.
+            let Some(entity) = cell.entity.try_write().ok().filter(|_| cell.used.load(Relaxed) == used) else {
+                return Ok(());
+            };
             if self.store.is_none() && entity.reminders().is_empty() {
                 self.table.cells().evict(&cell);
             }
@@ -136,7 +140,8 @@ impl<T: EntityState> Entities<T> {
         let saved = self.finish(async move {
             let mut entity = cell.entity.write().await;
             if entity.is_unsaved {
-                this.save(&mut entity).await.map_err(drop)?;
+                // An entity that the store refuses must not stay ahead of the others.
+                this.save(&mut entity).await.map_err(|_| cell.used.store(this.table.cells().uses, Relaxed))?;
             }
             this.table.cells().evict(&cell);
             Ok(())

@@ -17,6 +17,7 @@ pub(super) const ID_PREFIX: &str = "outpost-reminder-";
 /// A reminder fires at least once, and never early by its node's wall clock. It ends together with the changes that its
 /// method makes. If the method panics, or fails with UNAVAILABLE, ABORTED, RESOURCE_EXHAUSTED, DEADLINE_EXCEEDED,
 /// CANCELLED, INTERNAL or UNKNOWN, the reminder fires again after a pause. Other errors are logged, and end the firing.
+/// A call that does not reach a method that may change the entity is always made again, until the reminder is cancelled.
 #[derive(Debug, Clone)]
 #[must_use]
 pub struct Reminder {

@@ -21,7 +21,7 @@ const FIRST_PAUSE_MS: u64 = 100;
 #[derive(Debug, Default)]
 pub(super) struct Schedule {
     alarms: Mutex<Alarms>,
-    /// Notified when an alarm is added.
+    /// Notified when an alarm may be due sooner.
     pub(super) changed: Notify,
 }
 
@@ -43,7 +43,10 @@ pub(super) struct Alarm {
 
 impl Alarms {
     fn change<T>(&mut self, key: &Key, change: impl FnOnce(&mut Vec<Alarm>) -> T) -> T {
-        let first = |alarms: &[Alarm]| alarms.iter().map(|alarm| alarm.at).min().map(|at| (at, key.clone()));
+        // One alarm of a key rings at a time, since the others would only wait for the entity.
+        let first = |alarms: &[Alarm]| {
+            alarms.iter().map(|alarm| alarm.at).min_by_key(|at| (*at != RINGING, *at)).map(|at| (at, key.clone()))
+        };
         let mut alarms = self.by_key.remove(key).unwrap_or_default();
         if let Some(place) = first(&alarms) {
             self.queue.remove(&place);
@@ -74,10 +77,12 @@ impl Schedule {
                         attempts: 0,
                         error: String::new(),
                     });
-                    self.changed.notify_one();
                 }
             }
         });
+        if !reminders.is_empty() {
+            self.changed.notify_one();
+        }
     }
 
     pub(super) fn of(&self, key: &Key) -> Vec<Kept> {

@@ -4,15 +4,16 @@
 //! │ MAGIC │ epoch: 8 bytes │ length: 4 bytes │ Record │ length │ Record │ ...        the least recently used first
 //! ```
 //!
-//! A snapshot waits for the writer of each entity, so it never has half of a call. A move copies all entities while the
-//! shard serves. Callers wait only for the entities that have changed meanwhile.
+//! A snapshot never has half of a call. A checkpoint waits for the writer of each entity. A move copies the entities while
+//! the shard serves, and callers wait only for those that were busy or have changed meanwhile.
 
-use std::sync::atomic::Ordering::Relaxed;
+use std::{sync::atomic::Ordering::Relaxed, time::Duration};
 
 use bytes::{Buf as _, Bytes};
 use outpost_proto::shard::{HashRange, Key};
 use prost::Message;
-use tokio::task::coop::consume_budget;
+use rmp_serde::{Deserializer, Serializer};
+use tokio::{task::coop::consume_budget, time::timeout};
 
 use super::{
     Entity, EntityState,
@@ -25,13 +26,20 @@ use crate::{
 };
 
 const MAGIC: &[u8; 8] = b"entity-1";
+/// The longest wait of a checkpoint for the writer of an entity.
+const MAX_WAIT: Duration = Duration::from_secs(10);
+
+/// Encodes a state as MessagePack, with the names of its fields. JSON would write a NaN that it can't read.
+pub(super) fn encode(state: &impl EntityState, out: &mut Vec<u8>) -> Result<(), rmp_serde::encode::Error> {
+    state.serialize(&mut Serializer::new(out).with_struct_map().with_human_readable())
+}
 
 /// All that a shard has of one key. A record replaces the earlier ones of its key.
 #[derive(Message)]
 struct Record {
     #[prost(bytes = "bytes", tag = "1")]
     key: Bytes,
-    /// The state as JSON. Empty if the entity is not in memory, or was deleted.
+    /// The encoded state. Empty if the entity is not in memory, or was deleted.
     #[prost(bytes = "bytes", tag = "2")]
     state: Bytes,
     #[prost(bool, tag = "3")]
@@ -43,22 +51,37 @@ struct Record {
 impl<T: EntityState> Table<T> {
     async fn write(&self, keys: Vec<Key>, out: &mut SnapshotWriter) -> Result<(), BoxError> {
         for key in keys {
-            let record = self.record(&key).await.map_err(|error| format!("can't write entity {key:?}: {error}"))?;
+            let record = self
+                .record(&key, out.is_precopy)
+                .await
+                .map_err(|error| format!("can't write entity {key:?}: {error}"))?;
             let mut framed = Vec::with_capacity(4 + record.encoded_len());
             framed.extend(u32::try_from(record.encoded_len())?.to_le_bytes());
             record.encode(&mut framed)?;
             out.write(framed).await?;
+            consume_budget().await;
         }
         Ok(())
     }
 
-    async fn record(&self, key: &Key) -> serde_json::Result<Record> {
+    async fn record(&self, key: &Key, is_precopy: bool) -> Result<Record, BoxError> {
         let mut record = Record { key: Bytes::copy_from_slice(key.as_bytes()), ..Record::default() };
         let cell = self.cells().get(key);
         let Some(cell) = cell else { return Ok(Record { reminders: self.schedule.of(key), ..record }) };
-        let entity = cell.entity.read().await;
+        let entity = match cell.entity.try_read() {
+            Ok(entity) => entity,
+            Err(_) if is_precopy => {
+                cell.is_changed.store(true, Relaxed);
+                return Ok(record);
+            }
+            Err(_) => {
+                timeout(MAX_WAIT, cell.entity.read()).await.map_err(|_| format!("it is busy for {MAX_WAIT:?}"))?
+            }
+        };
         if entity.exists {
-            record.state = serde_json::to_vec(&entity.state)?.into();
+            let mut state = Vec::with_capacity(64);
+            encode(&entity.state, &mut state)?;
+            record.state = state.into();
         }
         let reminders = if entity.is_loaded { entity.reminders().to_vec() } else { self.schedule.of(key) };
         Ok(Record { is_unsaved: entity.is_unsaved, reminders, ..record })
@@ -70,14 +93,17 @@ impl<T: EntityState> Table<T> {
         let mut entity = Entity::<T>::empty(key.clone(), true);
         (entity.exists, entity.is_unsaved) = (!state.is_empty(), is_unsaved);
         if entity.exists {
-            entity.state =
-                serde_json::from_slice(&state).map_err(|error| format!("can't read entity {key:?}: {error}"))?;
+            entity.state = T::deserialize(&mut Deserializer::from_read_ref(&state).with_human_readable())
+                .map_err(|error| format!("can't read entity {key:?}: {error}"))?;
             entity.set_reminders(reminders);
         }
         let mut cells = self.cells();
         cells.remove(&key);
-        if entity.exists || is_unsaved {
+        if entity.exists {
             cells.insert(entity, size);
+        } else if is_unsaved {
+            let deleted = cells.insert(entity, size);
+            cells.list(&deleted);
         }
         Ok(())
     }
@@ -139,5 +165,26 @@ impl<T: EntityState> Snapshot for Table<T> {
 
     fn size(&self) -> u64 {
         self.cells().bytes
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::{collections::BTreeMap, sync::Arc};
+
+    use super::*;
+    use crate::module::Held;
+
+    #[tokio::test(start_paused = true)]
+    async fn snapshot_keeps_what_json_would_not_and_names_a_stuck_entity() {
+        let (table, state) =
+            (Arc::new(Table::default()), BTreeMap::from([((1, 2), f64::INFINITY), ((3, 4), 0.1 + 0.2)]));
+        table.cells().insert(Entity::new("ada", state.clone()), 0);
+        let held = Held::of(Arc::clone(&table), None);
+        held.load(held.save().await.unwrap()).await.unwrap();
+        let cell = table.cells().get(&Key::new("ada")).unwrap();
+        let writer = cell.entity.write().await;
+        assert_eq!(**writer, state);
+        assert_eq!(held.save().await.unwrap_err().to_string(), r#"can't write entity "ada": it is busy for 10s"#);
     }
 }

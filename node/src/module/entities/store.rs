@@ -5,7 +5,7 @@
 
 use std::sync::{Arc, atomic::Ordering::Relaxed};
 
-use futures_util::{FutureExt as _, future::BoxFuture};
+use futures_util::{FutureExt as _, StreamExt as _, TryStreamExt as _, future::BoxFuture, stream};
 use outpost_proto::{
     shard::{HashRange, Key},
     text::with_causes,
@@ -14,7 +14,7 @@ use prost::Message as _;
 use tokio::{sync::oneshot, time::timeout};
 use tonic::Status;
 
-use super::{Entities, Entity, EntityState, reminder::KeptList, table::Cell};
+use super::{Entities, Entity, EntityState, eviction::AT_ONCE, reminder::KeptList, table::Cell};
 use crate::{BoxError, placement::StateClass};
 
 /// An entity as a store keeps it.
@@ -74,12 +74,11 @@ impl<T: EntityState> Entities<T> {
             .store
             .as_ref()
             .ok_or("the module is durable, and its entities have no store: call `Entities::store`")?;
+        let is_unsaved = |cell: &Cell<T>| cell.entity.try_read().map_or(true, |entity| entity.is_unsaved);
         // After a gap in the epochs, another owner may have written to the store. So may the writer of a checkpoint.
         let last = self.table.epoch.load(Relaxed);
         if last == 0 || last + 1 != epoch || self.class == StateClass::Checkpointed {
-            if self.is_durable() {
-                self.table.cells().retain(|cell| cell.entity.try_read().map_or(true, |entity| entity.is_unsaved));
-            }
+            self.table.cells().retain(is_unsaved);
             let (_turn, range) = (self.throttles().loads.acquire().await?, self.context.range());
             for (key, encoded) in store.reminders(range).await? {
                 if range.contains(&key) && self.table.cells().get(&key).is_none() {
@@ -87,8 +86,22 @@ impl<T: EntityState> Entities<T> {
                 }
             }
         }
+        if self.is_durable() {
+            // The previous owner may have run a version that was not durable.
+            let unsaved: Vec<Key> =
+                self.table.cells().iter().filter(|cell| is_unsaved(cell)).map(|cell| cell.key.clone()).collect();
+            stream::iter(unsaved).map(Ok).try_for_each_concurrent(AT_ONCE, |key| self.flush(key).boxed()).await?;
+        }
         self.table.epoch.store(epoch, Relaxed);
         Ok(())
+    }
+
+    async fn flush(&self, key: Key) -> Result<(), Status> {
+        let Some(cell) = self.table.cells().get(&key) else { return Ok(()) };
+        match cell.entity.try_write() {
+            Ok(mut entity) if entity.is_unsaved => self.save(&mut entity).await,
+            _ => Ok(()),
+        }
     }
 
     /// Loads an entity, unless it is in memory. Cancel safe.

@@ -126,7 +126,7 @@ impl<T: EntityState> Table<T> {
 }
 
 impl<T> Cells<T> {
-    /// The bytes of an entity without its key and its JSON: the cell, its counts, and its share of the set.
+    /// The bytes of an entity without its key and its encoding: the cell, its counts, and its share of the set.
     const FIXED: usize = size_of::<Cell<T>>() + 40;
 
     pub(super) fn get(&self, key: &Key) -> Option<Arc<Cell<T>>> {

@@ -28,7 +28,7 @@ use tonic::{Code, Status, metadata::MetadataMap};
 
 use super::{
     Entities, Entity, EntityState, Keyed,
-    alarm::CANCELLED,
+    alarm::{ATTEMPT, CANCELLED},
     reminder::{ID_PREFIX, is_transient},
     table::Cell,
 };
@@ -217,7 +217,7 @@ impl<T: EntityState> Turn<'_, T> {
     /// Checks that the entity still has the reminder that makes this call, if one does.
     fn begin_firing(&mut self, metadata: &MetadataMap) -> Result<(), Status> {
         let id = metadata.get(CALL_ID).and_then(|id| id.to_str().ok()).filter(|id| id.starts_with(ID_PREFIX));
-        let Some((firing, _attempt)) = id.and_then(|id| id.split_once('.')) else { return Ok(()) };
+        let Some((firing, _attempt)) = id.and_then(|id| id.split_once(ATTEMPT)) else { return Ok(()) };
         if self.entity.reminders().iter().all(|reminder| reminder.firing() != firing) {
             self.visit.entities.table.schedule.set(&self.visit.cell.key, self.entity.reminders());
             return Err(Status::aborted(CANCELLED));
@@ -238,7 +238,7 @@ impl<T: EntityState> Drop for Turn<'_, T> {
         entities.table.changed(cell);
         if entities.is_durable() && !self.is_saved {
             // The call was cancelled, has panicked, or its save has failed. Only the store knows the entity now.
-            if entity.is_loaded && !entity.is_unsaved {
+            if entity.is_loaded {
                 entity.unload();
             }
             return;
