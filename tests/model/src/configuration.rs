@@ -2,8 +2,10 @@
 
 use crate::{
     check::{Model, Wrong, explore},
+    entities::Entities,
     protocol::{Class, Protocol},
     rule::{Rule, Rules},
+    splits::Splits,
     voters::{self, Voting},
     world::Budget,
 };
@@ -18,6 +20,10 @@ pub enum Subject {
     Part(Protocol),
     /// The model of the voters.
     Voters(Voting),
+    /// The model of a split.
+    Splits(Splits),
+    /// The model of an entity.
+    Entities(Entities),
 }
 
 /// The result of a check.
@@ -41,6 +47,8 @@ impl Subject {
         match self {
             Self::Part(protocol) => outcome(protocol),
             Self::Voters(voting) => outcome(voting),
+            Self::Splits(splits) => outcome(splits),
+            Self::Entities(entities) => outcome(entities),
         }
     }
 
@@ -50,6 +58,8 @@ impl Subject {
         match self {
             Self::Part(protocol) => Self::Part(Protocol { rules, ..protocol }),
             Self::Voters(voting) => Self::Voters(Voting { rules, ..voting }),
+            Self::Splits(_) => Self::Splits(Splits(rules)),
+            Self::Entities(entities) => Self::Entities(Entities { rules, ..entities }),
         }
     }
 }
@@ -101,6 +111,14 @@ const fn voters(name: &'static str, about: &'static str, slow: bool, budget: vot
     Configuration { name, about, slow, subject: Subject::Voters(Voting { rules: Rules::ALL, budget }) }
 }
 
+const fn shards(name: &'static str, about: &'static str, subject: Subject) -> Configuration {
+    Configuration { name, about, slow: false, subject }
+}
+
+const fn entity(is_durable: bool) -> Subject {
+    Subject::Entities(Entities { rules: Rules::ALL, is_durable })
+}
+
 const fn votes(elections: u8, changes: u8, losses: u8) -> voters::Budget {
     voters::Budget { elections, changes, losses, stops: 0 }
 }
@@ -130,6 +148,9 @@ pub const ALL: &[Configuration] = &[
     voters("voters-lost", "two elections, a change, a loss", false, votes(2, 1, 1)),
     voters("voters-much", "three elections, two changes, a loss", false, votes(3, 2, 1)),
     voters("voters-stop", "a node stops and comes back, a change, a loss, three elections", false, STOP),
+    shards("shards-split", "three attempts to split, three calls, a crash", Subject::Splits(Splits(Rules::ALL))),
+    shards("shards-entity", "three calls of a key, cancellations, evictions", entity(false)),
+    shards("shards-durable", "the same, with a save for each change", entity(true)),
     slow("ephemeral-both", "a move, a crash, a lease ends", protocol(Class::Ephemeral, BOTH, 1)),
     slow("ephemeral-much", "a move, two leases end, the leader changes", protocol(Class::Ephemeral, MUCH, 1)),
     slow("ephemeral-any", "any number of moves, a lease ends", protocol(Class::Ephemeral, ANY_MOVES_LEASE, 1)),
@@ -150,7 +171,15 @@ impl Rule {
     /// Returns a model without this rule. Its bounds are just large enough to show a problem.
     pub fn missed_in(self) -> Subject {
         let rules = Rules::ALL.without(self);
-        let subject = if self.is_of_voters() { self.missed_by_voters() } else { self.missed_by_part() };
+        let subject = match self {
+            Self::DrainBeforeDividing | Self::SealedUntilDecided | Self::HeirsOfThisSplit => {
+                Subject::Splits(Splits(rules))
+            }
+            Self::EntityStaysWhileUsed | Self::SaveBeforeEviction => entity(false),
+            Self::LoadWaitsForSave => entity(true),
+            _ if self.is_of_voters() => self.missed_by_voters(),
+            _ => self.missed_by_part(),
+        };
         subject.with(rules)
     }
 

@@ -31,7 +31,8 @@
 //! fault.
 //!
 //! The protocol needs one log, and leaders that grant nothing after they were replaced. Both depend on the voters,
-//! which have a model of their own: [`voters`]. The same checker searches both.
+//! which have a model of their own: [`voters`]. A shard follows the protocol as a module does. [`splits`] and
+//! [`entities`] model what shards add. The same checker searches all models.
 //!
 //! **Why the search is our own.** The last property is "always, possibly": the search follows the steps backwards from
 //! the good states. Rust's model checker, stateright, can't check that. It checks `always` and, with known gaps where
@@ -46,8 +47,10 @@
 
 pub mod check;
 pub mod configuration;
+pub mod entities;
 pub mod protocol;
 pub mod rule;
+pub mod splits;
 pub mod step;
 pub mod voters;
 pub mod world;

@@ -79,6 +79,20 @@ pub enum Rule {
     /// At each new epoch, a durable module first raises the fence in its store, and then reads the store.
     ReadAfterFence,
 
+    // Splits and entities.
+    /// A split divides the state only when no call is inside.
+    DrainBeforeDividing,
+    /// After an owner has proposed the shards, only the log opens the parent's gate again.
+    SealedUntilDecided,
+    /// The state that was divided for an aborted split is not used for a later one.
+    HeirsOfThisSplit,
+    /// An entity stays in memory while a call or a save uses it.
+    EntityStaysWhileUsed,
+    /// An entity leaves memory only after its store has its changes.
+    SaveBeforeEviction,
+    /// A load waits for the save of a cancelled call.
+    LoadWaitsForSave,
+
     // The voters.
     /// A majority confirms a leader after a host has asked the leader for a lease, not before.
     ConfirmAfterAsking,

@@ -300,6 +300,8 @@ pub enum Broken {
     WriteBelowFence,
     /// I9: an owner opens only the state that the assignment names.
     OtherContent,
+    /// INV-8: a key has one writer at a time.
+    TwoWriters,
     /// The other invariants need this: only the present leader grants leases.
     LeaseOfReplacedLeader,
     /// The other invariants need this: each later leader has all committed entries.
@@ -319,6 +321,7 @@ impl std::fmt::Display for Broken {
             }
             Self::WriteBelowFence => "I6: the store takes a write of an epoch below its fence",
             Self::OtherContent => "I9: an owner opens content that the record does not name",
+            Self::TwoWriters => "INV-8: a key has two writers",
             Self::LeaseOfReplacedLeader => "a leader grants what it was asked for after a later one was elected",
             Self::CommittedEntryLost => "what was committed, a later leader does not have",
         })

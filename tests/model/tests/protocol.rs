@@ -42,6 +42,11 @@ fn protocol_holds_while_the_voters_change() {
 }
 
 #[test]
+fn protocol_holds_for_splits_and_entities() {
+    holds("shards");
+}
+
+#[test]
 #[ignore = "slow"]
 fn every_protocol_rule_is_necessary() {
     thread::scope(|scope| {

@@ -1,0 +1,151 @@
+//! Models one key of a shard: calls that change its entity, its eviction, and a store that takes its time.
+
+use crate::{
+    check::Model,
+    rule::{Rule, Rules},
+    world::Broken,
+};
+
+const CALLS: usize = 3;
+const CANCEL: &str = "a caller goes away";
+
+/// The model, with the rules in force.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Entities {
+    /// The rules in force.
+    pub rules: Rules,
+    /// Whether each change is saved before its answer. If not, an entity is saved when it is evicted.
+    pub is_durable: bool,
+}
+
+/// The calls that have had their effect, a bit for each.
+type Effects = u8;
+
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash)]
+enum Phase {
+    #[default]
+    New,
+    Waits,
+    /// The call has the lock.
+    Holds,
+    /// The call has the lock, and waits for its save.
+    Saves,
+    Ended,
+}
+
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash)]
+struct Call {
+    phase: Phase,
+    cell: usize,
+    /// The state that is on its way to the store.
+    saving: Option<Effects>,
+}
+
+/// A state of the model.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
+pub struct World {
+    calls: [Call; CALLS],
+    /// The state in each cell, if it is loaded. A cell has the number of the call that has made it.
+    cells: [Option<Effects>; CALLS],
+    /// The cell that the table has for the key.
+    table: Option<usize>,
+    store: Effects,
+    answered: Effects,
+}
+
+impl World {
+    fn writers(&self) -> impl Iterator<Item = &Call> {
+        self.calls.iter().filter(|call| matches!(call.phase, Phase::Holds | Phase::Saves))
+    }
+}
+
+impl Model for Entities {
+    type World = World;
+    type Step = &'static str;
+
+    fn initial(&self) -> World {
+        World::default()
+    }
+
+    fn steps(&self, world: &World) -> Vec<(&'static str, World)> {
+        let mut steps = Vec::new();
+        let mut step = |name, is_possible: bool, change: &dyn Fn(&mut World)| {
+            if is_possible {
+                change(&mut steps.push_mut((name, world.clone())).1);
+            }
+        };
+        let without = |rule| !self.rules.has(rule);
+        let is_free = |cell| world.writers().all(|call| call.cell != cell);
+        let is_saving = |cell| world.calls.iter().any(|call| call.cell == cell && call.saving.is_some());
+
+        for (at, &Call { phase, cell, saving }) in world.calls.iter().enumerate() {
+            let answer = |it: &mut World, state| {
+                (it.calls[at].phase, it.cells[cell]) = (Phase::Ended, Some(state));
+                it.answered |= 1 << at;
+            };
+            match (phase, world.cells[cell]) {
+                (Phase::New, _) => step("a call finds the cell, or makes one", true, &|it| {
+                    (it.calls[at].phase, it.calls[at].cell) = (Phase::Waits, *it.table.get_or_insert(at));
+                }),
+                (Phase::Waits, _) => {
+                    step("a call takes the lock", is_free(cell), &|it| it.calls[at].phase = Phase::Holds)
+                }
+                (Phase::Holds, None) => {
+                    step("a call loads", !is_saving(cell) || without(Rule::LoadWaitsForSave), &|it| {
+                        it.cells[cell] = Some(it.store);
+                    })
+                }
+                (Phase::Holds, Some(state)) if self.is_durable => step("a call begins to save", true, &|it| {
+                    (it.calls[at], it.cells[cell]) =
+                        (Call { phase: Phase::Saves, cell, saving: Some(state | 1 << at) }, None);
+                }),
+                (Phase::Holds, Some(state)) => step("a call is answered", true, &|it| answer(it, state | 1 << at)),
+                (Phase::Saves | Phase::Ended, _) => {}
+            }
+            if let Some(state) = saving {
+                step("the store applies a save", true, &|it| {
+                    (it.store, it.calls[at].saving) = (state, None);
+                    if phase == Phase::Saves {
+                        answer(it, state);
+                    }
+                });
+            }
+            step(CANCEL, phase != Phase::Ended, &|it| it.calls[at].phase = Phase::Ended);
+        }
+
+        if let Some(cell) = world.table.filter(|cell| is_free(*cell)) {
+            let is_used = is_saving(cell) || world.calls.iter().any(|it| it.cell == cell && it.phase == Phase::Waits);
+            let unsaved = world.cells[cell].filter(|state| !self.is_durable && *state != world.store);
+            let may_go = (!is_used || without(Rule::EntityStaysWhileUsed))
+                && (unsaved.is_none() || without(Rule::SaveBeforeEviction));
+            step("the eviction saves", unsaved.is_some(), &|it| it.store = unsaved.unwrap_or_default());
+            step("the eviction removes the cell", may_go, &|it| it.table = None);
+        }
+        steps
+    }
+
+    fn canonical(&self, world: World) -> World {
+        world
+    }
+
+    fn is_fault(step: &&'static str) -> bool {
+        *step == CANCEL
+    }
+
+    fn broken(world: &World) -> Option<Broken> {
+        let served = world.table.and_then(|cell| world.cells[cell]).unwrap_or(world.store);
+        let lost = (world.answered & !served != 0).then_some(Broken::AnsweredCallLost);
+        (world.writers().count() > 1).then_some(Broken::TwoWriters).or(lost)
+    }
+
+    fn is_well(&self, world: &World) -> bool {
+        world.table.is_none() && world.calls.iter().all(|call| call.phase == Phase::Ended)
+    }
+
+    fn describe(World { calls, cells, table, store, answered }: &World) -> Vec<String> {
+        let calls = calls.iter().enumerate().map(|(at, call)| format!("{at}: {call:?}"));
+        calls
+            .chain([format!("table {table:?}, cells {cells:?}"), format!("store {store}, answered {answered}")])
+            .collect()
+    }
+}
