@@ -12,6 +12,7 @@
 
 mod clients;
 mod crash;
+mod entities;
 mod hop;
 mod idle;
 mod isolation;
@@ -43,7 +44,7 @@ const ECHO: &str = env!("CARGO_BIN_EXE_echo");
 const MODULE: &str = "echo";
 
 /// The parts of the benchmark, in the order in which they run.
-const PARTS: [(&str, &str); 15] = [
+const PARTS: [(&str, &str); 17] = [
     ("remote", "a call from a handle on one node to a module on another, without TLS and by it"),
     ("mixed", "small calls while large ones are under way between the same two nodes"),
     ("streams", "the four kinds of calls, from one node to a module on another"),
@@ -51,6 +52,8 @@ const PARTS: [(&str, &str); 15] = [
     ("spread", "how evenly replicas are called, and how little one that is slow"),
     ("shop", "the shop in one process, on three nodes, and as microservices"),
     ("isolation", "calls beside a module that computes, and a node under twice the load that it can bear"),
+    ("entities", "the memory and the local calls of entities, beside actor libraries"),
+    ("shards", "shards are called on another node, move, spread, and lose their node"),
     ("move", "a module moves while it is called"),
     ("state", "a module with state moves"),
     ("drain", "a node with state is drained"),
@@ -107,6 +110,8 @@ fn main() {
                 return match what.split_once(' ') {
                     Some(("remote", side)) => remote::serve(side, Files::from_words(words)),
                     Some(("isolation", setup)) => isolation::serve(setup),
+                    Some(("idle", what)) => entities::idle(what),
+                    Some(("shards", setup)) => entities::serve(setup),
                     Some(("streams", side)) => streams::serve(side),
                     _ => shop::serve(&what),
                 };
@@ -158,6 +163,12 @@ fn main() {
     }
     if wanted("isolation") {
         isolation::run(&plan, &mut report);
+    }
+    if wanted("entities") {
+        entities::run(&plan, &mut report);
+    }
+    if wanted("shards") {
+        entities::run_shards(&plan, &mut report);
     }
     if wanted("move") {
         moves::run(&mut report);

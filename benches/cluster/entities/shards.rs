@@ -1,0 +1,222 @@
+//! Measures 256 shards on two nodes: `here` in this process, and `there` in another.
+
+use std::{
+    cell::Cell,
+    sync::{Arc, atomic::Ordering::Relaxed},
+    time::Duration,
+};
+
+use futures_util::{
+    StreamExt as _,
+    future::{join, join_all},
+    stream,
+};
+use outpost::{AsKey as _, Node, Sources};
+use outpost_proto::admin::v1::{ClusterModule, DrainRequest, MoveRequest, admin_client::AdminClient};
+use outpost_tests::measure::{Process, connect, drive, drive_at, median, quantile, runtime};
+use tokio::time::{Instant, sleep};
+use tonic::transport::Channel;
+
+use super::{
+    BUSY, MILLION, SWEEP,
+    app::{MOST_LOADS, PlainHandle, ScoreClient, ScoreHandle, add, app, player},
+};
+use crate::{
+    Plan,
+    nodes::until,
+    report::{Report, hundredths, tenths, whole},
+    rounds::{middle, progress},
+    served,
+};
+
+/// Runs node `there`. `setup` is the address of the other node, and whether the entities are durable.
+pub(crate) fn serve(setup: &str) {
+    let (seed, is_durable) = setup.split_once(' ').expect("two words");
+    let sources = Sources::on_free_ports().set("node.name", "there").set("cluster.seeds", &format!("[\"{seed}\"]"));
+    let app = app((is_durable == "true").then_some(Duration::ZERO));
+    runtime(1).block_on(async { served::announce(app.start(&sources).await.expect("it starts")).await });
+}
+
+struct Here {
+    node: Node,
+    scores: ScoreHandle,
+    admin: AdminClient<Channel>,
+    is_durable: bool,
+}
+
+impl Here {
+    async fn start(load: Option<Duration>, balances: bool) -> Self {
+        let sources = Sources::on_free_ports().set("node.name", "here");
+        let sources = if balances { sources } else { sources.set("cluster.max_rebalancing", "0") };
+        let node = app(load).start(&sources).await.expect("it starts");
+        let admin = AdminClient::new(connect(node.admin_address().expect("it is on")).await);
+        Self { scores: node.handle().expect("it is there"), node, admin, is_durable: load.is_some() }
+    }
+
+    async fn start_there(&self) -> Process {
+        let setup = format!("shards {} {}", self.node.cluster_address(), self.is_durable);
+        let there = tokio::task::spawn_blocking(move || Process::serving(&setup, None).0).await.expect("it starts");
+        until(&self.admin, "two nodes", |view| crate::nodes::ready(view) == 2).await;
+        there
+    }
+
+    /// Waits until all shards serve, and their number on node `there` is as wanted.
+    async fn until_there(&self, is_wanted: impl Fn(usize) -> bool) {
+        let is_so = |it: &ClusterModule| {
+            it.state == "serving" && (it.shards.is_empty() || is_wanted(it.shards_on("there").count()))
+        };
+        until(&self.admin, "shards at rest", |view| view.modules.iter().all(is_so)).await;
+    }
+
+    async fn begin_move(&self, module: &str, node: &str) {
+        let request = MoveRequest { module: module.to_owned(), node: node.to_owned(), ..MoveRequest::default() };
+        self.admin.clone().r#move(request).await.expect("it may move");
+    }
+
+    async fn drain(&self, node: &str) {
+        self.admin
+            .clone()
+            .drain(DrainRequest { node: node.to_owned(), ..DrainRequest::default() })
+            .await
+            .expect("a node");
+    }
+
+    /// Calls each key, and returns the sum of their points.
+    async fn add_to_each(&self, keys: &[usize]) -> u64 {
+        stream::iter(keys)
+            .map(|key| add(&self.scores, *key))
+            .buffer_unordered(256)
+            .fold(0, async |sum, it| sum + it)
+            .await
+    }
+}
+
+/// Returns keys of some of the 256 shards.
+fn keys(shards: std::ops::Range<u16>, count: usize) -> Arc<[usize]> {
+    (0..).filter(|number| shards.contains(&(player(*number).id.key_hash() >> 8))).take(count).collect()
+}
+
+pub(crate) fn run(plan: &Plan, report: &mut Report) {
+    report.part("shards", "256 shards on two nodes, each with one worker");
+    runtime(1).block_on(remote(plan, report));
+    runtime(1).block_on(moves(plan, report));
+    runtime(1).block_on(share(plan, report));
+    runtime(1).block_on(loss(plan, report));
+}
+
+async fn remote(plan: &Plan, report: &mut Report) {
+    let here = Here::start(None, false).await;
+    let _there = here.start_there().await;
+    here.drain("here").await;
+    here.until_there(|shards| shards == 256).await;
+    // A task that borrows its handle does not clone it for each call.
+    let (scores, plain): &(ScoreHandle, PlainHandle) =
+        Box::leak((here.scores.clone(), here.node.handle().expect("it is there")).into());
+    let (any, mut rounds) = (|| player(rand::random_range(0..BUSY)), Vec::new());
+    for round in 0..plan.rounds {
+        progress("shards", round, plan.rounds);
+        let plain =
+            drive(64, plan.time, move |_| async move { drop(plain.add(any()).await.expect("an answer")) }).await;
+        let entity =
+            drive(64, plan.time, move |_| async move { drop(scores.add(any()).await.expect("an answer")) }).await;
+        rounds.push((plain.rate, entity.rate));
+    }
+    let row = vec![
+        whole(middle(&rounds, |it| it.0)),
+        whole(middle(&rounds, |it| it.1)),
+        hundredths(middle(&rounds, |it| it.1 / it.0)),
+    ];
+    report.table(
+        "Calls to the other node, 64 in flight",
+        &["plain module, calls/s", "entities, calls/s", "ratio"],
+        vec![row],
+    );
+}
+
+async fn moves(plan: &Plan, report: &mut Report) {
+    let (here, keys) = (Here::start(None, false).await, keys(0..1, 10_000));
+    let _there = here.start_there().await;
+    here.add_to_each(&keys).await;
+    let (calls, longest, is_done) = (Cell::new(0), Cell::new(Duration::ZERO), Cell::new(false));
+    let caller = async |_| {
+        while !is_done.get() {
+            let began = Instant::now();
+            add(&here.scores, keys[rand::random_range(0..keys.len())]).await;
+            calls.update(|calls| calls + 1);
+            sleep(Duration::ZERO).await;
+            longest.update(|longest| longest.max(began.elapsed()));
+        }
+    };
+    let mover = async {
+        let mut gaps = Vec::new();
+        for (node, there) in [("there", 1), ("here", 0)].into_iter().cycle().take(plan.moves) {
+            here.begin_move("score/0", node).await;
+            here.until_there(|shards| shards == there).await;
+            sleep(Duration::from_millis(50)).await;
+            gaps.push(longest.take().as_secs_f64() * 1e3);
+        }
+        is_done.set(true);
+        gaps
+    };
+    let (_, gaps) = join(join_all((0..16).map(caller)), mover).await;
+    assert_eq!(here.add_to_each(&keys).await, calls.get() + 2 * keys.len() as u64, "calls were lost or doubled");
+    let row = vec![
+        whole(plan.moves as f64),
+        whole(calls.get() as f64),
+        tenths(median(gaps.clone())),
+        tenths(quantile(gaps, 1.0)),
+    ];
+    let columns = ["moves", "calls; none failed, lost or doubled", "longest gap of a move, median ms", "of all moves"];
+    report.table("A shard with 10,000 entities moves, and 16 callers call each millisecond", &columns, vec![row]);
+}
+
+async fn share(plan: &Plan, report: &mut Report) {
+    let mut rounds = Vec::new();
+    for _ in 0..plan.rounds {
+        let here = Here::start(None, true).await;
+        here.add_to_each(&keys(0..256, 25_600)).await;
+        let began = Instant::now();
+        let _there = here.start_there().await;
+        here.until_there(|shards| shards >= 127).await;
+        let share = began.elapsed();
+        here.begin_move("score", "there").await;
+        here.until_there(|shards| shards == 256).await;
+        let began = Instant::now();
+        here.drain("there").await;
+        here.until_there(|shards| shards == 0).await;
+        rounds.push([share, began.elapsed()]);
+    }
+    let row = [0, 1].map(|at| hundredths(middle(&rounds, |it| it[at].as_secs_f64())));
+    let columns = ["a new process has its share, s", "a drained node gives 256 shards away, s"];
+    report.table("Shards with 100 entities each", &columns, vec![row.to_vec()]);
+}
+
+async fn loss(plan: &Plan, report: &mut Report) {
+    let here = Here::start(Some(Duration::from_millis(5)), false).await;
+    let there = here.start_there().await;
+    for shard in 0..128 {
+        here.begin_move(&format!("score/{shard}"), "there").await;
+    }
+    here.until_there(|shards| shards == 128).await;
+    let (lost, others) = (keys(0..128, MILLION), keys(128..256, BUSY));
+    here.add_to_each(&[&*lost, &*others].concat()).await;
+    sleep(SWEEP).await;
+    let client = ScoreClient::new(connect(here.node.ingress_address()).await);
+    let load = |keys: &Arc<[usize]>, rate, in_flight| {
+        let (keys, client) = (Arc::clone(keys), client.clone());
+        drive_at(rate, in_flight, plan.time * 3, move |_| {
+            let (mut client, key) = (client.clone(), keys[rand::random_range(0..keys.len())]);
+            async move { drop(client.add(player(key)).await.expect("an answer")) }
+        })
+    };
+    let p99 = async || join(load(&others, 1000.0, 16), load(&lost, 12_000.0, 150)).await.0.p99;
+    let before = p99().await;
+    MOST_LOADS.store(0, Relaxed);
+    drop(there);
+    here.until_there(|shards| shards == 0).await;
+    let after = p99().await;
+    let row = vec![whole(MOST_LOADS.load(Relaxed) as f64), whole(before), whole(after), hundredths(after / before)];
+    let columns =
+        ["most loads at once, of 64 allowed", "p99 us of other shards, before", "after the take-over", "ratio"];
+    report.table("A node with a million entities is killed; their keys get 12,000 calls a second", &columns, vec![row]);
+}
