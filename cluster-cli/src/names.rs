@@ -23,6 +23,7 @@ pub(crate) fn module<'a>(cluster: &'a Cluster, name: &str) -> Result<&'a Cluster
     cluster.module(name).ok_or_else(|| match name.split_once('/').and_then(|(module, _)| cluster.module(module)) {
         Some(module) => {
             let all = (!module.shards.is_empty()).then(|| abbreviate(module.shards.iter().map(|shard| &*shard.name)));
+            let all = all.map(|all| format!("{all}; name one of them"));
             BadName::NotInCluster {
                 what: "shard",
                 name: name.to_owned(),

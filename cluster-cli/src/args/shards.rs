@@ -16,7 +16,7 @@ Examples:
 pub(crate) struct SplitArgs {
     /// The module, or one of its shards.
     pub(crate) module: String,
-    /// The number of new shards.
+    /// The number of new shards. The default is 2 for a shard, and the registered number for a module.
     #[arg(long, value_name = "COUNT", value_parser = value_parser!(u32).range(2..=1024))]
     pub(crate) into: Option<u32>,
     #[command(flatten)]

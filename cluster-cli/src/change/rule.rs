@@ -68,7 +68,7 @@ pub(crate) async fn unpin(args: &UnpinArgs, out: &mut Output) -> Result<(), CliE
         why: args.reason.why.clone(),
     };
     let changed = operation.admin.ask("the request to unpin", operation.admin.client().unpin(request)).await?;
-    let done = format!("{} is not pinned any more; it stays where it is until something else moves it", args.module);
+    let done = format!("{} is not pinned any more; the cluster may move it again", args.module);
     let already = format!("{} is not pinned", args.module);
     Printed { output: args.change.output, done: &done, already: &already }.print(changed, "", out).await
 }

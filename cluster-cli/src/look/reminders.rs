@@ -43,7 +43,8 @@ fn text(next: &RemindersResponse) -> String {
     });
     let list = table(["DUE", "KEY", "NAME", "METHOD", "EVERY", "SHARD", "LAST ERROR"], rows);
     match next.total.saturating_sub(next.reminders.len() as u64) {
-        _ if next.total == 0 => "no reminder is set\n".to_owned(),
+        _ if next.total == 0 && next.problems.is_empty() => "no reminder is set\n".to_owned(),
+        _ if next.total == 0 => "the nodes that have answered have no reminder\n".to_owned(),
         0 => list,
         more => format!("{list}and {more} later; see --limit and --key\n"),
     }

@@ -145,8 +145,11 @@ impl Checkpoints {
         if let Some(newest) = names.first() {
             let text = format!(
                 "none of the {} checkpoints of module `{module}` is whole, the newest is `{newest}`; put a whole one in its \
-                 place, or delete all of them for the module to begin empty",
-                names.len()
+                 place, or delete all of them for the module to begin {}",
+                names.len(),
+                module
+                    .parent()
+                    .map_or_else(|| "empty".to_owned(), |parent| format!("with any old checkpoint of `{parent}`"))
             );
             return Err(text.into());
         }

@@ -675,7 +675,8 @@ impl Driver {
             let Some(mut instance) = self.instances.remove(&id) else { continue };
             instance.down = None;
             instance.running.gate.close();
-            let last = instance.checkpoints.take().is_some() && holding.contains(&module);
+            let last = (instance.checkpoints.take().is_some() && holding.contains(&module))
+                || self.core.lacks_checkpoint(&module);
             let checkpoints = self.deps.checkpoints.clone();
             ends.spawn(async move {
                 let (state, ownership) = (instance.running.state.clone(), instance.running.ownership.clone());

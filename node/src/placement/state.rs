@@ -321,7 +321,7 @@ pub(crate) enum CommandRejected {
     SpecChanged { expected: u64, current: u64 },
     #[error("module `{module}` was changed in between: its record is at version {current}, not {expected}")]
     PartChanged { module: ModuleName, expected: Version, current: Version },
-    #[error("can't make this change to module `{module}` now: {problem}")]
+    #[error("can't make this change to module `{module}`: {problem}")]
     Phase { module: ModuleName, problem: String },
     #[error(
         "this version would give a key of module `{module}` two owners: {problem}; keep the key, or rename the module"

@@ -102,6 +102,9 @@ impl Operators {
     }
 
     fn module<'a>(&self, state: &'a State, name: &str) -> Result<(ModuleName, &'a Declared), AdminError> {
+        if let Some(shard) = ModuleName::parse(name).ok().filter(|name| state.shards.has(name)) {
+            return Err(AdminError::NotForShard(shard));
+        }
         let declared = state.declared();
         let found = ModuleName::parse(name).ok().and_then(|name| Some((name.clone(), *declared.get(&name)?)));
         found.ok_or_else(|| {

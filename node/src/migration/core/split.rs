@@ -45,6 +45,15 @@ impl Core {
         is_divided
     }
 
+    /// Returns whether a checkpointed shard has got its state, and has not opened its gate yet. Its parent has ended, so
+    /// nobody else would write a last checkpoint.
+    pub(crate) fn lacks_checkpoint(&self, shard: &ModuleName) -> bool {
+        let is_heir = |it: &Instance| {
+            matches!((&it.phase, &it.content), (Phase::Ready | Phase::Activating { .. }, Content::Whole { .. }))
+        };
+        shard.is_shard() && self.restores(shard) && self.instances.get(shard).is_some_and(is_heir)
+    }
+
     /// Gives the heirs of a module that was split to their shards. Rule 0 retires an heir whose shard has been elsewhere.
     pub(super) fn bequeath(&mut self, module: &ModuleName, commands: &mut Vec<Command>) {
         let Some(parent) = self.instances.get_mut(module) else { return };

@@ -135,7 +135,10 @@ impl Check<'_> {
 
     fn kind(&mut self, section: &str, rules: &Rules, declared: &Declared) {
         if declared.sharding.is_some() && rules.kind == Some(KindName::Replicated) {
-            self.fault(&format!("{section}.kind"), "the module is sharded, so each key has one host; delete `kind`");
+            self.fault(
+                &format!("{section}.kind"),
+                "the module is sharded, so it can't be replicated; add nodes to spread it",
+            );
         } else if declared.state.is_some() && rules.kind == Some(KindName::Replicated) {
             let problem = "a second host would not see the module's state; let `kind` be \"exclusive\", or register the module with \
                            `.stateless()` if it has none";

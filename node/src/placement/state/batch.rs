@@ -74,7 +74,7 @@ impl State {
                 text.push_str("; each has lost state (`outpost status`)");
             }
             if !why.is_empty() {
-                text = format!("{text}; the note on {first} is: {why}");
+                text = format!("{text} ({first}: {why})");
             }
             events.push((kind, ModuleName::parse(module).ok(), Some(node), text));
         }

@@ -19,6 +19,8 @@ pub(crate) enum AdminError {
     NoModule { name: String, known: Vec<String> },
     #[error("there is no shard `{name}`; the module has: {known}")]
     NoShard { name: String, known: String },
+    #[error("this request is for a whole module: name `{}`, and not its shard `{}`", .0.module(), .0)]
+    NotForShard(ModuleName),
     #[error("`{module}` can't be split: {problem}")]
     CannotSplit { module: ModuleName, problem: String },
     #[error("there is no node `{name}`; the nodes are: {}", .known.join(", "))]
@@ -72,6 +74,7 @@ impl From<AdminError> for Status {
             | AdminError::NoShard { .. }
             | AdminError::NoNode { .. }
             | AdminError::NoVersion { .. } => Code::NotFound,
+            AdminError::NotForShard(_) => Code::InvalidArgument,
             AdminError::TooLong { .. }
             | AdminError::NoFormat(_)
             | AdminError::NoReason

@@ -44,9 +44,10 @@ impl Operators {
         }
         let mut later = state.events.iter().filter(|event| event.index > index && !event.is_notice());
         let end = later.find(|event| event.module.as_ref() == Some(&module));
-        Err(cannot(
-            end.map_or_else(|| "the split was given up; see `outpost events`".to_owned(), |end| end.text.clone()),
-        ))
+        Err(cannot(end.map_or_else(
+            || "the split was given up; see `outpost events`".to_owned(),
+            |end| format!("the split was given up, and may be tried again: {}", end.text),
+        )))
     }
 
     /// Returns the sharding of a module, if each node reads shards and has the same keys. The answer comes from gossip,
