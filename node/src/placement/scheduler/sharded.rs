@@ -120,7 +120,7 @@ pub(super) fn balance<'a>(survey: &Survey<'a>, targets: &Targets<'a>, mut most: 
     for module in survey.sharded.keys().filter(|module| survey.state(module) != StateClass::Fixed) {
         let shards = weigh(survey, module);
         let mut nodes = open_nodes(survey, targets, module, &shards);
-        // Where one shard has failed to start, the next one would fail too.
+        // A node that has failed to start one shard gets no more, since it would fail those too.
         nodes.retain(|node, _| survey.facts.nodes[*node].failed.keys().all(|shard| shard.module() != module.as_str()));
         let measured: u64 = shards.iter().map(|shard| shard.weight - shard.keys).sum();
         let smallest = shards.iter().map(|shard| shard.keys).min().unwrap_or_default();
