@@ -704,7 +704,8 @@ async fn slow_resizing_a_cluster_to_five_and_three_loses_nothing() {
             other => Err(format!("{other:?}")),
         };
         until("the last node to be ready", ready).await;
-        voters(count)(&cluster.view_at(names[1]).await).unwrap();
+        // Readiness follows the log. Gossip may need some more heartbeats to see each voter alive.
+        assert_eq!(cluster.view_at(names[1]).await.voters.len(), count);
         cluster.wait_until("the right number of voters", voters(count)).await;
         change(&cluster).await;
     }
