@@ -85,9 +85,13 @@ async fn calls(plan: &Plan, report: &mut Report) {
         (node.handle().expect("it is there"), node.handle().expect("it is there"));
     let plain = async |number| plain.add(player(number)).await.expect("an answer").get_ref().points;
     let entity = async |number| app::add(&scores, number).await;
+    // The million has a node of its own: the plain module and the actors have only their thousand keys in memory too.
+    let large = app::app(None).start(&Sources::on_free_ports()).await.expect("it starts");
+    let many = large.handle().expect("it is there");
+    let of_million = async |number| app::add(&many, number).await;
     let pass = async || {
         let began = ProcessTime::now();
-        time(MILLION, &entity).await;
+        time(MILLION, &of_million).await;
         sleep(SWEEP).await;
         began.elapsed().as_secs_f64()
     };
@@ -99,7 +103,7 @@ async fn calls(plan: &Plan, report: &mut Report) {
         progress("entities", round, plan.rounds);
         rounds[0].push(time(BUSY, &plain).await);
         rounds[1].push(time(BUSY, &entity).await);
-        rounds[2].push(time(MILLION, &entity).await);
+        rounds[2].push(time(MILLION, &of_million).await);
         sleep(SWEEP).await;
         rounds[3].push(time(BUSY, &actix).await);
         rounds[4].push(time(BUSY, &ractor).await);

@@ -209,7 +209,7 @@ async fn loss(plan: &Plan, report: &mut Report) {
             async move { drop(client.add(player(key)).await.expect("an answer")) }
         })
     };
-    let p99 = async || join(load(&others, 1000.0, 16), load(&lost, 12_000.0, 150)).await.0.p99;
+    let p99 = async || join(load(&others, 1000.0, 16), load(&lost, 2000.0, 150)).await.0.p99;
     let before = p99().await;
     MOST_LOADS.store(0, Relaxed);
     drop(there);
@@ -218,5 +218,5 @@ async fn loss(plan: &Plan, report: &mut Report) {
     let row = vec![whole(MOST_LOADS.load(Relaxed) as f64), whole(before), whole(after), hundredths(after / before)];
     let columns =
         ["most loads at once, of 64 allowed", "p99 us of other shards, before", "after the take-over", "ratio"];
-    report.table("A node with a million entities is killed; their keys get 12,000 calls a second", &columns, vec![row]);
+    report.table("A node with a million entities is killed; their keys get 2,000 calls a second", &columns, vec![row]);
 }
