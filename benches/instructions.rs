@@ -73,14 +73,25 @@ struct Piece {
     prepare: fn() -> Run,
 }
 
-const PIECES: [Piece; 8] = [
+const PIECES: [Piece; 9] = [
     Piece {
         name: "trait-call",
         what: "plain call of the service's trait, for comparison",
         times: 10_000,
         prepare: plain,
     },
-    Piece { name: "local-call", what: "call of a handle, module on this node", times: 10_000, prepare: local },
+    Piece {
+        name: "local-call",
+        what: "call of a handle, module on this node",
+        times: 20_000,
+        prepare: || local(echo_app(Echo::default())),
+    },
+    Piece {
+        name: "layer-call",
+        what: "the same behind a layer that does nothing",
+        times: 10_000,
+        prepare: || local(echo_app(Echo::default()).layer(Ok)),
+    },
     Piece { name: "gate-pass", what: "the gate: in, may it answer, out", times: 50_000, prepare: gate },
     Piece { name: "policy-check", what: "may this module call that one", times: 50_000, prepare: policy },
     Piece { name: "route-find", what: "from a path to its service, of eight", times: TABLES * 40, prepare: route },
@@ -321,14 +332,15 @@ fn plain() -> Run {
     Box::new(move |times| call(times, |ask| plain.unary(Request::new(ask))))
 }
 
-fn local() -> Run {
+fn local(app: outpost::App) -> Run {
     // The runtime has one thread, which does nothing else until the calls are over.
     let runtime = runtime(1);
-    let node = runtime.block_on(echo_app(Echo::default()).start(&Sources::on_free_ports())).expect("a node");
+    let node = runtime.block_on(app.start(&Sources::on_free_ports())).expect("a node");
     let handle: RelayHandle = node.handle().expect("the module");
     Box::new(move |times| {
         let _context = runtime.enter();
         let _runs = &node;
+        outpost::measure::sample_as_at_full_speed();
         call(times, |ask| handle.unary(ask));
     })
 }

@@ -32,6 +32,7 @@ mod shop;
 mod spread;
 mod state;
 mod streams;
+mod traces;
 
 use std::{env, fs, path::PathBuf, str::FromStr, time::Duration};
 
@@ -44,7 +45,7 @@ const ECHO: &str = env!("CARGO_BIN_EXE_echo");
 const MODULE: &str = "echo";
 
 /// The parts of the benchmark, in the order in which they run.
-const PARTS: [(&str, &str); 17] = [
+const PARTS: [(&str, &str); 18] = [
     ("remote", "a call from a handle on one node to a module on another, without TLS and by it"),
     ("mixed", "small calls while large ones are under way between the same two nodes"),
     ("streams", "the four kinds of calls, from one node to a module on another"),
@@ -54,6 +55,7 @@ const PARTS: [(&str, &str); 17] = [
     ("isolation", "calls beside a module that computes, and a node under twice the load that it can bear"),
     ("entities", "the memory and the local calls of entities, beside actor libraries"),
     ("shards", "shards are called on another node, move, spread, and lose their node"),
+    ("traces", "calls without traces, and with some or all of them sampled"),
     ("move", "a module moves while it is called"),
     ("state", "a module with state moves"),
     ("drain", "a node with state is drained"),
@@ -71,6 +73,8 @@ const OPTIONS: &str = "\
   --load BYTESxCALLS  of `remote`: 100x64 is 64 calls of 100 bytes in flight; can be repeated
   --moves N           how often a module with state moves (50)
   --sealed            gossip of `many` has a key
+  --modules N         of the program of `many` (1)
+  --hold N            seconds for which `many` keeps its cluster at the end, for a dashboard (0)
   --json FILE         keeps what is found for machines
   --plots FOLDER      draws ratios
   --help              this";
@@ -87,6 +91,9 @@ struct Plan {
     loads: Vec<(usize, usize)>,
     /// Whether gossip is encrypted in the part `many`.
     sealed: bool,
+    /// The modules of the part `many`, and the time for which it keeps its cluster.
+    modules: usize,
+    hold: Duration,
 }
 
 fn main() {
@@ -94,8 +101,16 @@ fn main() {
     let mut sizes = vec![100];
     let mut json = None;
     let mut plots = None;
-    let mut plan =
-        Plan { rounds: 5, time: Duration::from_secs(1), connections: 4, moves: 50, loads: Vec::new(), sealed: false };
+    let mut plan = Plan {
+        rounds: 5,
+        time: Duration::from_secs(1),
+        connections: 4,
+        moves: 50,
+        loads: Vec::new(),
+        sealed: false,
+        modules: 1,
+        hold: Duration::ZERO,
+    };
     let mut words = env::args().skip(1);
     while let Some(word) = words.next() {
         match word.as_str() {
@@ -112,6 +127,7 @@ fn main() {
                     Some(("isolation", setup)) => isolation::serve(setup),
                     Some(("idle", what)) => entities::idle(what),
                     Some(("shards", setup)) => entities::serve(setup),
+                    Some(("traces", setup)) => traces::serve(setup),
                     Some(("streams", side)) => streams::serve(side),
                     _ => shop::serve(&what),
                 };
@@ -119,6 +135,8 @@ fn main() {
             "--help" => return help(),
             part if PARTS.iter().any(|(known, _)| *known == part) => parts.push(word),
             "--sealed" => plan.sealed = true,
+            "--modules" => plan.modules = number(words.next()),
+            "--hold" => plan.hold = Duration::from_secs(number(words.next())),
             "--moves" => plan.moves = number(words.next()),
             "--load" => {
                 let load = words.next().unwrap_or_default();
@@ -169,6 +187,9 @@ fn main() {
     }
     if wanted("shards") {
         entities::run_shards(&plan, &mut report);
+    }
+    if wanted("traces") {
+        traces::run(&plan, &mut report);
     }
     if wanted("move") {
         moves::run(&mut report);

@@ -3,14 +3,14 @@
 use std::{fs, path::Path, sync::Arc, time::Duration};
 
 use futures_util::stream::{self, FuturesUnordered, StreamExt as _};
-use outpost::{Node, Sources};
-use outpost_proto::admin::v1::{Cluster, MoveRequest, WatchRequest, admin_client::AdminClient};
+use outpost::{BoxError, Module, Node, Sources, measure::Nothing};
+use outpost_proto::admin::v1::{Cluster, MoveRequest, TrafficRequest, WatchRequest, admin_client::AdminClient};
 use outpost_tests::{
     authority::gossip_keys,
     measure::{Echo, cpu_of, echo_app, median, resident_kib_of, runtime},
 };
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, interval, sleep, timeout};
 use tonic::transport::{Channel, Endpoint};
 
 use crate::{
@@ -38,7 +38,7 @@ pub(crate) fn run(sizes: &[usize], plan: &Plan, report: &mut Report) {
     let mut rows = Vec::new();
     for size in sizes {
         let runtime = runtime(2);
-        rows.push(runtime.block_on(measure(*size, plan.sealed, report)));
+        rows.push(runtime.block_on(measure(*size, plan, report)));
         runtime.shutdown_timeout(Duration::from_secs(10));
     }
     let columns = [
@@ -50,21 +50,22 @@ pub(crate) fn run(sizes: &[usize], plan: &Plan, report: &mut Report) {
         "to every view, median ms",
         "to every view, most ms",
         "CPU idle, % of a core a node",
+        "with a dashboard",
         "resident KiB a node",
     ];
     report.table("Gossip every 500 ms, three nodes with their log on disk, the others in memory", &columns, rows);
 }
 
-async fn measure(count: usize, sealed: bool, report: &mut Report) -> Vec<Cell> {
+async fn measure(count: usize, plan: &Plan, report: &mut Report) -> Vec<Cell> {
     let folder = tempfile::Builder::new().prefix("many-").tempdir().expect("a folder");
     let own = std::process::id();
     let memory = resident_kib_of(own) as f64;
     let began = Instant::now();
-    let keys = sealed.then(|| folder.path().join("gossip.keys"));
+    let keys = plan.sealed.then(|| folder.path().join("gossip.keys"));
     if let Some(keys) = &keys {
         fs::write(keys, gossip_keys(&[7])).expect("a place for the keys");
     }
-    let (nodes, refused) = start(count, folder.path(), keys.as_deref()).await;
+    let (nodes, refused) = start(count, plan.modules, folder.path(), keys.as_deref()).await;
     let started = began.elapsed();
     if !refused.is_empty() {
         report.say(&format!("**{} of {count} nodes did not start; the first: {}**", refused.len(), refused[0]));
@@ -77,10 +78,16 @@ async fn measure(count: usize, sealed: bool, report: &mut Report) -> Vec<Cell> {
         report.say(&format!("**{missing} of {} nodes {most} within {} s.**", admins.len(), LIMIT.as_secs()));
     }
     sleep(Duration::from_secs(2)).await;
-    let (cpu, idle) = (cpu_of(own), Duration::from_secs(10));
-    sleep(idle).await;
-    let cpu = (cpu_of(own) - cpu).div_duration_f64(idle) * 100.0 / nodes.len() as f64;
+    let cpu = cpu_percent(async || ()).await / nodes.len() as f64;
     let memory = (resident_kib_of(own) as f64 - memory) / nodes.len() as f64;
+
+    // The page of the cluster asks these two questions each second.
+    let look = async || {
+        view(&admins[0]).await.expect("a view");
+        admins[0].clone().traffic(TrafficRequest {}).await.expect("figures");
+    };
+    look().await;
+    let watched = cpu_percent(look).await / nodes.len() as f64;
 
     let (mut one, mut all) = (Vec::new(), Vec::new());
     for number in 0..MOVES {
@@ -111,10 +118,26 @@ async fn measure(count: usize, sealed: bool, report: &mut Report) -> Vec<Cell> {
         whole(median(all.iter().copied())),
         whole(all.iter().copied().fold(f64::NAN, f64::max)),
         hundredths(cpu),
+        hundredths(watched),
         whole(memory),
     ];
+    if !plan.hold.is_zero() {
+        eprintln!("for {:?}: outpost dashboard --node {}", plan.hold, nodes[0].admin_address().expect("it is on"));
+        sleep(plan.hold).await;
+    }
     drop(nodes);
     row
+}
+
+/// Does something each second, and returns the percentage of a core that this process uses meanwhile.
+async fn cpu_percent(work: impl AsyncFn()) -> f64 {
+    let mut seconds = interval(Duration::from_secs(1));
+    let (began, cpu) = (seconds.tick().await, cpu_of(std::process::id()));
+    for _ in 0..10 {
+        work().await;
+        seconds.tick().await;
+    }
+    (cpu_of(std::process::id()) - cpu).div_duration_f64(began.elapsed()) * 100.0
 }
 
 type Admin = AdminClient<Channel>;
@@ -124,9 +147,14 @@ fn admin(address: std::net::SocketAddr) -> Admin {
 }
 
 /// Starts the first node, and then all others at once. Returns the nodes, and the errors of those that did not start.
-async fn start(count: usize, folder: &Path, keys: Option<&Path>) -> (Vec<Node>, Vec<String>) {
+async fn start(count: usize, modules: usize, folder: &Path, keys: Option<&Path>) -> (Vec<Node>, Vec<String>) {
     let start = |number: usize, sources: Sources| {
         let app = echo_app(Echo { number: number as i64, ..Echo::default() });
+        // The other modules serve nothing. Their dependencies form a tree.
+        let app = (1..modules).fold(app, |app, index| {
+            let module = Module::new(&format!("m{index}"), async || Ok::<_, BoxError>(Nothing)).stateless();
+            app.with(module.depends_on(&if index < 4 { MODULE.to_owned() } else { format!("m{}", index / 4) }))
+        });
         let sources = match number <= VOTERS {
             true => sources.set("node.data_dir", &folder.join(number.to_string()).display().to_string()),
             false => sources,

@@ -3,7 +3,10 @@
 use std::time::Duration;
 
 use futures_util::TryStreamExt as _;
-use outpost_proto::admin::v1::{Cluster, Event, EventsRequest, WatchRequest, admin_client::AdminClient};
+use outpost_proto::admin::v1::{
+    Cluster, DescribeRequest, DescribeResponse, Event, EventsRequest, TrafficRequest, TrafficResponse, WatchRequest,
+    admin_client::AdminClient,
+};
 use tonic::{Code, Response, Status, Streaming, service::interceptor::InterceptedService, transport::Channel};
 
 use crate::{
@@ -53,6 +56,16 @@ impl Admin {
             Ok(response) => Ok(response.into_inner()),
             Err(status) => Err(self.error(&status)),
         }
+    }
+
+    /// Returns the node, and the modules of its program.
+    pub(crate) async fn describe(&self) -> Result<DescribeResponse, CliError> {
+        self.ask("the question what the node is", self.client().describe(DescribeRequest {})).await
+    }
+
+    /// Returns the counters of all nodes.
+    pub(crate) async fn traffic(&self) -> Result<TrafficResponse, CliError> {
+        self.ask("the question who calls whom", self.client().traffic(TrafficRequest {})).await
     }
 
     /// Returns the cluster as the node sees it now.

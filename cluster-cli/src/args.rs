@@ -7,6 +7,7 @@ mod dev;
 mod look;
 mod moving;
 mod shards;
+mod traffic;
 mod trust;
 
 use std::{path::PathBuf, time::Duration};
@@ -25,6 +26,7 @@ pub(crate) use look::{
 };
 pub(crate) use moving::{DrainArgs, MoveArgs, MovesArgs};
 pub(crate) use shards::{RemindersArgs, SplitArgs, TopArgs};
+pub(crate) use traffic::{AdviseArgs, DashboardArgs, GraphArgs, GraphOutput, PriceArgs};
 pub(crate) use trust::{
     CaInitArgs, CaIssueArgs, CaRevokeArgs, CaVerb, ContextSetArgs, ContextVerb, KeyringVerb, TokenGenerateArgs,
     TokenVerb,
@@ -39,6 +41,7 @@ const EXAMPLES: &str = "\
 Examples:
   outpost dev --nodes 3 -- target/release/shop            a cluster on this machine
   outpost status                                          the cluster on one screen
+  outpost dashboard                                       the cluster in a browser
   outpost move checkout --to node-2                       moves a module while it serves
   outpost drain node-2                                    empties a node, before work on its machine
   outpost plan placement.toml && echo nothing to do       what a placement would change
@@ -59,6 +62,12 @@ pub(crate) enum Verb {
     /// Shows the cluster on one screen: who leads, nodes, modules, and what is wrong.
     #[command(after_help = look::STATUS_EXAMPLES)]
     Status(StatusArgs),
+    /// Shows the cluster, its calls and its events in a browser.
+    ///
+    /// This tool serves the pages on the loopback interface. It asks the nodes with your own certificate or token, and only
+    /// while a page is visible.
+    #[command(after_help = traffic::DASHBOARD_EXAMPLES)]
+    Dashboard(DashboardArgs),
     /// Lists the nodes.
     #[command(after_help = look::NODES_EXAMPLES)]
     Nodes(NodesArgs),
@@ -74,6 +83,12 @@ pub(crate) enum Verb {
     /// Shows the modules and tasks of each node, with their restarts and last errors.
     #[command(after_help = look::TREE_EXAMPLES)]
     Tree(TreeArgs),
+    /// Shows which module may call which, and how often it does.
+    #[command(after_help = traffic::GRAPH_EXAMPLES)]
+    Graph(GraphArgs),
+    /// Prints a placement document that saves calls between nodes, and changes nothing.
+    #[command(after_help = traffic::ADVISE_EXAMPLES)]
+    Advise(AdviseArgs),
     /// Shows the busiest shards and keys of a module.
     #[command(after_help = shards::TOP_EXAMPLES)]
     Top(TopArgs),

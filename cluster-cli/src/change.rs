@@ -99,7 +99,7 @@ fn by(args: &ChangeArgs) -> String {
 }
 
 /// Returns the given name, or `USER@HOST`.
-fn asker(by: Option<&str>) -> String {
+pub(crate) fn asker(by: Option<&str>) -> String {
     by.map(str::to_owned).unwrap_or_else(|| {
         let user = ["USER", "LOGNAME"].into_iter().find_map(|name| env::var(name).ok().filter(|it| !it.is_empty()));
         let host = rustix::system::uname().nodename().to_string_lossy().into_owned();

@@ -3,8 +3,9 @@
 use std::time::Duration;
 
 use outpost_proto::{
-    admin::v1::{DescribeRequest, DescribeResponse, Node},
+    admin::v1::{DescribeResponse, Node},
     describe,
+    graph::Graph,
 };
 use serde_json::json;
 
@@ -34,7 +35,7 @@ pub(crate) async fn modules(args: &ModulesArgs, out: &mut Output) -> Result<(), 
     let described = ask(&Target::of(&args.node).await?).await?;
     match args.output {
         ModulesOutput::Table => out.print(&describe::table(&described.modules, &described.cycles)).await,
-        ModulesOutput::Mermaid => out.print(&describe::mermaid(&described.modules)).await,
+        ModulesOutput::Mermaid => out.print(&Graph::new(&described, [].into()).mermaid()).await,
         ModulesOutput::Json => out.print_json(&json!({"modules": described.modules, "cycles": described.cycles})).await,
     }
 }
@@ -52,8 +53,7 @@ pub(crate) async fn ingress(node: &Target) -> Result<Address, CliError> {
 }
 
 async fn ask(node: &Target) -> Result<DescribeResponse, CliError> {
-    let admin = Admin::at(node.clone()).await?;
-    admin.ask("the question what the node is", admin.client().describe(DescribeRequest {})).await
+    Admin::at(node.clone()).await?.describe().await
 }
 
 fn panics(described: &DescribeResponse) -> u64 {

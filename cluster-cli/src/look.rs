@@ -1,7 +1,9 @@
 //! Verbs that show the cluster. Each has a file of its own, with a pure function from the cluster's state to text.
 
+pub(crate) mod advise;
 pub(crate) mod audit;
 pub(crate) mod events;
+pub(crate) mod graph;
 pub(crate) mod history;
 pub(crate) mod hosts;
 pub(crate) mod modules;

@@ -2,6 +2,8 @@
 //!
 //! ```text
 //!             ┌─ look, describe ─▶ admin ─▶ admin API of any node      (outpost.admin.v1)
+//!             │    └─ traffic    rates from counters, the price of a placement, and why a module is slow
+//!             ├─ dashboard ──────▶ admin    the same, for a browser on this machine
 //!             ├─ change ─────────▶ admin    the same; then
 //! args ──────▶┤    └─ wait       until the cluster has reached the requested state, which a pure core decides
 //!             ├─ call ───────────▶ any gRPC server
@@ -43,6 +45,7 @@ mod codec;
 mod compat;
 mod connect;
 mod context;
+mod dashboard;
 mod describe;
 mod dev;
 mod error;
@@ -59,6 +62,7 @@ mod screen;
 mod status;
 mod text;
 mod token;
+mod traffic;
 mod tunnel;
 mod wait;
 
@@ -102,6 +106,9 @@ async fn run(cli: Cli) -> Result<(), CliError> {
         Verb::Where(args) => look::hosts::run(&args, out).await,
         Verb::Why(args) => look::why::run(&args, out).await,
         Verb::Tree(args) => look::tree::run(&args, out).await,
+        Verb::Graph(args) => look::graph::run(&args, out).await,
+        Verb::Advise(args) => look::advise::run(&args, out).await,
+        Verb::Dashboard(args) => dashboard::run(&args, out).await,
         Verb::Top(args) => look::top::run(&args, out).await,
         Verb::Reminders(args) => look::reminders::run(&args, out).await,
         Verb::Split(args) => change::split::run(&args, out).await,

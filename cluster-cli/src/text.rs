@@ -5,19 +5,7 @@ use std::{
     time::{Duration, UNIX_EPOCH},
 };
 
-use comfy_table::{Table, presets};
-
-/// Formats a table without lines, so that other tools can parse it.
-pub(crate) fn table<const N: usize>(header: [&str; N], rows: impl IntoIterator<Item = [String; N]>) -> String {
-    let mut table = Table::new();
-    table.load_style(presets::NOTHING).set_header(header);
-    for row in rows {
-        table.add_row(row);
-    }
-    let mut text = table.trim_fmt();
-    text.push('\n');
-    text
-}
+pub(crate) use outpost_proto::text::table;
 
 /// Joins a list: `a, b`. An empty list becomes a dash, since an empty column would look like a bug.
 pub(crate) fn list<S: AsRef<str>>(items: &[S]) -> String {

@@ -24,10 +24,13 @@ pub(crate) mod dispatch;
 pub(crate) mod ending;
 pub(crate) mod error;
 pub(crate) mod fast_path;
+pub(crate) mod figures;
 pub(crate) mod gate;
 mod handle;
 pub(crate) mod incoming;
+mod interceptor;
 pub(crate) mod link;
+mod observation;
 mod queue;
 pub(crate) mod retry;
 pub(crate) mod route;
@@ -36,6 +39,7 @@ pub(crate) mod slot;
 pub(crate) mod startup;
 pub(crate) mod stream;
 pub(crate) mod table;
+mod trace;
 
 use bulkhead::{
     Applicant, Bulkhead, Crossing,
@@ -56,7 +60,7 @@ pub(crate) use context::{
 };
 pub use context::{caller::Caller, deadline::remaining};
 use counters::{Account, Went};
-pub(crate) use counters::{BOUNDS_US, CODES, Codes, Counts, Durations, Endings, Origin};
+pub(crate) use counters::{BOUNDS_US, Codes, Counts, Durations, Endings, Origin};
 pub(crate) use dispatch::balance::Hosts;
 use dispatch::{Answer, Call, attempt::Outgoing, balance::Choice, remote_answer::Told, response::CallBody};
 pub(crate) use ending::{CutOff, InFlight, Signal};
@@ -64,18 +68,23 @@ pub(crate) use error::CallError;
 pub(crate) use fast_path::Inside;
 use fast_path::PassedOn;
 pub use fast_path::{CarriedFuture, Carries, carry, carry_nothing};
+pub(crate) use figures::{Exemplar, Locality, Source, Tally};
+use figures::{Figures, Series};
 pub(crate) use gate::{Cut, Gate, Pass};
 use gate::{CutWaits, Refusal};
 pub use handle::Handle;
 pub(crate) use incoming::IncomingCall;
+pub(crate) use interceptor::Interceptors;
+pub use interceptor::{CallInfo, Interceptor};
 pub(crate) use link::{
     CARRY, CONNECTION_WINDOW, Connections, Link, Links, MAX_FORGOTTEN, MAX_HEADERS, MAX_IN_A_FRAME, PARCELS,
     STREAM_WINDOW, headers::Arrival, send_queue::Outbox,
 };
 use link::{Carried, Counted, Unanswered, frame::Written, send_queue::Place};
+use observation::{Observation, Observed};
 pub(crate) use queue::Patience;
 use queue::{Queue, Queued};
-pub(crate) use retry::dedupe::{Bounds, Dedupe, Reply};
+pub(crate) use retry::dedupe::{Bounds, Dedupe, NotBegun, Reply};
 use retry::{Budget, delivery::Deliveries, replay::Replay};
 use route::Method;
 pub use route::{BoxStream, CallFuture, Route, box_stream};
@@ -95,3 +104,6 @@ use stream::{
     request_stream::{Ended, Ongoing},
 };
 pub(crate) use table::Table;
+pub use trace::Trace;
+use trace::export::Tracer;
+pub(crate) use trace::export::{Export, Exporting, Variables};

@@ -1,8 +1,11 @@
 //! Runs the command line that every application gets.
 
+mod check;
+mod log;
+
 use std::{
     fmt,
-    io::{self, IsTerminal as _, Write as _},
+    io::{self, Write as _},
     path::PathBuf,
     process::ExitCode,
     time::Duration,
@@ -11,13 +14,14 @@ use std::{
 use clap::{Args, CommandFactory as _, FromArgMatches as _, Parser, Subcommand, ValueEnum};
 use outpost_proto::{
     describe,
+    graph::Graph,
     text::{chain, names},
 };
 use tokio::signal::unix::{Signal, SignalKind, signal};
-use tracing_subscriber::EnvFilter;
 
 pub(crate) use crate::{
-    config::{Listen, Loaded, LogFormat, LogSettings, Settings, Sources, default_file},
+    call::Variables,
+    config::{Listen, Loaded, Settings, Sources, default_file},
     module::{Program, StartError},
     node::{Node, app::App, cluster::Failure},
 };
@@ -57,22 +61,22 @@ Examples:
   APP --set log.filter=debug             any setting, by its key
   OUTPOST_INGRESS__LISTEN=[::1]:7000 APP the same by the environment: two underscores are a dot
   APP modules -o mermaid                 a picture of who calls whom
+  APP modules --who-calls cart           the modules that depend on one
+  APP check                              holds the modules against architecture.toml
   APP config                             every setting in force, and where it was set
 
 Exit codes: 0 stopped when asked to; 1 failed while running; 2 wrong arguments or settings;
 3 did not start; 4 another process took the node's name; 5 its gossip or its placement log ended; 6 a module was stuck;
 128 + N ended by signal N while starting, or by a second signal N.";
 
-#[derive(Debug, Clone, Copy, Subcommand)]
+#[derive(Debug, Subcommand)]
 enum Verb {
     /// Runs all modules in this process (the default).
     Run,
     /// Lists modules, their services and the modules that they call.
-    Modules {
-        /// How to print them.
-        #[arg(short, long, value_enum, default_value_t)]
-        output: ModulesOutput,
-    },
+    Modules(ModulesArgs),
+    /// Checks the modules against the rules of the architecture, without running them.
+    Check(check::CheckArgs),
     /// Prints every setting in force, and where it was set.
     Config {
         /// How to print them.
@@ -81,12 +85,29 @@ enum Verb {
     },
 }
 
+#[derive(Debug, Args)]
+struct ModulesArgs {
+    /// Lists who may call whom, with the fan-in and fan-out of each module.
+    #[arg(long)]
+    graph: bool,
+    /// Shows only the circles of the graph.
+    #[arg(long, conflicts_with = "who_calls")]
+    cycles: bool,
+    /// Shows only the ways by which calls may reach this module.
+    #[arg(long, value_name = "MODULE")]
+    who_calls: Option<String>,
+    /// How to print them.
+    #[arg(short, long, value_enum, default_value_t)]
+    output: ModulesOutput,
+}
+
 #[derive(Debug, Clone, Copy, Default, ValueEnum)]
 enum ModulesOutput {
     #[default]
     Table,
     Json,
     Mermaid,
+    Dot,
 }
 
 #[derive(Debug, Clone, Copy, Default, ValueEnum)]
@@ -154,7 +175,7 @@ impl Flags {
 fn environment() -> Vec<(String, String)> {
     let mut variables: Vec<_> = std::env::vars_os()
         .filter_map(|(name, value)| Some((name.into_string().ok()?, value.to_string_lossy().into_owned())))
-        .filter(|(name, _)| name.starts_with("OUTPOST_"))
+        .filter(|(name, _)| name.starts_with("OUTPOST_") || name.starts_with("OTEL_"))
         .collect();
     variables.sort();
     variables
@@ -163,7 +184,7 @@ fn environment() -> Vec<(String, String)> {
 impl App {
     /// Runs the application's command line. A `main` function needs nothing else.
     ///
-    /// Without a verb, it runs the modules until SIGTERM or Ctrl-C. `modules` and `config` print and exit. `--help`
+    /// Without a verb, it runs the modules until SIGTERM or Ctrl-C. `modules`, `check` and `config` print and exit. `--help`
     /// lists all options.
     #[must_use]
     pub fn main(self) -> ExitCode {
@@ -173,6 +194,7 @@ impl App {
             .name(name.clone())
             .version(self.version.clone())
             .mut_arg("config", |config| config.help(file))
+            .mut_subcommand("check", |check| check.after_help(check::EXAMPLES.replace("APP", &name)))
             .after_help(EXAMPLES.replace("APP", &name));
         let cli = match command.try_get_matches().and_then(|matches| Cli::from_arg_matches(&matches)) {
             Ok(cli) => cli,
@@ -182,7 +204,7 @@ impl App {
             Ok(code) => code,
             Err(error) => {
                 let code = match &error {
-                    StartError::Config(_) => exit::USAGE,
+                    StartError::Config(_) | StartError::Traces(_) => exit::USAGE,
                     _ => exit::NOT_STARTED,
                 };
                 report(&name, &error);
@@ -194,16 +216,14 @@ impl App {
     fn run_verb(self, cli: Cli) -> Result<ExitCode, StartError> {
         let program = self.program()?;
         let sources = cli.flags.sources(&self.name);
+        let wrong = |error: String| {
+            report(&self.name, &error);
+            ExitCode::from(exit::USAGE)
+        };
         match cli.verb.unwrap_or(Verb::Run) {
-            Verb::Modules { output } => {
-                let description = crate::node::describe(&self, &program);
-                Ok(print(&match output {
-                    ModulesOutput::Table => describe::table(&description.modules, &description.cycles),
-                    ModulesOutput::Mermaid => describe::mermaid(&description.modules),
-                    ModulesOutput::Json => {
-                        json(&serde_json::json!({"modules": description.modules, "cycles": description.cycles}))
-                    }
-                }))
+            Verb::Modules(args) => Ok(self.list(&program, &args).map_or_else(wrong, |text| print(&text))),
+            Verb::Check(args) => {
+                Ok(check::run(&args, &self, &program, &self.load(&sources)?.settings).unwrap_or_else(wrong))
             }
             Verb::Config { output } => {
                 let loaded = self.load(&sources)?;
@@ -219,9 +239,24 @@ impl App {
         }
     }
 
+    fn list(&self, program: &Program, args: &ModulesArgs) -> Result<String, String> {
+        let described = crate::node::describe(self, program);
+        let graph = Graph::new(&described, [].into()).answer(args.cycles, args.who_calls.as_ref())?;
+        Ok(match (args.output, args.graph || args.cycles || args.who_calls.is_some()) {
+            (ModulesOutput::Table, false) => describe::table(&described.modules, &described.cycles),
+            (ModulesOutput::Json, false) => {
+                json(&serde_json::json!({"modules": described.modules, "cycles": described.cycles}))
+            }
+            (ModulesOutput::Table, true) => graph.table(),
+            (ModulesOutput::Json, true) => json(&graph),
+            (ModulesOutput::Mermaid, _) => graph.mermaid(),
+            (ModulesOutput::Dot, _) => graph.dot(),
+        })
+    }
+
     fn run(self, program: Program, loaded: Loaded) -> Result<ExitCode, StartError> {
         let name = self.name.clone();
-        log_to_stderr(&loaded.settings.log);
+        log::to_stderr(&loaded.settings.log, Variables(&loaded.otel).export());
         let mut runtime = tokio::runtime::Builder::new_multi_thread();
         if loaded.settings.node.worker_threads > 0 {
             runtime.worker_threads(loaded.settings.node.worker_threads);
@@ -369,29 +404,6 @@ async fn warn_of_plaintext(settings: &Settings) {
             );
         }
     }
-}
-
-/// Log levels for crates whose details help only their own developers. `log.filter` can override them. While a node is
-/// down, openraft logs several errors a second; the node itself reports what matters.
-const QUIET_TARGETS: &str = "openraft=off,chitchat=warn,h2=warn,hyper=warn";
-
-fn log_to_stderr(settings: &LogSettings) {
-    let filter = EnvFilter::new(format!("{QUIET_TARGETS},{}", settings.filter));
-    // `outpost dev` reads the log through a pipe and shows it on a terminal, so the variable can force colours:
-    // https://bixense.com/clicolors
-    let forced = std::env::var_os("CLICOLOR_FORCE").is_some_and(|forced| forced != "0");
-    let colour = io::stderr().is_terminal() || forced;
-    // Otherwise, code that logs would panic once nobody reads stderr any more.
-    let log = tracing_subscriber::fmt()
-        .with_env_filter(filter)
-        .with_writer(io::stderr)
-        .with_ansi(colour)
-        .log_internal_errors(false);
-    // The application may have installed a subscriber of its own.
-    let _ = match settings.format {
-        LogFormat::Text => log.try_init(),
-        LogFormat::Json => log.json().try_init(),
-    };
 }
 
 fn with_origins(loaded: &Loaded) -> String {

@@ -68,7 +68,8 @@ pub struct NodeSettings {
     pub worker_threads: usize,
     /// Time limit for the factories of all modules together.
     pub start_timeout: Span,
-    /// How long calls in flight may continue after the node is told to stop.
+    /// How long calls in flight may continue after the node is told to stop. The node has half of this time to hand
+    /// over its modules.
     pub stop_timeout: Span,
 }
 
@@ -630,6 +631,8 @@ pub struct Loaded {
     pub(crate) settings: Settings,
     pub(crate) modules: BTreeMap<String, Box<dyn Any + Send>>,
     entries: Vec<Entry>,
+    /// The environment variables of OpenTelemetry, without the headers, which may hold secrets.
+    pub(crate) otel: BTreeMap<String, String>,
 }
 
 /// A setting in force, as `APP config` prints it.
@@ -693,7 +696,10 @@ impl Loaded {
                         key,
                     })
                     .collect();
-                Ok(Self { settings, modules: read, entries })
+                let otel = sources.environment.iter().filter(|(name, value)| {
+                    name.starts_with("OTEL_") && !name.ends_with("_HEADERS") && !value.is_empty()
+                });
+                Ok(Self { otel: otel.cloned().collect(), settings, modules: read, entries })
             }
             _ => Err(errors),
         }

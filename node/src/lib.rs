@@ -16,7 +16,7 @@
 //! - [`App`] makes a program out of modules, with a command line of its own. Start here.
 //! - [`Module`] describes a module. Its factory can take a [`Context`] and a [`Config`].
 //! - [`Module::sharded`] spreads a module over nodes by key. [`Entities`] gives each key a state of its own.
-//! - [`Handle`], [`Streaming`] and [`Channel`] make calls.
+//! - [`Handle`], [`Streaming`] and [`Channel`] make calls. An [`Interceptor`] runs around them, and a [`Trace`] follows them.
 //! - [`Node`] is a running program, for tests and for programs with a `main` of their own.
 
 /// Implements `Debug` for a type with some of its fields. The other fields have no `Debug`, or would print too much.
@@ -30,6 +30,7 @@ macro_rules! debug_fields {
     };
 }
 
+mod architecture;
 mod call;
 mod cli;
 #[doc(hidden)]
@@ -61,7 +62,7 @@ pub mod simulation {
     pub use crate::{machine::simulated::*, observer::*};
 }
 
-pub use call::{Caller, Channel, Handle, Streaming, remaining};
+pub use call::{CallInfo, Caller, Channel, Handle, Interceptor, Streaming, Trace, remaining};
 pub use config::{Secret, Sources};
 pub use module::{
     Config, Context, Entities, Entity, EntityState, Factory, Json, Keyed, Module, Parameter, ProgramError, Reminder,
@@ -83,4 +84,5 @@ pub type BoxError = Box<dyn std::error::Error + Send + Sync>;
 #[doc = include_str!("../../docs/state.md")]
 #[doc = include_str!("../../docs/security.md")]
 #[doc = include_str!("../../docs/supervision.md")]
+#[doc = include_str!("../../docs/traces.md")]
 struct Pages;

@@ -14,6 +14,8 @@ use outpost_proto::{
 };
 use prost::Message as _;
 
+pub use crate::call::figures::sample::sample_as_at_full_speed;
+pub use crate::module::factory::Nothing;
 use crate::{
     Node,
     call::{

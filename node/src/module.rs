@@ -14,7 +14,7 @@ pub(crate) mod error;
 mod context;
 mod direct_access;
 pub(crate) mod entities;
-mod factory;
+pub(crate) mod factory;
 pub mod fence;
 pub(crate) mod program;
 mod sharding;

@@ -43,6 +43,7 @@ pub(crate) use crate::{
     },
 };
 use crate::{
+    call::{Export, Exporting, Variables},
     machine::{Lag, Runtimes, Threads},
     placement::{Kind, Notice},
     server::ModuleEntry,
@@ -76,6 +77,7 @@ pub struct Node {
     _tasks: JoinSet<()>,
     /// The module that is stuck, once the node has given all modules away.
     stuck: watch::Receiver<Option<ModuleName>>,
+    traces: Option<Exporting>,
     _control: Threads,
 }
 
@@ -134,6 +136,8 @@ impl Node {
         let certificates = ingress.tls.as_ref().is_some_and(|tls| tls.client_authorities.is_some());
         let (of_callers, unmarked) = (&loaded.settings.callers, ingress.unmarked_modules);
         let callers = CallPolicy::load(of_callers, unmarked, services(&app, &program), certificates)?;
+        let export = Some(Variables(&loaded.otel)).filter(|variables| variables.export()).map(Export::new);
+        let export = export.transpose().map_err(StartError::Traces)?;
         let listen = Bound::to(ingress.listen, origin("ingress.listen"))?;
         let admin_listen = admin.enabled.then(|| Bound::to(admin.listen, origin("admin.listen"))).transpose()?;
         let cluster_listen = for_nodes(cluster.listen, &origin("cluster.listen")).await?;
@@ -197,6 +201,11 @@ impl Node {
         };
         let cluster = Cluster::join(joining).await?;
         phase.send_replace(Phase::Starting);
+        let traces = export.map(|export| {
+            let (tracer, exporting) = export.start(&app.name, &app.version, cluster.me().node.as_str());
+            facts.modules().for_each(|module| drop(module.tracer.set(tracer.clone())));
+            exporting
+        });
 
         let max_state = settings.cluster.max_state_size.bytes();
         let checkpointed = app.modules.iter().any(|module| module.class() == StateClass::Checkpointed);
@@ -331,6 +340,7 @@ impl Node {
             cluster,
             _tasks: tasks,
             stuck,
+            traces,
             _control: runtimes.control,
         })
     }
@@ -457,6 +467,9 @@ impl Node {
         self.cluster.leave(deadline).await;
         if let Some(admin) = self.admin {
             admin.stop(Instant::now()).await;
+        }
+        if let Some(traces) = self.traces {
+            traces.finish().await;
         }
         Stopped { calls_cut, tasks_cut }
     }
@@ -602,7 +615,7 @@ fn runnables(
 }
 
 /// Returns the services of each module.
-fn services(app: &App, program: &Program) -> BTreeMap<ModuleName, Vec<String>> {
+pub(crate) fn services(app: &App, program: &Program) -> BTreeMap<ModuleName, Vec<String>> {
     let services = app.modules.iter().map(|module| module.services.iter().map(ToString::to_string).collect());
     program.names.iter().cloned().zip(services).collect()
 }
@@ -700,7 +713,13 @@ fn facts(
             Arc::clone(wake),
             lag,
         );
-        Supervisor::new(facts.sampled(), class, module.budget.clone(), notices.clone(), Arc::clone(wake))
+        Supervisor::new(
+            facts.observed(app.layers.clone()),
+            class,
+            module.budget.clone(),
+            notices.clone(),
+            Arc::clone(wake),
+        )
     };
     let modules = app.modules.iter().zip(&program.names).map(|(module, name)| ModuleEntry {
         supervisor: supervisor(module, name),

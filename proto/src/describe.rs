@@ -36,25 +36,6 @@ pub fn table(modules: &[Module], cycles: &[Cycle]) -> String {
     text
 }
 
-/// Renders modules as a [mermaid](https://mermaid.js.org) flow chart. An arrow is a declared dependency.
-pub fn mermaid(modules: &[Module]) -> String {
-    let mut text = "graph LR\n".to_owned();
-    for module in modules {
-        let _ = writeln!(text, "    {}[\"{}\"]", mermaid_id(&module.name), module.name);
-    }
-    for module in modules {
-        for dependency in &module.dependencies {
-            let _ = writeln!(text, "    {} --> {}", mermaid_id(&module.name), mermaid_id(dependency));
-        }
-    }
-    text
-}
-
-/// Returns an identifier for mermaid. `end` is a keyword there and a dash begins an arrow, so no plain name is safe.
-fn mermaid_id(name: &str) -> String {
-    format!("m_{}", name.replace('-', "_"))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -76,12 +57,5 @@ mod tests {
         let text = table(&modules, &[cycle]);
         assert!(text.lines().any(|line| line.split_whitespace().eq(["cart", "shop.v1.cart", "pricing"])), "{text}");
         assert!(text.contains("in a circle: cart -> pricing -> cart"), "{text}");
-    }
-
-    #[test]
-    fn mermaid_identifiers_avoid_reserved_words() {
-        let text = mermaid(&[module("end", &["front-desk"]), module("front-desk", &[])]);
-        assert!(text.contains("m_end --> m_front_desk"), "{text}");
-        assert!(text.contains("m_end[\"end\"]"), "{text}");
     }
 }

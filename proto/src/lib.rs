@@ -10,9 +10,11 @@
 //! release must understand this one while a rollout is half done.
 
 pub mod audit;
+pub mod codes;
 pub mod compat;
 pub mod describe;
 pub mod descriptors;
+pub mod graph;
 pub mod id;
 pub mod keys;
 pub mod options;

@@ -21,11 +21,11 @@ use tonic::{Code, Status};
 
 // ---- The shop ----
 
-fn card() -> Option<Card> {
+pub(crate) fn card() -> Option<Card> {
     Some(Card { number: "4111 1111 1111 1111".into(), expiry_month: 12, expiry_year: 2099 })
 }
 
-fn address() -> Option<Address> {
+pub(crate) fn address() -> Option<Address> {
     Some(Address {
         recipient: "Ada".into(),
         street: "Invalidenstr. 1".into(),
@@ -35,7 +35,7 @@ fn address() -> Option<Address> {
     })
 }
 
-fn mugs(quantity: u32) -> CartAddRequest {
+pub(crate) fn mugs(quantity: u32) -> CartAddRequest {
     CartAddRequest { user_id: "ada".into(), product_id: "mug".into(), quantity }
 }
 
@@ -46,6 +46,14 @@ async fn lines(cart: &CartHandle) -> Vec<CartLine> {
 async fn order(orders: &OrdersHandle, id: &str) -> Result<Order, Status> {
     let selector = Some(Selector::OrderId(id.to_owned()));
     orders.get(OrdersGetRequest { selector }).await.map(|found| found.into_inner().order.unwrap())
+}
+
+#[tokio::test]
+async fn shard_calls_in_the_name_of_its_module() {
+    let policy = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&policy, "catalog.modules = ['cart']").unwrap();
+    let cluster = nodes(1).with("callers.policy", policy.path().to_str().unwrap()).start(|_| shop::app()).await;
+    cluster.handle::<CartHandle>("n1").add(mugs(1)).await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]

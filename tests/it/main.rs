@@ -21,5 +21,6 @@ mod start;
 mod state;
 mod supervision;
 mod tidy;
+mod traces;
 mod trust;
 mod versions;

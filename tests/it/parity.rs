@@ -2,13 +2,15 @@
 //!
 //! What differs by design is tested at the end, and told in `docs/calls.md`.
 
+mod observed;
+
 use std::{pin::Pin, sync::atomic::Ordering, time::Duration};
 
 use futures_util::{FutureExt as _, StreamExt as _};
 use outpost::{App, BoxError, Handle as _, Module, Sources};
 use outpost_tests::{
     Marker, Obedient, Seen, app,
-    cluster::{TestCluster, nodes},
+    cluster::{Setup, TestCluster, nodes},
     failure, relay,
     v1::{
         Answer, Ask, Deed, KindsHandle, RelayHandle, kinds_client::KindsClient, kinds_server::KindsServer,
@@ -143,14 +145,22 @@ struct Fixture {
 
 impl Fixture {
     async fn new(layout: Layout) -> Self {
+        Self::with(layout, nodes, |app| app).await
+    }
+
+    async fn with(
+        layout: Layout,
+        nodes: impl Fn(usize) -> Setup,
+        change: impl Fn(App) -> App + Send + Sync + 'static,
+    ) -> Self {
         let obedient = Obedient::default();
         let kinds = obedient.clone();
-        let program = move |_: &str| match layout {
+        let program = move || match layout {
             Layout::Intercepted => intercepted(kinds.clone()),
             Layout::HandleToOwnThreads => on_own_threads(kinds.clone()),
             _ => app(kinds.clone()),
         };
-        let cluster = nodes(if layout.is_apart() { 2 } else { 1 }).start(program).await;
+        let cluster = nodes(if layout.is_apart() { 2 } else { 1 }).start(move |_| change(program())).await;
         let node = if layout.is_apart() { cluster.node("n2") } else { cluster.node("n1") };
         if layout == Layout::HandleToOtherNode {
             cluster.move_module("relay", "n2").await;

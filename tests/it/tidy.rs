@@ -41,12 +41,15 @@ fn pure_cores_do_no_io() {
         "node/src/security/client.rs",
         "node/src/security/operators.rs",
         "node/src/security/caller_policy.rs",
+        "node/src/architecture.rs",
+        "node/src/architecture/baseline.rs",
+        "proto/src/graph.rs",
         "proto/src/describe.rs",
         "proto/src/id.rs",
     ]
     .map(str::to_owned)
     .to_vec();
-    for folder in ["node/src/placement/document", "node/src/placement/scheduler"] {
+    for folder in ["cluster-cli/src/traffic", "node/src/placement/document", "node/src/placement/scheduler"] {
         let entries = fs::read_dir(root().join(folder)).unwrap();
         files.extend(entries.map(|entry| format!("{folder}/{}", entry.unwrap().file_name().into_string().unwrap())));
     }

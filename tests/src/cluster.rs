@@ -57,7 +57,7 @@ impl Setup {
         Self { voters, ..self }
     }
 
-    /// Changes a setting of every node.
+    /// Changes a setting of every node, or an environment variable of OpenTelemetry.
     #[must_use]
     pub fn with(mut self, key: &str, value: &str) -> Self {
         self.settings.retain(|(known, _)| known != key);
@@ -203,7 +203,11 @@ impl TestCluster {
         let sources = if self.authority.is_some() { self.secured(sources, name) } else { sources };
         let own = self.own.iter().filter(|(node, ..)| node == name).map(|(_, key, value)| (key, value));
         let all = self.settings.iter().map(|(key, value)| (key, value));
-        all.chain(own).fold(sources, |sources, (key, value)| sources.set(key, value))
+        let (environment, settings): (Vec<_>, Vec<_>) = all
+            .chain(own)
+            .map(|(key, value)| (key.clone(), value.clone()))
+            .partition(|(key, _)| key.starts_with("OTEL_"));
+        settings.iter().fold(Sources { environment, ..sources }, |sources, (key, value)| sources.set(key, value))
     }
 
     /// Returns the folder with a node's certificate and keys.

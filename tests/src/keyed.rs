@@ -89,6 +89,11 @@ impl Rig {
         Some(self.rows().get(&Key::new(key))?.1.as_ref()?.state)
     }
 
+    /// Writes a value to the store, as another owner would.
+    pub fn store(&self, key: &str, state: i64) {
+        self.rows().insert(Key::new(key), (0, Some(Stored { state, reminders: Vec::new() })));
+    }
+
     fn rows(&self) -> MutexGuard<'_, BTreeMap<Key, Row>> {
         self.rows.lock().unwrap_or_else(PoisonError::into_inner)
     }

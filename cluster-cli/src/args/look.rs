@@ -207,6 +207,8 @@ pub(crate) struct PlanArgs {
     #[command(flatten)]
     pub(crate) document: DocumentArgs,
     #[command(flatten)]
+    pub(crate) price: super::PriceArgs,
+    #[command(flatten)]
     pub(crate) node: NodeArgs,
     /// How to print it.
     #[arg(short, long, value_enum, default_value_t)]

@@ -15,6 +15,7 @@ use crate::{
     error::CliError,
     output::Output,
     text::{Colour, colours, list, paint, table},
+    traffic::{self, price::Price},
     wait::{Goal, Hosts, Target, Wait, goes_on},
 };
 
@@ -34,10 +35,21 @@ pub(crate) async fn plan(args: &PlanArgs, out: &mut Output) -> Result<(), CliErr
     let name = document.name.clone();
     let admin = Admin::connect(&args.node).await?;
     let plan = ask_plan(&admin, document).await?;
+    // A plan holds without a price too, and a node of an earlier version has no figures.
+    let rates = if plan.changes.is_empty() { None } else { traffic::measure(&admin, args.price.window).await.ok() };
+    let price = match rates {
+        Some(rates) => Some(Price::of(&plan.changes, &admin.cluster().await?, &rates, args.price.cost.call_cost)),
+        None => None,
+    };
     match args.output {
-        DataOutput::Json => out.print_json(&json!(plan)).await?,
+        DataOutput::Json => {
+            let mut json = json!(plan);
+            json["price"] = json!(price);
+            out.print_json(&json).await?;
+        }
         DataOutput::Table => {
-            out.print(&format!("{}check index: {}", text(&plan, &name, colours()), plan.index)).await?;
+            let price = price.map(|price| format!("price: {price}\n\n")).unwrap_or_default();
+            out.print(&format!("{}{price}check index: {}", text(&plan, &name, colours()), plan.index)).await?;
         }
     }
     if changes(&plan) { Err(CliError::WouldChange) } else { Ok(()) }
@@ -115,7 +127,7 @@ fn earlier(
     }
 }
 
-async fn ask_plan(admin: &Admin, document: Document) -> Result<PlanResponse, CliError> {
+pub(crate) async fn ask_plan(admin: &Admin, document: Document) -> Result<PlanResponse, CliError> {
     let request = PlanRequest { document: Some(document) };
     admin.ask("the question what it would change", admin.client().plan(request)).await
 }
@@ -211,6 +223,7 @@ mod tests {
 
     fn plan_of_cart() -> PlanResponse {
         let change = PlannedChange {
+            count: 1,
             module: "cart".to_owned(),
             from: vec!["node-1".to_owned()],
             to: vec!["node-3".to_owned(), "node-2".to_owned()],

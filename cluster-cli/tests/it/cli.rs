@@ -15,8 +15,8 @@ use tokio::{
 use tokio_stream::wrappers::TcpListenerStream;
 use tower::Service as _;
 
-struct Shop {
-    node: Node,
+pub(crate) struct Shop {
+    pub(crate) node: Node,
 }
 
 impl Shop {
@@ -29,29 +29,29 @@ impl Shop {
         self.node.admin_address().unwrap().to_string()
     }
 
-    fn command(&self, args: &[&str]) -> Command {
+    pub(crate) fn command(&self, args: &[&str]) -> Command {
         let mut command = outpost(args);
         command.env("OUTPOST_NODE", self.admin());
         command
     }
 
-    async fn run(&self, args: &[&str]) -> Ran {
+    pub(crate) async fn run(&self, args: &[&str]) -> Ran {
         ran(self.command(args).spawn().unwrap()).await
     }
 
     /// Runs it until it says something. A node tells that it is ready a moment after it has begun to serve.
-    async fn until(&self, args: &[&str], says: &str) {
+    pub(crate) async fn until(&self, args: &[&str], says: &str) -> String {
         let end = Instant::now() + HANG;
         loop {
             let said = self.run(args).await.ok();
             if said.contains(says) {
-                return;
+                return said;
             }
             assert!(Instant::now() < end, "no `{says}` in: {said}");
         }
     }
 
-    async fn run_with_stdin(&self, args: &[&str], stdin: &str) -> Ran {
+    pub(crate) async fn run_with_stdin(&self, args: &[&str], stdin: &str) -> Ran {
         let mut child = self.command(args).stdin(Stdio::piped()).spawn().unwrap();
         child.stdin.take().unwrap().write_all(stdin.as_bytes()).await.unwrap();
         ran(child).await
@@ -431,14 +431,14 @@ async fn certificates_are_revoked_by_name_or_by_file() {
 }
 
 /// A shop whose operator `ci` shows a token, a file with that, and one with another that is none.
-async fn with_token(folder: &Path, settings: &[(&str, &str)]) -> (Shop, String, String) {
+pub(crate) async fn with_token(folder: &Path, scope: &str, settings: &[(&str, &str)]) -> (Shop, String, String) {
     let token = Token::new([1; 32]);
     let write = |name: &str, content: &str| {
         let path = folder.join(name);
         std::fs::write(&path, content).unwrap();
         path.to_str().unwrap().to_owned()
     };
-    let operators = format!("[ci]\nscope = \"operate\"\ntoken_sha256 = [\"{}\"]", token.hash());
+    let operators = format!("[ci]\nscope = \"{scope}\"\ntoken_sha256 = [\"{}\"]", token.hash());
     let operators = write("operators.toml", &operators);
     let sources = Sources::on_free_ports().set("admin.operators", &operators);
     let sources = settings.iter().fold(sources, |sources, (key, value)| sources.set(key, value));
@@ -449,7 +449,7 @@ async fn with_token(folder: &Path, settings: &[(&str, &str)]) -> (Shop, String, 
 #[tokio::test]
 async fn token_authenticates_the_tool_to_the_admin_api() {
     let folder = tempfile::tempdir().unwrap();
-    let (shop, token, bad) = with_token(folder.path(), &[]).await;
+    let (shop, token, bad) = with_token(folder.path(), "operate", &[]).await;
     let nobody = shop.run(&["status"]).await.failed(1);
     assert!(nobody.contains("UNAUTHENTICATED") && nobody.contains("--token-file"), "{nobody}");
     shop.until(&["status", "--token-file", &token], "1 ready").await;
@@ -490,7 +490,7 @@ async fn token_is_sent_only_to_the_intended_cluster() {
     run(&["ca", "issue", "node-1", "--cluster", "shop"]).await.ok();
     let (certificate, key, authorities) = (file("node-1.pem"), file("node-1.key"), file("ca.pem"));
     let trust = [("trust.certificate", &certificate), ("trust.key", &key), ("trust.authorities", &authorities)];
-    let (shop, token, _) = with_token(folder.path(), &trust.map(|(key, value)| (key, value.as_str()))).await;
+    let (shop, token, _) = with_token(folder.path(), "operate", &trust.map(|(key, value)| (key, value.as_str()))).await;
     let admin = shop.admin();
 
     for (name, cluster) in [("shop", "shop"), ("bank", "bank")] {

@@ -254,6 +254,10 @@ impl Admin for Operators {
         Err(Status::unimplemented("an earlier version"))
     }
 
+    async fn traffic(&self, _: Request<v1::TrafficRequest>) -> Result<Response<v1::TrafficResponse>, Status> {
+        Err(Status::unimplemented("an earlier version"))
+    }
+
     async fn top(&self, _: Request<v1::TopRequest>) -> Result<Response<v1::TopResponse>, Status> {
         Err(Status::unimplemented("an earlier version"))
     }
@@ -334,6 +338,7 @@ impl Admin for Operators {
             return Ok(Response::new(PlanResponse { index, ..PlanResponse::default() }));
         }
         let change = PlannedChange {
+            count: 1,
             module: "cart".to_owned(),
             from: vec!["node-1".to_owned()],
             to: vec!["node-2".to_owned()],

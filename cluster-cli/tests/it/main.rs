@@ -8,3 +8,4 @@ mod dev;
 mod fake;
 mod moving;
 mod tool;
+mod traffic;

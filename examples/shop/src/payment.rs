@@ -2,6 +2,8 @@
 //!
 //! The number of a card is never stored and never logged. Only the fields of `Checked` are used further.
 
+use std::time::Duration;
+
 use outpost::{BoxError, Config, Context, Secret, Snapshot, SnapshotReader, SnapshotWriter, State};
 use serde::{Deserialize, Serialize};
 use tonic::{Request, Response, Status};
@@ -32,11 +34,13 @@ pub struct PaymentConfig {
     pub merchant_key: Secret,
     /// The number of charges that are kept for refunds and repeated requests. The oldest are forgotten first.
     pub max_charges: usize,
+    /// The time that the bank takes for a charge. Set it to see a slow module in traces and in the dashboard.
+    pub bank_delay_ms: u64,
 }
 
 impl Default for PaymentConfig {
     fn default() -> Self {
-        Self { merchant_key: Secret::default(), max_charges: 10_000 }
+        Self { merchant_key: Secret::default(), max_charges: 10_000, bank_delay_ms: 0 }
     }
 }
 
@@ -53,7 +57,8 @@ pub async fn new(
     if test_mode {
         tracing::info!("no merchant key: payments are in test mode");
     }
-    Ok(PaymentServer::new(Payment { test_mode, max_charges: config.max_charges, ids: Ids::new("CHARGE", ctx), ledger }))
+    let (max_charges, bank_delay) = (config.max_charges, Duration::from_millis(config.bank_delay_ms));
+    Ok(PaymentServer::new(Payment { test_mode, max_charges, bank_delay, ids: Ids::new("CHARGE", ctx), ledger }))
 }
 
 /// The module. It keeps the last `max_charges` charges.
@@ -61,8 +66,18 @@ pub async fn new(
 pub struct Payment {
     test_mode: bool,
     max_charges: usize,
+    bank_delay: Duration,
     ids: Ids,
     ledger: State<Locked<Ledger>>,
+}
+
+/// Stands for the call to a bank. In a sampled trace, its span is inside the span of `Charge`.
+#[tracing::instrument(skip_all)]
+async fn ask_bank(delay: Duration) {
+    tracing::debug!("asking the bank");
+    if !delay.is_zero() {
+        tokio::time::sleep(delay).await;
+    }
 }
 
 #[tonic::async_trait]
@@ -81,6 +96,7 @@ impl payment_server::Payment for Payment {
         }
         let card = Checked::try_from(check::present("card", card)?)?;
         let today = Month::of(clock::unix_ms());
+        ask_bank(self.bank_delay).await;
 
         let charge = self.ledger.with(|ledger| -> Result<Charge, Status> {
             if let Some(charge) = ledger.made_before(&idempotency_key, &amount, &card)? {

@@ -12,7 +12,10 @@ pub(crate) mod executor;
 pub(crate) mod limiter;
 pub(crate) mod shedding;
 
-use std::{sync::Arc, task::Context};
+use std::{
+    sync::{Arc, atomic::Ordering::Relaxed},
+    task::Context,
+};
 
 use tokio::time::Instant;
 
@@ -50,13 +53,21 @@ impl Bulkhead {
         &self,
         gate: &Arc<Gate>,
         call: Applicant<'_>,
-        size: impl FnMut(&mut Context<'_>) -> usize,
+        mut size: impl FnMut(&mut Context<'_>) -> usize,
     ) -> Result<Option<Pass>, CallError> {
         let Applicant { slot, context, origin, unary } = call;
         let Some(limiter) = &self.limiter else { return Ok(gate.pass(context.call_path, origin)) };
+        let mut since = None;
+        let size = |cx: &mut Context<'_>| {
+            since.get_or_insert_with(Instant::now);
+            size(cx)
+        };
         tokio::select! {
             biased;
             permit = limiter.acquire(context.deadline, size) => {
+                if let Some(since) = since {
+                    slot.facts().counts.queued_us.fetch_add(since.elapsed().as_micros() as u64, Relaxed);
+                }
                 let permit = permit.map_err(|exceeded| slot.over_budget(exceeded))?;
                 Ok(gate.pass(context.call_path, origin).map(|pass| pass.with(permit.used(unary))))
             }

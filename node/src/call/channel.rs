@@ -11,7 +11,7 @@ use futures_util::future::BoxFuture;
 use outpost_proto::id::ModuleName;
 use tonic::{Status, body::Body};
 
-use super::{CallError, Slot, Table, incoming};
+use super::{CallError, Locality, Slot, Source, Table, incoming};
 
 /// A transport for any tonic client: `CartClient::new(channel)`. Cheap to clone.
 ///
@@ -63,13 +63,15 @@ impl tower::Service<http::Request<Body>> for Channel {
 
     fn call(&mut self, request: http::Request<Body>) -> Self::Future {
         let path = request.uri().path();
-        let found = self.table.find(path).and_then(|slot| self.may_call(slot, path).map(|()| slot));
+        let source = self.from.as_ref().map_or(Source::Program, |from| Source::Module(from.module.clone()));
+        let found = self.table.find(path).map_err(Status::from).and_then(|slot| {
+            let count =
+                |status: &Status| slot.series(path, source.as_str()).at(Locality::Local).codes.count(status.code());
+            self.may_call(slot, path).map(|()| Arc::clone(slot)).map_err(Status::from).inspect_err(count)
+        });
         match found {
-            Ok(slot) => {
-                let slot = Arc::clone(slot);
-                Box::pin(async move { Ok(incoming::serve_local(slot, request).await) })
-            }
-            Err(error) => Box::pin(async move { Ok(Status::from(error).into_http()) }),
+            Ok(slot) => Box::pin(async move { Ok(incoming::serve_local(slot, request, source, None).await) }),
+            Err(status) => Box::pin(async move { Ok(status.into_http()) }),
         }
     }
 }

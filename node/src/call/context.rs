@@ -33,17 +33,19 @@ pub(crate) struct CallContext {
     depth: u8,
     /// The modules that the call has come through.
     pub(crate) call_path: CallPath,
-    /// The client that began the call, and the entities that the call is inside, if there are any.
+    /// The client that began the call, its trace, and the entities that the call is inside, if there are any.
     pub(crate) baggage: Option<BaggageId>,
     /// The module whose factory is running.
     pub(crate) starting: Option<Starting>,
     /// Whether the thread has a [`chain::Frame`] that is not in the baggage yet.
     in_entity: bool,
+    /// Whether the baggage has a trace whose spans this node records.
+    is_recorded: bool,
 }
 
 thread_local! {
     static CURRENT: Cell<CallContext> =
-        const { Cell::new(CallContext { deadline: None, depth: 0, call_path: CallPath::NONE, baggage: None, starting: None, in_entity: false }) };
+        const { Cell::new(CallContext { deadline: None, depth: 0, call_path: CallPath::NONE, baggage: None, starting: None, in_entity: false, is_recorded: false }) };
 }
 
 impl CallContext {
@@ -51,6 +53,22 @@ impl CallContext {
     pub(crate) fn current() -> Self {
         let context = CURRENT.get();
         if context.in_entity { context.with_frame() } else { context }
+    }
+
+    /// Returns the baggage of the current call, which may lack the innermost entity.
+    pub(crate) fn current_baggage() -> Option<BaggageId> {
+        CURRENT.get().baggage
+    }
+
+    /// Returns whether this node records the trace of the current call.
+    #[inline]
+    pub(crate) fn is_recorded() -> bool {
+        CURRENT.with(|current| current.get().is_recorded)
+    }
+
+    /// Returns this context with baggage that has a trace.
+    pub(crate) fn traced(self, baggage: BaggageId, is_recorded: bool) -> Self {
+        Self { baggage: Some(baggage), is_recorded, ..self }
     }
 
     /// Returns the context of a call that is made in the current one, and the deadline to enforce on it. The deadline
@@ -84,7 +102,15 @@ impl CallContext {
         if depth >= MAX_DEPTH {
             return Err(CallError::TooDeep(MAX_DEPTH));
         }
-        Ok(Self { deadline, depth: depth + 1, call_path, baggage, starting: None, in_entity: false })
+        Ok(Self {
+            deadline,
+            depth: depth + 1,
+            call_path,
+            baggage,
+            starting: None,
+            in_entity: false,
+            is_recorded: false,
+        })
     }
 
     /// Returns this context with `baggage`, which somebody must hold.

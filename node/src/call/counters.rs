@@ -6,6 +6,7 @@
 //! | a call of a module here | [`Gate::ended`] | the gate, which counts calls anyhow |
 //! | a failed call of a module here | [`Codes`] | [`Account`], or the direct call of the service trait |
 //! | a client's call, or a call that another node answers | [`Endings`], with its duration | [`Account`] |
+//! | a call that begins here, by method and caller | [`Series`] | [`Account`], or the [`Observation`] of a direct call |
 
 use std::{
     sync::{
@@ -19,15 +20,15 @@ use http::HeaderMap;
 use tokio::time::Instant;
 use tonic::Code;
 
-use super::{Gate, ModuleFacts, link::headers};
+use super::{Gate, Locality, ModuleFacts, Observation, Series, Slot, link::headers};
 
 /// The number of lines of each counter. More lines than cores would only make reading slower.
 const SHARDS: usize = 8;
 /// The number of gRPC codes, from OK on.
-pub(crate) const CODES: usize = 17;
+const CODES: usize = outpost_proto::codes::NAMES.len();
 /// The upper bounds of the buckets for durations, in microseconds. One more bucket has no bound.
-pub(crate) const BOUNDS_US: [u64; 15] = [
-    100, 250, 500, 1_000, 2_500, 5_000, 10_000, 25_000, 50_000, 100_000, 250_000, 500_000, 1_000_000, 2_500_000,
+pub(crate) const BOUNDS_US: [u64; 17] = [
+    5, 25, 100, 250, 500, 1_000, 2_500, 5_000, 10_000, 25_000, 50_000, 100_000, 250_000, 500_000, 1_000_000, 2_500_000,
     10_000_000,
 ];
 
@@ -66,7 +67,11 @@ pub(crate) struct Codes([Line<[AtomicU64; CODES]>; SHARDS]);
 
 impl Codes {
     pub(crate) fn count(&self, code: Code) {
-        self.0[shard()].0[code as usize].fetch_add(1, Ordering::Relaxed);
+        self.add(code, 1);
+    }
+
+    pub(crate) fn add(&self, code: Code, calls: u64) {
+        self.0[shard()].0[code as usize].fetch_add(calls, Ordering::Relaxed);
     }
 
     /// Returns the counts, in the order of the codes.
@@ -82,16 +87,22 @@ pub(crate) struct Durations([Line<Spread>; SHARDS]);
 #[derive(Debug, Default)]
 struct Spread {
     buckets: [AtomicU64; BOUNDS_US.len() + 1],
-    sum_us: AtomicU64,
+    sum_ns: AtomicU64,
 }
 
 impl Durations {
     pub(crate) fn count(&self, took: Duration) {
-        let us = u64::try_from(took.as_micros()).unwrap_or(u64::MAX);
-        let bucket = BOUNDS_US.partition_point(|bound| *bound < us);
+        self.add(took, 1);
+    }
+
+    /// Counts a duration `calls` times, and returns its bucket.
+    pub(crate) fn add(&self, took: Duration, calls: u64) -> usize {
+        let ns = u64::try_from(took.as_nanos()).unwrap_or(u64::MAX);
+        let bucket = BOUNDS_US.partition_point(|bound| *bound < ns.div_ceil(1000));
         let Line(spread) = &self.0[shard()];
-        spread.buckets[bucket].fetch_add(1, Ordering::Relaxed);
-        spread.sum_us.fetch_add(us, Ordering::Relaxed);
+        spread.buckets[bucket].fetch_add(calls, Ordering::Relaxed);
+        spread.sum_ns.fetch_add(ns.wrapping_mul(calls), Ordering::Relaxed);
+        bucket
     }
 
     pub(crate) fn is_empty(&self) -> bool {
@@ -101,10 +112,10 @@ impl Durations {
     /// Returns the count of each bucket, and the sum of all durations.
     pub(crate) fn counts(&self) -> ([u64; BOUNDS_US.len() + 1], Duration) {
         let sum = |of: &dyn Fn(&Spread) -> &AtomicU64| -> u64 {
-            self.0.iter().map(|line| of(&line.0).load(Ordering::Relaxed)).sum()
+            self.0.iter().map(|line| of(&line.0).load(Ordering::Relaxed)).fold(0, u64::wrapping_add)
         };
         let buckets = std::array::from_fn(|bucket| sum(&|spread| &spread.buckets[bucket]));
-        (buckets, Duration::from_micros(sum(&|spread| &spread.sum_us)))
+        (buckets, Duration::from_nanos(sum(&|spread| &spread.sum_ns)))
     }
 }
 
@@ -126,10 +137,14 @@ pub(crate) struct Counts {
     begun: [Line<AtomicU64>; SHARDS],
     /// The calls that were sent to other nodes: made here, or forwarded.
     pub(crate) remote: Endings,
+    /// The unary calls that instances here have served for other nodes.
+    pub(crate) served: Durations,
     /// The number of calls that have waited for the module to be on some node.
     pub(crate) waited: AtomicU64,
     /// The number of calls that the module's budget had no room for.
     pub(crate) over_budget: AtomicU64,
+    /// The time that calls have waited for room in the module's budget.
+    pub(crate) queued_us: AtomicU64,
     /// The number of calls that were refused in an overload.
     pub(crate) shed: AtomicU64,
     /// Whether the log has a warning of errors that are too long.
@@ -224,7 +239,8 @@ impl Counts {
     }
 }
 
-/// Counts a call once, when the call ends. A call that is dropped before its end was cancelled.
+/// Counts a call once, when the call ends. A call that is dropped before its end was cancelled, or is past its
+/// deadline.
 #[derive(Debug)]
 pub(crate) struct Account {
     module: Arc<ModuleFacts>,
@@ -234,6 +250,11 @@ pub(crate) struct Account {
     unary: bool,
     went: Went,
     open: bool,
+    /// The series of a call that begins at this node.
+    series: Option<Arc<Series>>,
+    /// Whether the account tells the observation how the call has ended. A handle does that itself.
+    reports: bool,
+    pub(crate) deadline: Option<Instant>,
 }
 
 /// The places that a call has gone to.
@@ -241,6 +262,7 @@ pub(crate) struct Account {
 pub(crate) struct Went {
     here: AtomicBool,
     elsewhere: AtomicBool,
+    pub(crate) observation: Option<Arc<Observation>>,
 }
 
 impl Went {
@@ -250,17 +272,38 @@ impl Went {
     }
 
     /// Notes that the call is about to be sent to another node.
-    pub(crate) fn elsewhere(&self) {
+    pub(crate) fn elsewhere(&self, slot: &Slot) {
+        self.observation.iter().for_each(|observation| observation.went(slot, Locality::Remote));
         self.elsewhere.store(true, Ordering::Relaxed);
     }
 }
 
 impl Account {
-    pub(crate) fn open(module: &Arc<ModuleFacts>, origin: Origin, unary: bool) -> Self {
+    pub(crate) fn open(module: &Arc<ModuleFacts>, origin: Origin, unary: bool, series: Option<Arc<Series>>) -> Self {
         if origin == Origin::Client {
             module.counts.begin();
         }
-        Self { module: Arc::clone(module), origin, began: Instant::now(), unary, went: Went::default(), open: true }
+        Self {
+            module: Arc::clone(module),
+            origin,
+            began: Instant::now(),
+            unary,
+            went: Went::default(),
+            open: true,
+            series,
+            reports: false,
+            deadline: None,
+        }
+    }
+
+    /// Takes the observation of the handle that makes the call.
+    pub(crate) fn share(&mut self, observation: Option<Arc<Observation>>) {
+        self.went.observation = observation;
+    }
+
+    /// Takes an observation that ends with this account.
+    pub(crate) fn own(&mut self, observation: Option<Arc<Observation>>) {
+        (self.went.observation, self.reports) = (observation, true);
     }
 
     pub(crate) fn began(&self) -> Instant {
@@ -284,12 +327,21 @@ impl Account {
         let ingress = (self.origin == Origin::Client).then_some(&counts.ingress);
         // A call that was sent in vain, and then served here, is not remote.
         let remote = (!here && *self.went.elsewhere.get_mut()).then_some(&counts.remote);
+        let took = self.unary.then(|| self.began.elapsed());
         for endings in ingress.into_iter().chain(remote) {
             endings.codes.count(code);
-            if self.unary {
-                endings.durations.count(self.began.elapsed());
-            }
+            took.into_iter().for_each(|took| endings.durations.count(took));
         }
+        if let Some(took) = took.filter(|_| here && self.origin == Origin::Node) {
+            counts.served.count(took);
+        }
+        let observation = self.went.observation.take();
+        if let Some(series) = &self.series {
+            let tally = series.at(if remote.is_some() { Locality::Remote } else { Locality::Local });
+            tally.codes.count(code);
+            took.into_iter().for_each(|took| tally.took(took, 1, observation.as_ref().and_then(|it| it.trace())));
+        }
+        observation.filter(|_| self.reports).into_iter().for_each(|observation| observation.outcome(code));
     }
 
     /// Counts the call, which has ended with `code`, in these trailers. Logs once for each module if clients get errors
@@ -316,7 +368,13 @@ impl Account {
 
 impl Drop for Account {
     fn drop(&mut self) {
-        self.close(Code::Cancelled);
+        if self.open {
+            self.close(if self.deadline.is_some_and(|deadline| deadline <= Instant::now()) {
+                Code::DeadlineExceeded
+            } else {
+                Code::Cancelled
+            });
+        }
     }
 }
 
@@ -337,7 +395,7 @@ mod tests {
         let all = [0, 100, 101, 10_000_000, 10_000_001];
         all.iter().for_each(|us| durations.count(Duration::from_micros(*us)));
         let (buckets, sum) = durations.counts();
-        assert_eq!((buckets[0], buckets[1], buckets[14], buckets[15]), (2, 1, 1, 1));
+        assert_eq!((buckets[0], buckets[2], buckets[3], buckets[16], buckets[17]), (1, 1, 1, 1, 1));
         assert_eq!(sum, Duration::from_micros(all.iter().sum()));
     }
 

@@ -28,8 +28,8 @@ use tonic::Status;
 use tower::ServiceExt as _;
 
 use super::{
-    Address, Applicant, Arrival, CallContext, CallError, Crossing, Dedupe, Executor, Held, Link, Local, Origin, Pass,
-    Refusal, Reply, Request, Response, Slot, Target, Waiting, Went,
+    Address, Applicant, Arrival, CallContext, CallError, Crossing, Dedupe, Executor, Held, Link, Local, Locality,
+    Origin, Pass, Refusal, Reply, Request, Response, Slot, Target, Waiting, Went,
     context::deadline,
     link::headers,
     retry::{self, delivery},
@@ -105,7 +105,7 @@ impl Call<'_> {
             }
             let remote = remote.clone();
             drop(target);
-            self.went.elsewhere();
+            self.went.elsewhere(self.slot);
             let response = remote.oneshot(request).await.map_err(Status::from_error)?;
             return Ok(Answer { response, pass: None, from: None, shard: None });
         }
@@ -292,7 +292,7 @@ impl Call<'_> {
                 },
                 unary: self.method.unary,
             };
-            self.went.elsewhere();
+            self.went.elsewhere(self.slot);
             probes::hops(self.slot.module(), &link.node, self.arrival.way(), attempt.way.way(), request.headers());
             match attempt.send(request).await {
                 Tried::Answered(mut response) => {
@@ -336,8 +336,13 @@ impl Call<'_> {
     }
 
     /// Calls the module in this process. A call that the module has answered under the same id gets that answer.
-    async fn deliver(&self, local: &Local, pass: Pass, request: Request) -> Result<Answer, Status> {
+    async fn deliver(&self, local: &Local, pass: Pass, mut request: Request) -> Result<Answer, Status> {
         self.went.here();
+        if let Some(observation) = &self.went.observation {
+            let extensions = std::mem::take(request.extensions_mut());
+            *request.extensions_mut() =
+                observation.serve(self.slot, Locality::Local, self.context, request.headers_mut(), extensions)?;
+        }
         match &local.kept {
             // The delivery is looked up again: a call that waited may have arrived before this node knew it.
             Some(kept) if self.slot.deliveries.of(self.path).delivery == Delivery::Dedupe => {
@@ -372,8 +377,8 @@ impl Call<'_> {
                 let call =
                     Call { slot: &slot, path: &path, method, context, origin, arrival, went: &went, address: None };
                 match call.run(&local, pass, request, Pass::is_in_time).await {
-                    Ok(answer) => context.around(Reply::read(answer.response)).await,
-                    Err(status) => Reply::of(status),
+                    Ok(answer) => context.around(retry::dedupe::Ran::read(answer.response)).await,
+                    Err(status) => Reply::of(status).into(),
                 }
             }
         };

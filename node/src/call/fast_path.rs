@@ -32,8 +32,8 @@ use tokio::time::{Duration, Instant};
 use tonic::{Code, Extensions, Request, Response, Status, body::Body, metadata::MetadataMap};
 
 use super::{
-    Account, Arrival, CallContext, CallError, CallFuture, CallPath, Carried, Choice, Held, Hosts, Link, Lookup, Origin,
-    Pass, Reply, Slot, Target, Told, Unanswered, Went, Written,
+    Account, Arrival, CallContext, CallError, CallFuture, CallPath, Carried, Choice, Held, Hosts, Link, Locality,
+    Lookup, Observed, Origin, Pass, Reply, Slot, Target, Told, Unanswered, Went, Written,
     context::deadline,
     dispatch::{
         execution, remote_answer,
@@ -179,7 +179,7 @@ pub(crate) async fn pass_on(
             return Ok(PassedOn::NotRun);
         }
     };
-    went.elsewhere();
+    went.elsewhere(slot);
     let call = {
         let path = request.uri().path_and_query().map_or("/", PathAndQuery::as_str);
         let head = head(slot, Bytes::copy_from_slice(path.as_bytes()), context, hosts, link, request.headers());
@@ -342,17 +342,29 @@ impl Inside {
     /// # Cancel safety
     /// Dropping the future ends the call.
     pub(crate) async fn run(&mut self) -> CarriedAnswer {
-        let mut account = Account::open(self.slot.facts(), Origin::Node, true);
+        let mut account = Account::open(self.slot.facts(), Origin::Node, true, None);
         account.went().here();
+        let (slot, path) = (&self.slot, str::from_utf8(&self.path).unwrap_or_default());
+        account.own(
+            Observed { slot, path, origin: Origin::Node, baggage: self.context.baggage, headers: &mut self.fields }
+                .if_needed(),
+        );
         if let Some(arrived) = self.arrived
             && let Err(overloaded) = self.slot.shed(arrived, account.began(), self.context.deadline)
         {
             return self.answer(Err(overloaded), &mut account);
         }
+        let mut extensions = Extensions::default();
+        if let Some(observation) = &account.went().observation {
+            self.context = observation.context(self.context);
+            extensions = match observation.serve(slot, Locality::Local, self.context, &mut self.fields, extensions) {
+                Ok(extensions) => extensions,
+                Err(refused) => return self.answer(Ok(Err(refused)), &mut account),
+            };
+        }
         let (service, fields, message) = (&self.service, mem::take(&mut self.fields), mem::take(&mut self.message));
-        let path = str::from_utf8(&self.path).unwrap_or_default();
         let running = execution::run_inside(&self.slot, path, self.context, &mut self.pass, || {
-            service.carry(path, Request::from_parts(MetadataMap::from_headers(fields), Extensions::default(), message))
+            service.carry(path, Request::from_parts(MetadataMap::from_headers(fields), extensions, message))
         });
         let ended = deadline::within(self.context.deadline, pin!(running)).await;
         let ended = ended.and_then(|answer| execution::may_answer(&self.pass, &self.slot).map(|()| answer));

@@ -15,8 +15,8 @@ use tokio::time::Instant;
 use tonic::{Code, Status, body::Body};
 
 use super::{
-    Account, Address, Answer, Arrival, Call, CallBody, CallContext, CallError, Held, InFlight, Lookup, Origin,
-    PassedOn, Request, Response, Slot, Target, Went,
+    Account, Address, Answer, Arrival, Call, CallBody, CallContext, CallError, Held, InFlight, Lookup, Observation,
+    Observed, Origin, PassedOn, Request, Response, Slot, Source, Target, Went,
     context::deadline,
     counters::code_in,
     fast_path,
@@ -35,6 +35,10 @@ pub(crate) struct IncomingCall {
     pub(crate) slot: Arc<Slot>,
     pub(crate) request: Request,
     pub(crate) origin: Origin,
+    /// The caller, if the call begins at this node and is no part of another.
+    pub(crate) source: Option<Source>,
+    /// The observation of the handle that makes the call.
+    pub(crate) observation: Option<Arc<Observation>>,
     /// The facts that the sending node reported about the call.
     pub(crate) arrival: Arrival,
     /// Keeps the client's identity for as long as the call lasts.
@@ -72,6 +76,8 @@ impl IncomingCall {
             slot,
             request,
             origin: Origin::Here,
+            source: Some(Source::Program),
+            observation: None,
             arrival: Arrival::default(),
             client: None,
             in_flight: None,
@@ -87,10 +93,12 @@ impl IncomingCall {
     pub(crate) fn serve(mut self) -> impl Future<Output = Response> + Send {
         let path = self.request.uri().path_and_query().cloned().unwrap_or_else(|| PathAndQuery::from_static("/"));
         let method = self.slot.deliveries.of(path.path());
+        let source = self.source.take().filter(|_| !self.slot.is_built_in());
+        let series = source.map(|source| self.slot.series(path.path(), source.as_str()));
         // The account opens before the call has a task, so it tells how long the call has waited for a thread.
-        let mut account = Account::open(self.slot.facts(), self.origin, method.unary);
+        let mut account = Account::open(self.slot.facts(), self.origin, method.unary, series);
         async move {
-            let Admitted { context, deadline, call_id } = match self.admit(method, account.began()) {
+            let Admitted { context, deadline, call_id } = match self.admit(path.path(), method, &mut account) {
                 Ok(admitted) => admitted,
                 Err(error) => {
                     let status = Status::from(error);
@@ -171,7 +179,7 @@ impl IncomingCall {
         }
     }
 
-    fn admit(&mut self, method: MethodDelivery, arrived: Instant) -> Result<Admitted, CallError> {
+    fn admit(&mut self, path: &str, method: MethodDelivery, account: &mut Account) -> Result<Admitted, CallError> {
         let timeout = self.request.headers().get(deadline::HEADER).map(HeaderValue::as_bytes);
         // A module's call inherits the current call context. A call from another node, or of a known client, brings its
         // own.
@@ -182,9 +190,17 @@ impl IncomingCall {
                 outer.enter(|| CallContext::of_call(timeout))?
             }
         };
+        account.deadline = context.deadline;
+        if self.observation.is_some() || self.slot.is_built_in() {
+            account.share(self.observation.take());
+        } else {
+            let (slot, headers) = (&self.slot, self.request.headers_mut());
+            account.own(Observed { slot, path, origin: self.origin, baggage: context.baggage, headers }.if_needed());
+        }
+        let context = account.went().observation.as_ref().map_or(context, |observation| observation.context(context));
         // A call that begins here belongs to work that is half done, or to an operator.
         if self.origin != Origin::Here && context.deadline.is_some() {
-            self.slot.shed(arrived, Instant::now(), context.deadline)?;
+            self.slot.shed(account.began(), Instant::now(), context.deadline)?;
         }
         let kept = method.delivery == Delivery::Dedupe;
         delivery::identify(self.request.headers_mut(), kept)?;
@@ -242,8 +258,14 @@ impl IncomingCall {
 }
 
 /// Serves a call that begins in this process.
-pub(crate) async fn serve_local(slot: Arc<Slot>, request: Request) -> Response {
-    let mut response = IncomingCall::new(slot, request).serve().await;
+pub(crate) async fn serve_local(
+    slot: Arc<Slot>,
+    request: Request,
+    source: Source,
+    observation: Option<Arc<Observation>>,
+) -> Response {
+    let mut response =
+        IncomingCall { source: Some(source), observation, ..IncomingCall::new(slot, request) }.serve().await;
     // Extensions do not cross a call.
     response.extensions_mut().clear();
     response

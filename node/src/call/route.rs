@@ -4,6 +4,7 @@
 //! requests and responses are large, and each function in between would copy them once more.
 
 mod budgeted;
+mod observed;
 
 use std::{
     error::Error as _,
@@ -29,9 +30,10 @@ use tonic::{
 };
 
 use super::{
-    Account, CallContext, CallError, CutWaits, Direct, Ended, Gate, Guarded, LocalStream, Origin, Pass, Refusal,
-    Remote, Slot, Streaming, Target, context::deadline, fast_path, gate::Inside, incoming, key_field, link::headers,
-    retry::delivery, slot, stream::request_stream,
+    Account, CallContext, CallError, CutWaits, Direct, Ended, Gate, Interceptors, LocalStream, Observation, Origin,
+    Pass, Refusal, Remote, Slot, Source, Streaming, Target, Trace, context::deadline, context::panics, fast_path,
+    figures::sample, gate::Inside, incoming, key_field, link::headers, retry::delivery, slot, stream::request_stream,
+    trace::TRACEPARENT,
 };
 use crate::{BoxError, machine::probes, security::CallingModule};
 
@@ -55,6 +57,9 @@ pub struct Route {
     slot: Arc<Slot>,
     /// The module that holds the handle, if a module does.
     from: Option<Arc<CallingModule>>,
+    interceptors: Option<Arc<Interceptors>>,
+    /// Whether the handle has interceptors, or the module has layers.
+    is_intercepted: bool,
 }
 
 /// The slot of a key's shard.
@@ -63,22 +68,28 @@ pub struct ShardSlot<'a>(&'a Arc<Slot>);
 
 impl Route {
     pub(crate) fn new(slot: Arc<Slot>) -> Self {
-        Self { slot, from: None }
+        Self { is_intercepted: !slot.facts().layers.is_empty(), slot, from: None, interceptors: None }
     }
 
     /// Returns the route of a module's handle.
     pub(crate) fn of_module(from: ModuleName, slot: Arc<Slot>) -> Self {
-        Self { slot, from: Some(Arc::new(CallingModule::new(from))) }
+        Self { from: Some(Arc::new(CallingModule::new(from))), ..Self::new(slot) }
     }
 
     /// Begins a call: checks that the module may make it, finds its deadline, removes what would not cross a wire, and
     /// looks up where the service is. Extensions are facts of one process, and never cross a call.
     ///
+    /// `L` is the trait that the caller asks [`Call::local`] for, or `()` if the call is never direct.
+    ///
     /// # Errors
     /// The module may not make the call, its id is not valid, its deadline has passed, or calls are nested too deep.
     #[inline]
-    pub fn begin<T>(&self, path: &'static str, request: &mut Request<T>) -> Result<Call<'_>, Status> {
-        self.begin_at(ShardSlot(&self.slot), path, request)
+    pub fn begin<L: ?Sized + 'static, T>(
+        &self,
+        path: &'static str,
+        request: &mut Request<T>,
+    ) -> Result<Call<'_>, Status> {
+        self.begin_at::<L, T>(ShardSlot(&self.slot), path, request)
     }
 
     /// Finds the shard of a key. `field` names the key for people.
@@ -100,7 +111,7 @@ impl Route {
     /// Returns the route to one shard.
     #[must_use]
     pub fn to(&self, ShardSlot(slot): ShardSlot<'_>) -> Self {
-        Self { slot: Arc::clone(slot), from: self.from.clone() }
+        Self { slot: Arc::clone(slot), from: self.from.clone(), interceptors: self.interceptors.clone(), ..*self }
     }
 
     /// Begins a call at a shard, as [`Route::begin`] does.
@@ -108,33 +119,57 @@ impl Route {
     /// # Errors
     /// The errors of [`Route::begin`].
     #[inline]
-    pub fn begin_at<'a, T>(
-        &self,
+    pub fn begin_at<'a, L: ?Sized + 'static, T>(
+        &'a self,
         ShardSlot(slot): ShardSlot<'a>,
         path: &'static str,
         request: &mut Request<T>,
     ) -> Result<Call<'a>, Status> {
-        if let Some(from) = &self.from {
-            self.slot.admits_caller(from, path)?;
-        }
         request.extensions_mut().clear();
         let metadata = request.metadata_mut();
-        let (context, deadline) = if metadata.is_empty() {
-            CallContext::of_call(None)?
-        } else {
-            without_reserved(metadata, headers::strip_request);
-            delivery::check_call_id(metadata)?;
-            CallContext::of_call(metadata.get(deadline::HEADER).map(|timeout| timeout.as_encoded_bytes()))?
-        };
-        if deadline.is_some_and(|deadline| deadline <= Instant::now()) {
-            return Err(CallError::DeadlineExceeded.into());
+        let is_bare = metadata.is_empty();
+        if sample::is_due()
+            || self.is_intercepted
+            || CallContext::is_recorded()
+            || !is_bare && metadata.as_ref().contains_key(TRACEPARENT)
+        {
+            let (call, extensions) = self.begin_observed(slot, path, metadata, |call| call.local::<L>().is_some())?;
+            *request.extensions_mut() = extensions;
+            return Ok(call);
         }
+        self.enter(slot, path, (!is_bare).then_some(metadata))
+    }
+
+    #[inline(always)]
+    fn enter<'a>(
+        &'a self,
+        slot: &'a Arc<Slot>,
+        path: &'static str,
+        metadata: Option<&mut MetadataMap>,
+    ) -> Result<Call<'a>, Status> {
+        let refused = |error| self.refused(path, error);
+        if let Some(from) = &self.from {
+            self.slot.admits_caller(from, path).map_err(refused)?;
+        }
+        let (context, deadline) = match metadata {
+            None => CallContext::of_call(None).map_err(refused)?,
+            Some(metadata) => context_of(metadata).map_err(refused)?,
+        };
         let target = slot.target();
         let entered = match &**target {
             Target::Local(local) => local.gate.enter(context.call_path, Origin::Here),
             _ => None,
         };
-        Ok(Call { slot, path, context, deadline, target, entered: Inside::new(entered) })
+        Ok(Call {
+            route: self,
+            slot,
+            path,
+            context,
+            deadline,
+            target,
+            entered: Inside::new(entered),
+            observation: None,
+        })
     }
 
     /// Makes a call with one request and a stream of responses.
@@ -156,16 +191,20 @@ impl Route {
         Res: Send + Sync + 'static,
         C: Codec<Encode = Req, Decode = Res> + Send + 'static,
     {
-        let call = self.begin(path, &mut request)?;
+        let call = self.begin::<L, _>(path, &mut request)?;
         if let Some(service) = call.local::<L>() {
             let response = call.direct(|| direct(service, request)).await?;
-            return Ok(response.map(|stream| Streaming::local(call.stream(stream), call.context.deadline, None)));
+            return Ok(response.map(|stream| {
+                Streaming::local(call.stream(stream), call.context.deadline, None).observed(&call.observation)
+            }));
         }
         let response = call.over_wire(request, None, async move |mut grpc, request| {
             grpc.ready().await.map_err(Status::from_error)?;
             grpc.server_streaming(request, PathAndQuery::from_static(path), codec).await
         });
-        Ok(response.await?.map(|stream| Streaming::wire(stream, call.context.deadline, None)))
+        Ok(response
+            .await?
+            .map(|stream| Streaming::wire(stream, call.context.deadline, None).observed(&call.observation)))
     }
 
     /// Makes a call with a stream of requests and one response.
@@ -187,7 +226,7 @@ impl Route {
         Res: Send + Sync + 'static,
         C: Codec<Encode = S::Item, Decode = Res> + Send + 'static,
     {
-        let call = self.begin(path, &mut request)?;
+        let call = self.begin::<L, _>(path, &mut request)?;
         let (_ongoing, ended) = request_stream::ongoing();
         if let Some(service) = call.local::<L>() {
             let request = request.map(|messages| request_stream::streaming(messages, ended));
@@ -219,26 +258,29 @@ impl Route {
         Res: Send + Sync + 'static,
         C: Codec<Encode = S::Item, Decode = Res> + Send + 'static,
     {
-        let call = self.begin(path, &mut request)?;
+        let call = self.begin::<L, _>(path, &mut request)?;
         let (ongoing, ended) = request_stream::ongoing();
         if let Some(service) = call.local::<L>() {
             let request = request.map(|messages| request_stream::streaming(messages, ended));
             let response = call.direct(|| direct(service, request)).await?;
-            return Ok(
-                response.map(|stream| Streaming::local(call.stream(stream), call.context.deadline, Some(ongoing)))
-            );
+            return Ok(response.map(|stream| {
+                Streaming::local(call.stream(stream), call.context.deadline, Some(ongoing)).observed(&call.observation)
+            }));
         }
         let response = call.over_wire(request, Some(ended), async move |mut grpc, request| {
             grpc.ready().await.map_err(Status::from_error)?;
             grpc.streaming(request, PathAndQuery::from_static(path), codec).await
         });
-        Ok(response.await?.map(|stream| Streaming::wire(stream, call.context.deadline, Some(ongoing))))
+        Ok(response
+            .await?
+            .map(|stream| Streaming::wire(stream, call.context.deadline, Some(ongoing)).observed(&call.observation)))
     }
 }
 
 /// A call that a handle makes.
 #[derive(Debug)]
 pub struct Call<'a> {
+    route: &'a Route,
     slot: &'a Arc<Slot>,
     path: &'static str,
     context: CallContext,
@@ -247,6 +289,7 @@ pub struct Call<'a> {
     target: Guard<Arc<Target>>,
     /// The call's place at the gate, if the call is inside.
     entered: Inside,
+    observation: Option<Arc<Observation>>,
 }
 
 impl Drop for Call<'_> {
@@ -289,11 +332,13 @@ impl Call<'_> {
             Target::Local(local) => Some(&*local.gate),
             _ => None,
         };
-        let state = match Guarded::start(self.slot, self.path, self.context, make) {
-            Ok(call) => State::Running(call),
-            Err(panic) => State::Panicked(panic),
-        };
-        DirectCall { state, timer, slot: self.slot, gate, waits: CutWaits::default() }
+        DirectCall {
+            future: panics::catch(self.slot, self.path, make).ok(),
+            timer,
+            call: self,
+            gate,
+            waits: CutWaits::default(),
+        }
     }
 
     /// Makes the call through a tonic client: the module is on another node, or behind an interceptor, or has yet to
@@ -321,7 +366,7 @@ impl Call<'_> {
     /// The errors of [`Call::unary`].
     pub fn message<'c, L, Req, Res, C>(
         &'c self,
-        request: Request<Req>,
+        mut request: Request<Req>,
         codec: C,
         method: Method<L, Request<Req>, Res>,
     ) -> BoxFuture<'c, Result<Response<Res>, Status>>
@@ -339,6 +384,7 @@ impl Call<'_> {
                 let Some(pass) = self.admit(local, bulkhead, request.get_ref().encoded_len()).await? else {
                     return self.unary(request, codec).await;
                 };
+                *request.extensions_mut() = self.serve_directly(request.metadata_mut())?;
                 let service = Arc::clone(service);
                 let work = Box::pin(async move { Ok(method(&service, request).await?.map(budgeted::erase)) });
                 Ok(self.run(bulkhead, pass, work).await?.map(budgeted::restore))
@@ -346,8 +392,7 @@ impl Call<'_> {
         }
         Box::pin(async move {
             let Target::Hosts(hosts) = &**self.target else { return self.unary(request, codec).await };
-            let mut account = Account::open(self.slot.facts(), Origin::Here, true);
-            account.went().elsewhere();
+            let mut account = self.send(request.metadata_mut());
             let short = fast_path::call(self.slot, self.path, self.context, hosts, &request);
             let tried = deadline::within(self.deadline, pin!(short)).await;
             let answer = match tried {
@@ -359,9 +404,21 @@ impl Call<'_> {
                 Ok(fast_path::Tried::Other(answer)) => self.unary_by(Way::Answered(Some(answer)), request, codec).await,
                 Err(status) => Err(status),
             };
-            account.close(answer.as_ref().map_or_else(Status::code, |_| Code::Ok));
+            let code = answer.as_ref().map_or_else(Status::code, |_| Code::Ok);
+            account.close(code);
+            self.outcome(code);
             answer
         })
+    }
+
+    /// Opens the account of a call that is about to take the fast path.
+    fn send(&self, metadata: &mut MetadataMap) -> Account {
+        Trace::pass_on(self.context.baggage, metadata);
+        let series = self.slot.series(self.path, self.route.caller());
+        let mut account = Account::open(self.slot.facts(), Origin::Here, true, Some(series));
+        account.share(self.observation.clone());
+        account.went().elsewhere(self.slot);
+        account
     }
 
     /// Makes a unary call through a tonic client. The future is boxed, so that direct calls do not carry its size.
@@ -385,7 +442,7 @@ impl Call<'_> {
             (Some(entered), Target::Local(local)) => Some(Pass::of(&local.gate, entered)),
             _ => None,
         };
-        LocalStream::new(Arc::clone(self.slot), self.path, self.context, stream, pass)
+        LocalStream::new(Arc::clone(self.slot), self.path, self.route.source(), self.context, stream, pass)
     }
 
     /// Makes the call through a tonic client: within this process if the service is here, but can't be called directly.
@@ -404,7 +461,7 @@ impl Call<'_> {
     fn way(&self) -> Way {
         match &**self.target {
             Target::Remote(remote) => Way::Remote(remote.clone()),
-            _ => Way::Local(Arc::clone(self.slot)),
+            _ => Way::Local(Arc::clone(self.slot), self.route.source(), self.observation.clone()),
         }
     }
 
@@ -422,16 +479,32 @@ impl Call<'_> {
         if let Some(deadline) = self.context.deadline {
             write_deadline(deadline, request.metadata_mut());
         }
+        Trace::pass_on(self.context.baggage, request.metadata_mut());
         let transport = Transport { way, ended };
         // A module of the same program is trusted to send messages of a reasonable size. The direct path has no limit
         // either.
         let call = call(Grpc::new(transport).max_decoding_message_size(usize::MAX), request);
-        let mut response = match self.deadline {
-            None => Box::pin(call).await?,
-            Some(deadline) => Box::pin(deadline::enforce(deadline, call)).await?.map_err(late_not_cancelled)?,
+        let answer = match self.deadline {
+            None => Box::pin(call).await,
+            Some(deadline) => match Box::pin(deadline::enforce(deadline, call)).await {
+                Ok(answer) => answer.map_err(late_not_cancelled),
+                Err(late) => Err(late.into()),
+            },
         };
+        self.outcome(answer.as_ref().map_or_else(Status::code, |_| Code::Ok));
+        let mut response = answer?;
         response.extensions_mut().clear();
         Ok(response)
+    }
+}
+
+/// Checks the metadata of a call, and returns what [`CallContext::of_call`] does.
+fn context_of(metadata: &mut MetadataMap) -> Result<(CallContext, Option<Instant>), CallError> {
+    without_reserved(metadata, headers::strip_request);
+    delivery::check_call_id(metadata)?;
+    match CallContext::of_call(metadata.get(deadline::HEADER).map(|timeout| timeout.as_encoded_bytes()))? {
+        (_, Some(deadline)) if deadline <= Instant::now() => Err(CallError::DeadlineExceeded),
+        begun => Ok(begun),
     }
 }
 
@@ -454,9 +527,10 @@ where
 /// A call on a service's local trait. Panics are caught, the deadline holds, and what would not cross a wire does not
 /// cross here either. Dropping the future ends the call.
 pub struct DirectCall<'a, T> {
-    state: State<'a, T>,
+    /// The method's future. `None` after its end, or if the method panicked before it returned one.
+    future: Option<CallFuture<'a, T>>,
     timer: Option<Pin<Box<Sleep>>>,
-    slot: &'a Slot,
+    call: &'a Call<'a>,
     /// The gate that the call is inside.
     gate: Option<&'a Gate>,
     waits: CutWaits,
@@ -468,26 +542,24 @@ impl<T> Drop for DirectCall<'_, T> {
         if let Some(gate) = self.gate {
             self.waits.end(gate);
         }
-        if matches!(&self.state, State::Running(call) if call.is_running()) {
-            self.slot.failed(Code::Cancelled);
+        if self.future.is_some() {
+            self.end(Code::Cancelled);
         }
     }
-}
-
-enum State<'a, T> {
-    Running(Guarded<'a, CallFuture<'a, T>>),
-    /// The method panicked before it returned a future.
-    Panicked(CallError),
-    Ended,
 }
 
 impl<T> DirectCall<'_, T> {
     #[cold]
     fn fail(&mut self, error: CallError) -> Poll<Result<Response<T>, Status>> {
-        self.state = State::Ended;
         let status = Status::from(error);
-        self.slot.failed(status.code());
+        self.end(status.code());
         Poll::Ready(Err(status))
+    }
+
+    #[cold]
+    fn end(&mut self, code: Code) {
+        panics::discard(self.call.slot, self.call.path, self.future.take());
+        self.call.failed(code);
     }
 }
 
@@ -500,17 +572,13 @@ impl<T> Future for DirectCall<'_, T> {
     #[inline]
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
         let this = &mut *self;
-        let call = match &mut this.state {
-            State::Running(call) => call,
-            State::Panicked(_) | State::Ended => match std::mem::replace(&mut this.state, State::Ended) {
-                State::Panicked(panic) => return this.fail(panic),
-                _ => panic!("a future is not polled after its end"),
-            },
-        };
-        if let Some(gate) = this.gate.filter(|gate| gate.is_cut(false)) {
-            return this.fail(Refusal::Cut.of(this.slot.module(), gate.epoch()));
+        if this.future.is_none() {
+            return this.fail(CallError::Panicked);
         }
-        let mut polled = match call.poll_guarded(cx) {
+        if let Some(gate) = this.gate.filter(|gate| gate.is_cut(false)) {
+            return this.fail(Refusal::Cut.of(this.call.slot.module(), gate.epoch()));
+        }
+        let mut polled = match panics::poll(this.call.slot, this.call.path, this.call.context, &mut this.future, cx) {
             Ok(polled) => polled,
             Err(panic) => return this.fail(panic),
         };
@@ -518,12 +586,12 @@ impl<T> Future for DirectCall<'_, T> {
             && let Some(gate) = this.gate
             && let Err(refusal) = gate.may_answer()
         {
-            return this.fail(refusal.of(this.slot.module(), gate.epoch()));
+            return this.fail(refusal.of(this.call.slot.module(), gate.epoch()));
         }
         match &mut polled {
             Poll::Ready(Ok(response)) => {
                 if let Some(gate) = this.gate {
-                    probes::passes(this.slot.module(), gate.epoch(), None, None);
+                    probes::passes(this.call.slot.module(), gate.epoch(), None, None);
                 }
                 response.extensions_mut().clear();
                 if !response.metadata().is_empty() {
@@ -533,7 +601,7 @@ impl<T> Future for DirectCall<'_, T> {
             }
             Poll::Ready(Err(_)) => polled.map_err(|status| {
                 let status = as_from_wire(status);
-                this.slot.failed(status.code());
+                this.call.failed(status.code());
                 status
             }),
             Poll::Pending => {
@@ -542,7 +610,7 @@ impl<T> Future for DirectCall<'_, T> {
                 }
                 match this.gate {
                     Some(gate) if this.waits.poll_cut(gate, false, cx).is_ready() => {
-                        this.fail(Refusal::Cut.of(this.slot.module(), gate.epoch()))
+                        this.fail(Refusal::Cut.of(this.call.slot.module(), gate.epoch()))
                     }
                     _ => Poll::Pending,
                 }
@@ -618,7 +686,7 @@ struct Transport {
 }
 
 enum Way {
-    Local(Arc<Slot>),
+    Local(Arc<Slot>, Source, Option<Arc<Observation>>),
     Remote(Remote),
     /// The answer has arrived, and the client only reads it.
     Answered(Option<slot::Response>),
@@ -631,7 +699,7 @@ impl tower::Service<slot::Request> for Transport {
 
     fn poll_ready(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), BoxError>> {
         match &mut self.way {
-            Way::Local(_) | Way::Answered(_) => Poll::Ready(Ok(())),
+            Way::Local(..) | Way::Answered(_) => Poll::Ready(Ok(())),
             Way::Remote(remote) => remote.poll_ready(cx),
         }
     }
@@ -642,9 +710,9 @@ impl tower::Service<slot::Request> for Transport {
             None => request,
         };
         match &mut self.way {
-            Way::Local(slot) => {
-                let slot = Arc::clone(slot);
-                Box::pin(async move { Ok(incoming::serve_local(slot, request).await) })
+            Way::Local(slot, source, observation) => {
+                let (slot, source, observation) = (Arc::clone(slot), source.clone(), observation.take());
+                Box::pin(async move { Ok(incoming::serve_local(slot, request, source, observation).await) })
             }
             Way::Remote(remote) => remote.call(request),
             Way::Answered(response) => {

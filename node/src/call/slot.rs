@@ -28,13 +28,13 @@ use tower::{ServiceExt as _, util::BoxCloneSyncService};
 
 use super::{
     Budget, Bulkhead, CallContext, CallError, CallPath, Carries, Counts, Dedupe, Deliveries, Edge, Exceeded, Executor,
-    Gate, Hosts, HotKeys, Limiter, Origin, Outgoing, Pass, Patience, Queue, Queued, Router, Shard, Shedding, Site,
-    StartupWaits,
+    Figures, Gate, Hosts, HotKeys, Interceptors, Limiter, Locality, Origin, Outgoing, Pass, Patience, Queue, Queued,
+    Router, Series, Shard, Shedding, Site, Source, StartupWaits, Tracer,
 };
 use crate::{
     BoxError,
     machine::{
-        Lag,
+        Lag, Opaque,
         probes::{self, Rule},
     },
     security::{CallPolicy, CallingModule, Exposed},
@@ -79,6 +79,11 @@ pub(crate) struct ModuleFacts {
     pub(crate) hot_keys: HotKeys,
     pub(crate) panics: AtomicU64,
     pub(crate) counts: Counts,
+    pub(crate) figures: Figures,
+    /// The layers of the application.
+    pub(crate) layers: Interceptors,
+    /// The tracer of a node that exports spans. Set before the first call.
+    pub(crate) tracer: OnceLock<Opaque<Tracer>>,
     pub(crate) site: Site,
     /// The calls that wait for the module to be on some node.
     waiting: Queue,
@@ -113,6 +118,9 @@ impl ModuleFacts {
             hot_keys: HotKeys::default(),
             panics: AtomicU64::new(0),
             counts: Counts::default(),
+            figures: Figures::default(),
+            layers: Vec::new(),
+            tracer: OnceLock::new(),
             site: Site::default(),
             waiting: Queue::default(),
             lag,
@@ -124,9 +132,9 @@ impl ModuleFacts {
         }
     }
 
-    /// Gives the module a site of its own, so that samples of threads can name it.
-    pub(crate) fn sampled(self) -> Arc<Self> {
-        Arc::new(Self { site: Site::new(), ..self })
+    /// Gives the module the application's layers, and a site of its own, so that samples of threads can name it.
+    pub(crate) fn observed(self, layers: Interceptors) -> Arc<Self> {
+        Arc::new(Self { site: Site::new(), layers, ..self })
     }
 
     /// Returns how many calls wait for the module to be on some node.
@@ -564,10 +572,25 @@ impl Slot {
         Err(CallError::Overloaded { module: self.module().clone(), waited })
     }
 
-    /// Counts a call that an instance here has admitted, and that has failed.
+    /// Counts a direct call that an instance here has admitted, and that has failed.
     #[cold]
-    pub(crate) fn failed(&self, code: Code) {
+    pub(crate) fn failed(&self, path: &str, from: &str, code: Code) {
         self.module.counts.errors.count(code);
+        self.series(path, from).at(Locality::Direct).codes.count(code);
+    }
+
+    /// Counts a client's call that was refused before it began.
+    pub(crate) fn refused_client(&self, path: &str, code: Code) {
+        self.module.counts.refused(code);
+        self.series(path, Source::Clients.as_str()).at(Locality::Local).codes.count(code);
+    }
+
+    /// Returns the series of a method and a caller. Unknown methods share one, so callers can't add series.
+    pub(crate) fn series(&self, path: &str, from: &str) -> Arc<Series> {
+        let figures = &self.module.figures;
+        figures
+            .find(path, from)
+            .unwrap_or_else(|| figures.open(if self.deliveries.knows(path) { path } else { &self.service }, from))
     }
 
     #[cold]

@@ -1,11 +1,11 @@
 //! Finds factories that wait for each other while a node starts.
 
 use std::{
-    collections::{BTreeMap, BTreeSet, VecDeque},
+    collections::{BTreeMap, BTreeSet},
     sync::{Mutex, PoisonError},
 };
 
-use outpost_proto::id::ModuleName;
+use outpost_proto::{graph::path, id::ModuleName};
 use tokio::sync::Notify;
 
 pub(crate) use super::CallError;
@@ -119,28 +119,3 @@ impl Drop for Edge<'_> {
 
 /// A graph of modules. An edge leads from a module to one that it calls, or waits for.
 pub(crate) type Graph = BTreeMap<ModuleName, BTreeSet<ModuleName>>;
-
-/// Returns a shortest path of at least one edge, with both ends in it.
-pub(crate) fn path(graph: &Graph, from: &ModuleName, to: &ModuleName) -> Option<Vec<ModuleName>> {
-    let mut came_from: BTreeMap<&ModuleName, &ModuleName> = BTreeMap::new();
-    let mut queue = VecDeque::from([from]);
-    while let Some(here) = queue.pop_front() {
-        for next in graph.get(here).into_iter().flatten() {
-            if next == to {
-                let mut way = vec![next.clone(), here.clone()];
-                let mut at = here;
-                while at != from {
-                    at = came_from[at];
-                    way.push(at.clone());
-                }
-                way.reverse();
-                return Some(way);
-            }
-            if next != from && !came_from.contains_key(next) {
-                came_from.insert(next, here);
-                queue.push_back(next);
-            }
-        }
-    }
-    None
-}

@@ -14,7 +14,7 @@ use std::{
 use tokio::time::{Instant, Sleep};
 use tonic::{Code, Status, codegen::tokio_stream::Stream};
 
-use super::{BoxStream, CallContext, CallError, Pass, Slot, context::panics, route::as_from_wire};
+use super::{BoxStream, CallContext, CallError, Observation, Pass, Slot, context::panics, route::as_from_wire};
 use request_stream::Ongoing;
 use resume::{Again, Resume};
 
@@ -32,6 +32,7 @@ pub struct Streaming<T> {
     ongoing: Option<Ongoing>,
     /// Gets the rest of the stream after the module has moved, if the method allows that.
     resume: Option<Box<dyn Resume<T>>>,
+    observation: Option<Arc<Observation>>,
 }
 
 enum Source<T> {
@@ -47,6 +48,7 @@ enum Source<T> {
 pub(crate) struct LocalStream<T> {
     slot: Arc<Slot>,
     path: &'static str,
+    from: super::Source,
     context: CallContext,
     stream: Option<BoxStream<T>>,
     /// The call's place at the gate of its instance.
@@ -59,13 +61,14 @@ impl<T> LocalStream<T> {
     pub(crate) fn new(
         slot: Arc<Slot>,
         path: &'static str,
+        from: super::Source,
         context: CallContext,
         stream: BoxStream<T>,
         pass: Option<Pass>,
     ) -> Self {
         let mut pass = pass;
         pass.iter_mut().for_each(Pass::streams);
-        Self { slot, path, context, stream: Some(stream), pass, ended: false }
+        Self { slot, path, from, context, stream: Some(stream), pass, ended: false }
     }
 
     fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<T, Status>>> {
@@ -81,7 +84,7 @@ impl<T> LocalStream<T> {
     /// Counts a stream that failed.
     fn end(&mut self, code: Code) {
         if !std::mem::replace(&mut self.ended, true) {
-            self.slot.failed(code);
+            self.slot.failed(self.path, self.from.as_str(), code);
         }
     }
 
@@ -118,11 +121,22 @@ impl<T> Drop for LocalStream<T> {
 
 impl<T> Streaming<T> {
     pub(crate) fn local(stream: LocalStream<T>, deadline: Option<Instant>, ongoing: Option<Ongoing>) -> Self {
-        Self { source: Source::Local(stream), timer: deadline.map(timer), ongoing, resume: None }
+        Self { source: Source::Local(stream), timer: deadline.map(timer), ongoing, resume: None, observation: None }
     }
 
     pub(crate) fn wire(stream: tonic::Streaming<T>, deadline: Option<Instant>, ongoing: Option<Ongoing>) -> Self {
-        Self { source: Source::Wire(Box::new(stream)), timer: deadline.map(timer), ongoing, resume: None }
+        Self {
+            source: Source::Wire(Box::new(stream)),
+            timer: deadline.map(timer),
+            ongoing,
+            resume: None,
+            observation: None,
+        }
+    }
+
+    /// Keeps the call's observation until the stream ends.
+    pub(crate) fn observed(self, observation: &Option<Arc<Observation>>) -> Self {
+        Self { observation: observation.clone().inspect(|observation| observation.outcome(Code::Cancelled)), ..self }
     }
 
     /// Makes the stream continue by itself after a move.
@@ -141,6 +155,10 @@ impl<T> Streaming<T> {
     }
 }
 
+fn end(observation: &mut Option<Arc<Observation>>, code: Code) {
+    observation.take().into_iter().for_each(|observation| observation.outcome(code));
+}
+
 fn timer(deadline: Instant) -> Pin<Box<Sleep>> {
     Box::pin(tokio::time::sleep_until(deadline))
 }
@@ -149,7 +167,7 @@ impl<T> Stream for Streaming<T> {
     type Item = Result<T, Status>;
 
     fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
-        let Self { source, timer, ongoing, resume } = &mut *self;
+        let Self { source, timer, ongoing, resume, observation } = &mut *self;
         let next = loop {
             let expired = timer.as_mut().is_some_and(|timer| timer.as_mut().poll(cx).is_ready());
             let next = match source {
@@ -164,7 +182,7 @@ impl<T> Stream for Streaming<T> {
                 Source::Again(again) => match again.as_mut().poll(cx) {
                     Poll::Pending => Poll::Pending,
                     Poll::Ready(Ok(rest)) => {
-                        *source = rest.source;
+                        (*source, *observation) = (rest.source, rest.observation);
                         continue;
                     }
                     Poll::Ready(Err(status)) => Poll::Ready(Some(Err(status))),
@@ -175,6 +193,7 @@ impl<T> Stream for Streaming<T> {
                 (Poll::Ready(Some(Err(status))), Some(resume)) => {
                     if let Some(again) = resume.again(status) {
                         *source = Source::Again(again);
+                        end(observation, status.code());
                         continue;
                     }
                 }
@@ -187,6 +206,7 @@ impl<T> Stream for Streaming<T> {
             *timer = None;
             *ongoing = None;
             *resume = None;
+            end(observation, if let Poll::Ready(Some(Err(status))) = &next { status.code() } else { Code::Ok });
         }
         next
     }

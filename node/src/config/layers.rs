@@ -23,7 +23,7 @@ const ELSEWHERE: [&str; 5] = ["CONFIG", "NODE", "CONTEXT", "CONTEXTS", "TOKEN_FI
 pub struct Sources {
     /// The TOML file.
     pub file: Option<PathBuf>,
-    /// Environment variables. Those without the prefix `OUTPOST_` are ignored.
+    /// Environment variables. Those without the prefix `OUTPOST_` or `OTEL_` are ignored.
     pub environment: Vec<(String, String)>,
     /// Flags: each as it was written (`--listen`), its key, and its value.
     pub flags: Vec<(String, String, String)>,

@@ -25,6 +25,11 @@ pub(crate) fn wall() -> Timestamp {
     Timestamp(u64::try_from(since.as_millis()).unwrap_or(u64::MAX))
 }
 
+/// Returns the CPU time of this process.
+pub(crate) fn cpu() -> Duration {
+    rustix::time::clock_gettime(rustix::time::ClockId::ProcessCPUTime).try_into().unwrap_or_default()
+}
+
 /// Returns the time since some moment. It never goes back, and excludes the time for which the machine was suspended.
 pub(crate) fn monotonic() -> Duration {
     #[cfg(feature = "simulation")]
@@ -69,12 +74,12 @@ impl Coarse {
         const CLOCKS: [ClockId; 2] = [ClockId::MonotonicCoarse, ClockId::RealtimeCoarse];
         #[cfg(not(target_os = "linux"))]
         const CLOCKS: [ClockId; 2] = [ClockId::Monotonic, ClockId::Realtime];
-        let [monotonic, wall] = CLOCKS.map(|clock| {
+        let read = |clock| {
             let time = clock_gettime(clock);
             // Each call reads these clocks four times, so this neither divides nor checks. The values fit until 2554.
             (time.tv_sec as u64).wrapping_mul(1_000_000_000).wrapping_add(time.tv_nsec as u64)
-        });
-        Self { monotonic, wall }
+        };
+        Self { monotonic: read(CLOCKS[0]), wall: read(CLOCKS[1]) }
     }
 
     /// Returns the time of the simulated machine.

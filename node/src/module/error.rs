@@ -16,6 +16,9 @@ pub enum StartError {
     /// Settings are wrong. Holds an error for each of them.
     #[error("{}", lines(.0))]
     Config(Vec<crate::config::ConfigError>),
+    /// An environment variable of OpenTelemetry is wrong.
+    #[error("can't export traces: {0}")]
+    Traces(String),
     /// The node can't listen on an address.
     #[error("can't listen on {address} (`{key}`, {origin}): {error}; {remedy}")]
     Listen {

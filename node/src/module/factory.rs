@@ -68,7 +68,10 @@ impl<H: Handle> Parameter for H {
 
     fn take(supply: &mut Supply) -> Self {
         let slot = supply.table.service(H::SERVICE).expect("the program was checked to have the service");
-        H::from_route(Route::of_module(supply.context.module().clone(), Arc::clone(slot)))
+        // Policies and figures know modules, and not their shards.
+        let module = outpost_proto::id::ModuleName::parse(supply.context.module().module())
+            .expect("a shard is named after its module");
+        H::from_route(Route::of_module(module, Arc::clone(slot)))
     }
 }
 

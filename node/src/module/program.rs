@@ -2,10 +2,13 @@
 
 use std::collections::{BTreeSet, HashMap};
 
-use outpost_proto::id::{BadModuleName, ModuleName};
+use outpost_proto::{
+    graph::path,
+    id::{BadModuleName, ModuleName},
+};
 
 pub(crate) use crate::call::Graph;
-use crate::{call::startup::path, placement::Budget};
+use crate::placement::Budget;
 
 /// A dependency that a module declares.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -1,6 +1,9 @@
 //! Defines `App`, which makes a program out of modules.
 
+use std::sync::Arc;
+
 use super::Node;
+use crate::call::{Interceptor, Interceptors};
 pub(crate) use crate::{
     config::{Loaded, Sources},
     module::{Declared, Factory, Module, Program, StartError},
@@ -24,13 +27,14 @@ pub struct App {
     pub(crate) name: String,
     pub(crate) version: String,
     pub(crate) modules: Vec<Module>,
+    pub(crate) layers: Interceptors,
 }
 
 impl App {
     /// Makes an application without modules. Operators see the version, which is usually `env!("CARGO_PKG_VERSION")`.
     #[must_use]
     pub fn new(name: &str, version: &str) -> Self {
-        Self { name: name.to_owned(), version: version.to_owned(), modules: Vec::new() }
+        Self { name: name.to_owned(), version: version.to_owned(), modules: Vec::new(), layers: Vec::new() }
     }
 
     /// Adds a module: see [`Module::new`].
@@ -47,6 +51,14 @@ impl App {
     #[must_use]
     pub fn with(mut self, module: Module) -> Self {
         self.modules.push(module);
+        self
+    }
+
+    /// Runs an interceptor around each call of each module, on the node that serves the call. The first layer is the
+    /// outermost. A tower layer needs encoded messages, and so belongs in the factory of one module.
+    #[must_use]
+    pub fn layer(mut self, interceptor: impl Interceptor) -> Self {
+        self.layers.push(Arc::new(interceptor));
         self
     }
 

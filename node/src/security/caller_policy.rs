@@ -223,6 +223,22 @@ impl Policy {
         }
     }
 
+    /// Returns whether a module may call at least one method of another one.
+    pub(crate) fn admits_to_some(&self, from: &ModuleName, module: &ModuleName) -> bool {
+        self.any(module, |callers| callers.modules.as_ref().is_none_or(|modules| modules.contains(from)))
+    }
+
+    /// Returns whether some client may call some method of a module. `by_default` holds where the policy is silent.
+    pub(crate) fn admits_some_client(&self, module: &ModuleName, by_default: bool) -> bool {
+        self.any(module, |callers| callers.clients.as_ref().map_or(by_default, |clients| !clients.is_empty()))
+    }
+
+    fn any(&self, module: &ModuleName, holds: impl Fn(&Callers) -> bool) -> bool {
+        self.modules
+            .get(module)
+            .map_or(holds(&Callers::default()), |rule| rule.methods.values().chain([&rule.all]).any(holds))
+    }
+
     /// Returns whether a module that depends on another one may call all of its methods.
     pub(crate) fn admits_to_all(&self, from: &ModuleName, module: &ModuleName) -> bool {
         let admits = |callers: &Callers| callers.modules.as_ref().is_none_or(|modules| modules.contains(from));

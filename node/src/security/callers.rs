@@ -76,7 +76,7 @@ impl CallDenied {
 /// handle asks before each call, and a call within a process costs little more than a look into the policy.
 #[derive(Debug)]
 pub(crate) struct CallingModule {
-    module: ModuleName,
+    pub(crate) module: ModuleName,
     /// The version of the policy that lets the module call all methods of the other one; 0 if none is known.
     admitted_by: AtomicU64,
     /// The version of the policy that keeps the module from some methods of the other one, so that each call is checked; 0
@@ -382,7 +382,7 @@ fn count(counts: &[AtomicU64; CallDenied::REASONS.len()], refused: &CallDenied) 
 
 /// Checks that a policy names only modules and services that exist, since a misspelled rule would have no effect. Also
 /// checks that clients can show what the policy asks for.
-fn fits(
+pub(crate) fn fits(
     policy: &Policy,
     known: &BTreeMap<ModuleName, Vec<String>>,
     tokens: bool,

@@ -51,7 +51,9 @@ impl Scope {
     /// Returns the scope that a method of the admin API needs. An unknown method needs the highest scope.
     pub(crate) fn of_method(method: &str) -> Self {
         match method {
-            "Describe" | "Watch" | "Explain" | "Tree" | "Events" | "Plan" | "History" | "Audit" => Self::Read,
+            "Describe" | "Watch" | "Explain" | "Tree" | "Traffic" | "Events" | "Plan" | "History" | "Audit" => {
+                Self::Read
+            }
             // These two show keys, which are the data of the application.
             "Top" | "Reminders" => Self::Operate,
             "Move" | "AbortMove" | "Scale" | "Pin" | "Unpin" | "Drain" | "Cordon" => Self::Operate,

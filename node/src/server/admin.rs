@@ -19,7 +19,7 @@ use outpost_proto::{
         DescribeRequest, DescribeResponse, DrainRequest, EventsRequest, ExplainRequest, ExplainResponse, ForgetRequest,
         HistoryRequest, HistoryResponse, MoveRequest, PinRequest, PlanRequest, PlanResponse, RemindersRequest,
         RemindersResponse, RollbackRequest, ScaleRequest, SetVotersRequest, SplitRequest, SplitResponse, TopRequest,
-        TopResponse, TreeRequest, TreeResponse, UnpinRequest, WatchRequest,
+        TopResponse, TrafficRequest, TrafficResponse, TreeRequest, TreeResponse, UnpinRequest, WatchRequest,
         admin_server::{Admin, AdminServer},
     },
     id::{Incarnation, ModuleName, NodeId, Timestamp},
@@ -336,6 +336,10 @@ impl Admin for Operators {
 
     async fn tree(&self, _: Request<TreeRequest>) -> Result<Response<TreeResponse>, Status> {
         Ok(Response::new(reports::tree(&self.facts, &self.view).await))
+    }
+
+    async fn traffic(&self, _: Request<TrafficRequest>) -> Result<Response<TrafficResponse>, Status> {
+        Ok(Response::new(reports::traffic(&self.facts, &self.view).await))
     }
 
     async fn top(&self, request: Request<TopRequest>) -> Result<Response<TopResponse>, Status> {

@@ -12,6 +12,7 @@
 //! **Invariant:** a label is a constant, a name from the program, or a node's name. It never comes from a caller,
 //! because callers could then fill the memory of the monitoring.
 
+mod methods;
 mod page;
 mod supervision;
 
@@ -26,6 +27,7 @@ use bytes::Bytes;
 use http::{HeaderValue, Method, StatusCode, header, request::Parts};
 use outpost_proto::{
     admin::v1 as admin,
+    codes::NAMES,
     id::{ModuleName, Timestamp},
 };
 use prometheus_client::{
@@ -41,9 +43,9 @@ use super::{
     view::{Facts, View},
 };
 use crate::{
-    call::{CODES, Codes, Connections, Counts, Durations, Endings, Link, Links, ModuleFacts, Usage},
+    call::{Codes, Connections, Counts, Durations, Endings, Link, Links, ModuleFacts, Usage},
     consensus::Role,
-    machine::{LeaseEnd, TcpListener, clock},
+    machine::{LeaseEnd, TcpListener},
     membership::Hosted,
     security::{Acceptor, CallPolicy, Datagrams, Follows, GossipKeys, NodeTls, Shown},
 };
@@ -51,7 +53,6 @@ use page::{About, Page};
 
 /// The sources of a node's metrics.
 pub(crate) struct Telemetry {
-    started: Timestamp,
     facts: Arc<Facts>,
     callers: CallPolicy,
     trust: NodeTls,
@@ -111,23 +112,32 @@ impl Pages {
 /// Answers requests until the future is dropped.
 pub(crate) async fn serve(listener: TcpListener, telemetry: Arc<Telemetry>) {
     let mut registry = Registry::with_prefix("outpost");
+    let facts = Arc::clone(&telemetry.facts);
     registry.register_collector(Box::new(telemetry));
-    let served = Arc::new((registry, Pages::default()));
+    let served = Arc::new((registry, Pages::default(), facts));
     let answer = move |asked| {
         let served = Arc::clone(&served);
-        async move { answer(&asked, &served.0, &served.1).await }
+        async move { answer(&asked, &served.0, &served.1, &served.2).await }
     };
     http1::serve(listener, "metrics.listen", REQUEST_TIMEOUT, answer).await;
 }
 
-async fn answer(asked: &Parts, registry: &Registry, pages: &Pages) -> Answer {
+async fn answer(asked: &Parts, registry: &Registry, pages: &Pages, facts: &Facts) -> Answer {
     match (&asked.method, asked.uri.path()) {
         (&Method::GET | &Method::HEAD, "/metrics") => {
             let accepted = asked.headers.get(header::ACCEPT).map(HeaderValue::as_bytes).unwrap_or_default();
             let page = if String::from_utf8_lossy(accepted).contains("application/openmetrics-text") {
-                pages.get(OPENMETRICS, |page| text::encode(page, registry)).await
+                pages
+                    .get(OPENMETRICS, |page| {
+                        methods::durations(page, facts, true).and_then(|()| text::encode(page, registry))
+                    })
+                    .await
             } else {
-                pages.get(PLAIN, |page| prometheus_text::encode(page, registry)).await
+                pages
+                    .get(PLAIN, |page| {
+                        methods::durations(page, facts, false).and_then(|()| prometheus_text::encode(page, registry))
+                    })
+                    .await
             };
             match page {
                 Ok((content_type, text)) => Answer { status: StatusCode::OK, content_type, text },
@@ -147,7 +157,7 @@ impl Telemetry {
         (trust, seal, followed): (NodeTls, Option<GossipKeys>, Vec<Arc<dyn Follows>>),
         tls: Option<Acceptor>,
     ) -> Self {
-        Self { started: clock::wall(), facts, callers, trust, seal, followed, tls, joined: OnceLock::new() }
+        Self { facts, callers, trust, seal, followed, tls, joined: OnceLock::new() }
     }
 
     /// Adds the sources that exist once the node has joined.
@@ -165,7 +175,7 @@ impl Telemetry {
         page.gauge_in(
             Unit::Seconds,
             About("start_time", "When this node started, since 1970."),
-            [([], seconds(self.started))],
+            [([], seconds(self.facts.started_at))],
         )?;
         let about = About("joined", "Whether this node has joined its cluster since it started.");
         page.gauge(about, [([], u64::from(self.joined.get().is_some()))])?;
@@ -438,27 +448,6 @@ fn errors<'a>(module: &'a ModuleName, counts: &Counts) -> impl Iterator<Item = (
     told.map(|(code, count)| ([("module", module.as_str()), ("code", code)], count))
 }
 
-/// The names of gRPC's codes, by number.
-const NAMES: [&str; CODES] = [
-    "OK",
-    "CANCELLED",
-    "UNKNOWN",
-    "INVALID_ARGUMENT",
-    "DEADLINE_EXCEEDED",
-    "NOT_FOUND",
-    "ALREADY_EXISTS",
-    "PERMISSION_DENIED",
-    "RESOURCE_EXHAUSTED",
-    "FAILED_PRECONDITION",
-    "ABORTED",
-    "OUT_OF_RANGE",
-    "UNIMPLEMENTED",
-    "INTERNAL",
-    "UNAVAILABLE",
-    "DATA_LOSS",
-    "UNAUTHENTICATED",
-];
-
 fn count<'a>(words: impl Iterator<Item = &'a str>) -> BTreeMap<&'a str, usize> {
     let mut counts = BTreeMap::new();
     words.for_each(|word| *counts.entry(word).or_default() += 1);
@@ -474,6 +463,7 @@ impl Collector for Telemetry {
         let mut page = Page::new(encoder);
         self.node(&mut page)?;
         self.calls(&mut page)?;
+        methods::calls(&mut page, &self.facts)?;
         self.policy(&mut page)?;
         self.trust(&mut page)?;
         hosted(&mut page, &self.facts.hosted_modules())?;

@@ -1,13 +1,18 @@
-//! Collects what only each node knows: its supervision tree, its busy shards and keys, and its reminders. The nodes are
-//! asked when an operator looks.
+//! Collects what only each node knows: its supervision tree, its calls, its busy shards and keys, and its reminders. The
+//! nodes are asked when an operator looks.
 
-use std::{cmp::Reverse, collections::BTreeMap, sync::Arc, time::Duration};
+use std::{
+    cmp::Reverse,
+    collections::BTreeMap,
+    sync::{Arc, LazyLock},
+    time::Duration,
+};
 
 use futures_util::future::join_all;
 use outpost_proto::{
     admin::v1::{
-        BusyKey, BusyShard, Reminder, RemindersRequest, RemindersResponse, SupervisedNode, TopRequest, TopResponse,
-        TreeResponse,
+        BusyKey, BusyShard, MethodTraffic, NodeTraffic, Reminder, RemindersRequest, RemindersResponse, SupervisedNode,
+        TopRequest, TopResponse, TrafficResponse, TreeResponse,
     },
     cluster::v1::{
         NodeRemindersRequest, NodeTopRequest, ReportRequest,
@@ -24,12 +29,17 @@ use tokio::{
 use tonic::{Code, Request, Response, Status, transport::Channel};
 
 use super::view::{Facts, View};
-use crate::call::CallError;
+use crate::{
+    call::{BOUNDS_US, CallError, Durations},
+    machine::clock,
+};
 
 /// How long a node may take to answer.
 const TIMEOUT: Duration = Duration::from_secs(2);
 /// The most keys or reminders in an answer.
 const MAX_LISTED: usize = 1000;
+/// The age up to which a trace is named as an example.
+const RECENT_MS: u64 = 60_000;
 
 /// Returns the service by which other nodes ask for this node's part.
 pub(crate) fn server(facts: Arc<Facts>, cluster: watch::Receiver<String>) -> SupervisionServer<impl Supervision> {
@@ -51,6 +61,10 @@ impl Reporter {
 impl Supervision for Reporter {
     async fn report(&self, request: Request<ReportRequest>) -> Result<Response<SupervisedNode>, Status> {
         Ok(Response::new(own_tree(self.facts(&request.get_ref().cluster)?)))
+    }
+
+    async fn traffic(&self, request: Request<ReportRequest>) -> Result<Response<NodeTraffic>, Status> {
+        Ok(Response::new(own_traffic(self.facts(&request.get_ref().cluster)?)))
     }
 
     async fn top(&self, request: Request<NodeTopRequest>) -> Result<Response<TopResponse>, Status> {
@@ -112,6 +126,59 @@ pub(super) async fn tree(facts: &Facts, view: &View) -> TreeResponse {
 
 fn own_tree(facts: &Facts) -> SupervisedNode {
     SupervisedNode { modules: facts.supervised(), ..SupervisedNode::default() }
+}
+
+pub(super) async fn traffic(facts: &Facts, view: &View) -> TrafficResponse {
+    let ask = |node: SupervisionClient<Channel>, cluster| async move {
+        node.max_decoding_message_size(usize::MAX).traffic(ReportRequest { cluster }).await
+    };
+    let answers = ask_all(view, TIMEOUT, async { own_traffic(facts) }, ask).await;
+    let problems = problems(&answers);
+    let nodes =
+        answers.into_iter().filter_map(|(name, answer)| Some(NodeTraffic { name: name.to_string(), ..answer.ok()? }));
+    TrafficResponse { nodes: nodes.collect(), problems }
+}
+
+fn own_traffic(facts: &Facts) -> NodeTraffic {
+    static CORES: LazyLock<u32> =
+        LazyLock::new(|| std::thread::available_parallelism().map_or(1, |cores| cores.get() as u32));
+    let (mut calls, mut served, recent) = (Vec::new(), Vec::new(), clock::wall().0.saturating_sub(RECENT_MS));
+    for module in facts.modules() {
+        let timed = |durations: &Durations| {
+            let (buckets, sum) = durations.counts();
+            MethodTraffic {
+                module: module.name.to_string(),
+                durations: buckets.into(),
+                sum_ns: sum.as_nanos() as u64,
+                ..MethodTraffic::default()
+            }
+        };
+        served.extend((module.counts.any() && !module.counts.served.is_empty()).then(|| timed(&module.counts.served)));
+        for series in module.figures.all() {
+            calls.extend(series.tallies().map(|(locality, tally)| {
+                let slow = tally.exemplars().into_values().rfind(|exemplar| exemplar.at.0 > recent);
+                MethodTraffic {
+                    method: series.method.clone(),
+                    from: series.from.clone(),
+                    route: locality.as_str().to_owned(),
+                    codes: tally.codes.counts().into(),
+                    trace_id: slow.map(|exemplar| exemplar.trace.to_string()).unwrap_or_default(),
+                    ..timed(&tally.durations)
+                }
+            }));
+        }
+    }
+    NodeTraffic {
+        name: String::new(),
+        started_ms: facts.started_at.0,
+        uptime_us: facts.started.elapsed().as_micros() as u64,
+        cpu_us: clock::cpu().as_micros() as u64,
+        cores: *CORES,
+        bounds_us: BOUNDS_US.into(),
+        calls,
+        served,
+        modules: facts.supervised(),
+    }
 }
 
 pub(super) async fn top(facts: &Facts, view: &View, request: &TopRequest) -> TopResponse {

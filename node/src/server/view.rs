@@ -11,7 +11,7 @@ use std::{
 
 use outpost_proto::{
     admin::v1::{self as admin, DescribeResponse},
-    id::{ModuleName, NodeId},
+    id::{ModuleName, NodeId, Timestamp},
 };
 use tokio::{sync::watch, time::Instant};
 use tokio_util::task::TaskTracker;
@@ -20,6 +20,7 @@ use super::ingress::Server;
 use crate::{
     call::ModuleFacts,
     consensus::{LeaseView, Log, leader},
+    machine::clock,
     membership::{Hosted, Instance, Members},
     placement::{Limits, Sharding, State, Versions},
     supervision::Supervisor,
@@ -30,7 +31,8 @@ use crate::{
 pub(crate) struct Facts {
     application: String,
     version: String,
-    started: Instant,
+    pub(super) started: Instant,
+    pub(super) started_at: Timestamp,
     pub(crate) modules: Vec<ModuleEntry>,
     cycles: Vec<Vec<ModuleName>>,
     serving: OnceLock<Serving>,
@@ -70,6 +72,7 @@ impl Facts {
             application,
             version,
             started: Instant::now(),
+            started_at: clock::wall(),
             modules,
             cycles,
             serving: OnceLock::new(),

@@ -371,6 +371,7 @@ impl Supervisor {
                 .unwrap_or_default(),
             panics: self.facts.panics.load(Ordering::Relaxed),
             budget: terms.budget.values().into_iter().map(|(key, value)| format!("{key} = {value}")).collect(),
+            queued_us: self.facts.counts.queued_us.load(Ordering::Relaxed),
             queued: terms.limiter.map_or(0, |limiter| limiter.waiting() as u64),
             refused: self.facts.counts.over_budget.load(Ordering::Relaxed),
             shed: self.facts.counts.shed.load(Ordering::Relaxed),

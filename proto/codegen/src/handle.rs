@@ -439,6 +439,10 @@ fn handle_module(names: &Names, methods: &[Method], docs: &[Attribute], codec: O
                 fn from_route(route: ::outpost::codegen::Route) -> Self {
                     Self { route }
                 }
+
+                fn route_of(handle: &Self) -> &::outpost::codegen::Route {
+                    &handle.route
+                }
             }
 
             ::outpost::codegen::inventory::submit! {
@@ -473,13 +477,14 @@ fn handle_function(method: &Method, codec: Option<&Expr>) -> proc_macro2::TokenS
     } else {
         quote! { #response }
     };
+    let local = if method.options.dedupe { quote!(()) } else { quote!(dyn Local) };
     // A stream of requests has no key yet, so its node reads the key from the first message.
     let (begin, route) = if method.options.key.is_empty() || method.client_streams {
-        (quote! { begin(#path, &mut request) }, quote! { self.route })
+        (quote! { begin::<#local, _>(#path, &mut request) }, quote! { self.route })
     } else {
         let (field, key) = key_of(&method.options.key, &quote!(request.get_ref()));
         let shard = quote! { self.route.shard(#field, #key)? };
-        (quote! { begin_at(#shard, #path, &mut request) }, quote! { self.route.to(#shard) })
+        (quote! { begin_at::<#local, _>(#shard, #path, &mut request) }, quote! { self.route.to(#shard) })
     };
     let begin = quote! {
         let mut request = request.into_request();

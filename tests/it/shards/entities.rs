@@ -190,3 +190,37 @@ async fn stuck_writer_holds_up_no_move_and_a_durable_version_saves_what_it_gets(
     );
     assert_eq!((stuck.is_err(), rig.stored("ada")), (true, Some(7)));
 }
+
+#[tokio::test]
+async fn dedupe_keeps_a_busy_error_only_if_the_method_has_begun() {
+    let (_cluster, counters, rig) = start(nodes(1), |it, _| it.max_wait(Duration::from_millis(10)), |it| it).await;
+    let calls = async || {
+        let steps = [add("ada", 1), Step { then: Some(Box::new(add("ada", 1))), ..add("bob", 1) }];
+        let mut codes = Vec::new();
+        for (id, mut request) in (0_u32..).zip(steps.map(tonic::Request::new)) {
+            request.metadata_mut().insert("outpost-call-id", id.into());
+            codes.push(counters.add_once(request).await.map_or_else(|status| status.code(), |_| Code::Ok));
+        }
+        codes
+    };
+    rig.calls.shut(true);
+    tokio::select! {
+        biased;
+        _ = counters.add(Step { waits: true, ..add("ada", 0) }) => unreachable!(),
+        codes = calls() => assert_eq!(codes, [Code::Aborted; 2]),
+    }
+    assert_eq!(calls().await, [Code::Ok, Code::Aborted]);
+}
+
+#[tokio::test]
+async fn store_wins_over_the_clean_copy_in_a_checkpoint() {
+    let (mut cluster, counters, rig) = start(nodes(1), STORED, |it| it.checkpointed(Duration::from_secs(60))).await;
+    rig.store("ada", 1);
+    assert_eq!(value(&counters, "ada").await, 1);
+    counters.add(add("bob", 5)).await.unwrap();
+    cluster.stop("n1").await;
+    rig.store("ada", 2);
+    cluster.restart("n1").await;
+    let counters = cluster.handle("n1");
+    assert_eq!((value(&counters, "ada").await, value(&counters, "bob").await), (2, 5));
+}

@@ -1,7 +1,7 @@
 //! Reminders fire, whatever happens to their entity meanwhile.
 
 use outpost_proto::admin::v1::{RemindersRequest, RemindersResponse};
-use outpost_tests::keyed::v1::Later;
+use outpost_tests::{keyed::v1::Later, scrape};
 
 use super::*;
 
@@ -40,7 +40,7 @@ async fn reminders_follow_moves_and_splits_and_take_effect_once() {
 
 #[tokio::test]
 async fn periodic_reminder_repeats_until_it_is_cancelled() {
-    let (cluster, counters, rig) = start(nodes(1), IN_MEMORY, |it| it).await;
+    let (cluster, counters, rig) = start(nodes(1).with("metrics.listen", "127.0.0.1:0"), IN_MEMORY, |it| it).await;
     refused(counters.add(Step { key: "bob".into(), ..later("ada", 0, 0) }).await, Code::Internal, "the entity's key");
     counters.add(later("ada", 0, 1)).await.unwrap();
     until("three firings", async || (rig.firings.load(SeqCst) >= 3).then_some(()).ok_or_else(String::new)).await;
@@ -48,7 +48,10 @@ async fn periodic_reminder_repeats_until_it_is_cancelled() {
     rig.calls.shut(true);
     let cancel = counters.add(Step { later: Some(Box::default()), waits: true, ..add("ada", 0) });
     let (last, ()) = tokio::join!(cancel, async {
-        top(&cluster).await;
+        scrape::until(cluster.node("n1"), "outpost_module_calls_in_flight", &[("module", "counter")], |calls| {
+            calls > 1.0
+        })
+        .await;
         rig.calls.shut(false);
     });
     listed(&cluster, |list| list.total == 0).await;

@@ -66,3 +66,16 @@ async fn shard_without_a_checkpoint_restores_its_part_of_its_parents() {
     }
     assert_eq!(top(&cluster).await.shards.iter().map(|shard| shard.entities).sum::<u64>(), 20);
 }
+
+#[tokio::test]
+async fn stop_right_after_a_split_checkpoints_the_new_shards() {
+    let (mut cluster, counters, _) =
+        start(nodes(1), IN_MEMORY, |it| it.shards(1).checkpointed(Duration::from_secs(60))).await;
+    join_all((0..20).map(|key| counters.add(add(&key.to_string(), 3)))).await;
+    split(&cluster, "counter", 4).await.unwrap();
+    cluster.stop("n1").await;
+    cluster.restart("n1").await;
+    for key in 0..20 {
+        assert_eq!(value(&cluster.handle("n1"), &key.to_string()).await, 3);
+    }
+}

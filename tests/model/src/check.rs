@@ -174,3 +174,17 @@ impl<World: Clone + Eq> Found<World> {
         text
     }
 }
+
+/// Returns a function that adds a step to `steps` if the step is possible. It takes the name and the change of the world.
+pub(crate) fn adding<'a, Step, World: Clone>(
+    steps: &'a mut Vec<(Step, World)>,
+    world: &'a World,
+) -> impl FnMut(Step, bool, Change<'_, World>) {
+    move |name, is_possible, change| {
+        if is_possible {
+            change(&mut steps.push_mut((name, world.clone())).1);
+        }
+    }
+}
+
+type Change<'a, World> = &'a dyn Fn(&mut World);

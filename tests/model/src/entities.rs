@@ -69,11 +69,7 @@ impl Model for Entities {
 
     fn steps(&self, world: &World) -> Vec<(&'static str, World)> {
         let mut steps = Vec::new();
-        let mut step = |name, is_possible: bool, change: &dyn Fn(&mut World)| {
-            if is_possible {
-                change(&mut steps.push_mut((name, world.clone())).1);
-            }
-        };
+        let mut step = crate::check::adding(&mut steps, world);
         let without = |rule| !self.rules.has(rule);
         let is_free = |cell| world.writers().all(|call| call.cell != cell);
         let is_saving = |cell| world.calls.iter().any(|call| call.cell == cell && call.saving.is_some());
@@ -121,6 +117,7 @@ impl Model for Entities {
             step("the eviction saves", unsaved.is_some(), &|it| it.store = unsaved.unwrap_or_default());
             step("the eviction removes the cell", may_go, &|it| it.table = None);
         }
+        drop(step);
         steps
     }
 

@@ -69,11 +69,7 @@ impl Model for Splits {
 
     fn steps(&self, world: &World) -> Vec<(&'static str, World)> {
         let mut steps = Vec::new();
-        let mut step = |name, is_possible: bool, change: &dyn Fn(&mut World)| {
-            if is_possible {
-                change(&mut steps.push_mut((name, world.clone())).1);
-            }
-        };
+        let mut step = crate::check::adding(&mut steps, world);
         let (without, owner, (version, phase)) = (|rule| !self.0.has(rule), &world.owner, world.log);
 
         step("an operator asks for a split", phase == Phase::Whole && world.splits < SPLITS, &|it| {
@@ -128,6 +124,7 @@ impl Model for Splits {
             }),
             _ => step("the owner opens the gate", owner.sealed.is_some(), &|it| it.owner.sealed = None),
         }
+        drop(step);
         steps
     }
 

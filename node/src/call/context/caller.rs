@@ -3,7 +3,7 @@
 //! The node that a client calls identifies the client ([`security::callers`](crate::security::callers)). From there on
 //! the client is part of the call's [`CallContext`], and of the context of all calls that follow from it, on any node.
 //!
-//! A context is copied many times in a call. So it has a number for its baggage: the client, and the
+//! A context is copied many times in a call. So it has a number for its baggage: the client, the trace, and the
 //! [entities](super::chain) that the call is inside. The call itself [holds](Held) the baggage. A call without any pays
 //! nothing for that.
 //!
@@ -24,7 +24,7 @@ use outpost_proto::cluster::v1::{EntityChain, entity_chain::Entity};
 use prost::Message as _;
 
 use crate::{
-    call::{CallContext, CallPath},
+    call::{CallContext, CallPath, Trace},
     security::Client,
 };
 
@@ -77,13 +77,25 @@ impl Caller {
 struct Baggage {
     client: Option<Arc<Client>>,
     entities: Vec<Entity>,
+    trace: Option<Trace>,
 }
 
-/// The number of the baggage that a call holds. The number is odd if the baggage has entities.
+/// The number of the baggage that a call holds. Its two lowest bits say what the baggage has, so that most
+/// questions need no lock.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(crate) struct BaggageId(pub(crate) NonZeroU64);
 
 impl BaggageId {
+    const HAS_ENTITIES: u64 = 1;
+    const HAS_TRACE: u64 = 2;
+
+    pub(crate) fn trace(self) -> Option<Trace> {
+        if self.0.get() & Self::HAS_TRACE == 0 {
+            return None;
+        }
+        held().get(&self)?.trace.clone()
+    }
+
     /// Returns the client, while a call holds it.
     pub(crate) fn client(self) -> Option<Arc<Client>> {
         held().get(&self)?.client.clone()
@@ -91,7 +103,7 @@ impl BaggageId {
 
     /// Returns the entities that the call is inside, the outermost first.
     pub(crate) fn entities(self) -> Vec<Entity> {
-        if self.0.get().is_multiple_of(2) {
+        if self.0.get() & Self::HAS_ENTITIES == 0 {
             return Vec::new();
         }
         held().get(&self).map(|baggage| baggage.entities.clone()).unwrap_or_default()
@@ -116,15 +128,17 @@ pub(crate) struct Held(BaggageId);
 
 impl Held {
     fn new(baggage: Baggage) -> Self {
-        static NEXT: AtomicU64 = AtomicU64::new(2);
-        let number = NonZeroU64::new(NEXT.fetch_add(2, Ordering::Relaxed) + u64::from(!baggage.entities.is_empty()));
+        static NEXT: AtomicU64 = AtomicU64::new(4);
+        let has = u64::from(!baggage.entities.is_empty()) * BaggageId::HAS_ENTITIES
+            + u64::from(baggage.trace.is_some()) * BaggageId::HAS_TRACE;
+        let number = NonZeroU64::new(NEXT.fetch_add(4, Ordering::Relaxed) + has);
         let id = BaggageId(number.expect("a process makes fewer calls"));
         held().insert(id, baggage);
         Self(id)
     }
 
     pub(crate) fn of(client: Arc<Client>) -> Self {
-        Self::new(Baggage { client: Some(client), entities: Vec::new() })
+        Self::new(Baggage { client: Some(client), ..Baggage::default() })
     }
 
     /// Holds what another node has sent: the inverse of [`BaggageId::encode`].
@@ -132,7 +146,7 @@ impl Held {
     pub(crate) fn decode(client: &Bytes, entities: &Bytes) -> Option<Self> {
         (!client.is_empty() || !entities.is_empty()).then(|| {
             let EntityChain { entities } = EntityChain::decode(&**entities).unwrap_or_default();
-            Self::new(Baggage { client: Client::decode(client.clone()).map(Arc::new), entities })
+            Self::new(Baggage { client: Client::decode(client.clone()).map(Arc::new), entities, trace: None })
         })
     }
 
@@ -146,6 +160,11 @@ impl Held {
         let mut baggage = id.and_then(|id| held().get(&id).cloned()).unwrap_or_default();
         baggage.entities.push(entity);
         Self::new(baggage)
+    }
+
+    /// Holds the baggage of a call with another trace.
+    pub(crate) fn traced(id: Option<BaggageId>, trace: Trace) -> Self {
+        Self::new(Baggage { trace: Some(trace), ..id.and_then(|id| held().get(&id).cloned()).unwrap_or_default() })
     }
 
     pub(crate) fn id(&self) -> BaggageId {

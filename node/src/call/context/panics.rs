@@ -19,10 +19,28 @@ pub(crate) fn run<T>(slot: &Slot, path: &str, context: CallContext, code: impl F
 }
 
 #[inline]
-fn catch<T>(slot: &Slot, path: &str, code: impl FnOnce() -> T) -> Result<T, CallError> {
+pub(crate) fn catch<T>(slot: &Slot, path: &str, code: impl FnOnce() -> T) -> Result<T, CallError> {
     catch_unwind(AssertUnwindSafe(code)).map_err(|panic| {
         slot.panicked(path, &text(&*panic));
         CallError::Panicked
+    })
+}
+
+/// Polls a module's future as [`run`] does, and drops the future at its end.
+#[inline]
+pub(crate) fn poll<F: Future + Unpin>(
+    slot: &Slot,
+    path: &str,
+    context: CallContext,
+    future: &mut Option<F>,
+    cx: &mut Context<'_>,
+) -> Result<Poll<F::Output>, CallError> {
+    run(slot, path, context, || {
+        let polled = Pin::new(future.as_mut().expect("a future is not polled after its end")).poll(cx);
+        if polled.is_ready() {
+            *future = None;
+        }
+        polled
     })
 }
 
@@ -57,14 +75,7 @@ impl<'a, F> Guarded<'a, F> {
 impl<F: Future + Unpin> Guarded<'_, F> {
     #[inline]
     pub(crate) fn poll_guarded(&mut self, cx: &mut Context<'_>) -> Result<Poll<F::Output>, CallError> {
-        let Self { slot, path, context, future } = self;
-        run(slot, path, *context, || {
-            let polled = Pin::new(future.as_mut().expect("a future is not polled after its end")).poll(cx);
-            if polled.is_ready() {
-                *future = None;
-            }
-            polled
-        })
+        poll(self.slot, self.path, self.context, &mut self.future, cx)
     }
 }
 
@@ -76,14 +87,6 @@ impl<F: Future + Unpin> Future for Guarded<'_, F> {
             Ok(polled) => polled.map(Ok),
             Err(panic) => Poll::Ready(Err(panic)),
         }
-    }
-}
-
-impl<F> Guarded<'_, F> {
-    /// Returns whether the future has yet to end.
-    #[inline]
-    pub(crate) fn is_running(&self) -> bool {
-        self.future.is_some()
     }
 }
 

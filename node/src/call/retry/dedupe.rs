@@ -12,6 +12,7 @@
 pub(crate) mod book;
 
 use std::{
+    error::Error as _,
     sync::{Arc, Mutex, MutexGuard, PoisonError, Weak},
     time::Duration,
 };
@@ -91,7 +92,7 @@ impl Dedupe {
     /// Dropping the future ends no run.
     pub(crate) async fn answer<F>(self: &Arc<Self>, key: Key, run: impl FnOnce() -> F) -> Result<Arc<Reply>, CallError>
     where
-        F: Future<Output = Reply> + Send + 'static,
+        F: Future<Output: Into<Ran>> + Send + 'static,
     {
         let mut answer = {
             let mut book = self.book();
@@ -113,12 +114,12 @@ impl Dedupe {
         reply.ok_or(CallError::Panicked)
     }
 
-    fn start(&self, run: Run, module: impl Future<Output = Reply> + Send + 'static) {
+    fn start(&self, run: Run, module: impl Future<Output: Into<Ran>> + Send + 'static) {
         let mut runs = self.runs.lock().unwrap_or_else(PoisonError::into_inner);
         runs.spawn(async move {
             let reply = tokio::select! {
-                reply = module => reply,
-                () = run.abandoned() => Reply::of(CallError::Abandoned(RUN_ON).into()),
+                reply = module => reply.into(),
+                () = run.abandoned() => Ran::from(Reply::of(CallError::Abandoned(RUN_ON).into())),
             };
             run.end(reply);
         });
@@ -134,7 +135,7 @@ impl Dedupe {
             self.book().running().map(|(key, running)| (key.clone(), Arc::clone(running))).collect();
         for (key, running) in running {
             let error = CallError::Cut { module: self.module.clone(), epoch };
-            self.ended(key, &running, Reply::of(error.into()));
+            self.ended(key, &running, Reply::of(error.into()).into());
         }
         self.runs.lock().unwrap_or_else(PoisonError::into_inner).abort_all();
     }
@@ -165,14 +166,14 @@ impl Dedupe {
     }
 
     /// Keeps the answer of a run, and gives it to all that wait. Does nothing if the run was cut before.
-    fn ended(&self, key: Key, running: &Running, reply: Reply) {
+    fn ended(&self, key: Key, running: &Running, Ran { reply, has_begun }: Ran) {
         let reply = Arc::new(reply);
         {
             let mut book = self.book();
             if !matches!(book.look(&key), Some(Known::Runs(known)) if Arc::ptr_eq(known, running)) {
                 return;
             }
-            if headers::is_not_executed(&reply.headers) {
+            if !has_begun {
                 book.forget(&key);
             } else if book.is_too_large(&reply) {
                 let kept = Reply::of(CallError::AnswerNotKept { module: self.module.clone() }.into());
@@ -189,6 +190,43 @@ impl Dedupe {
     }
 }
 
+/// The source of a status that the framework gives inside a server, before the method begins. Such a status is not kept.
+/// A source never crosses a call, so a method that hands on a callee's status does not pass the mark on.
+#[derive(Debug, thiserror::Error)]
+#[error("the method did not begin")]
+pub(crate) struct NotBegun;
+
+impl NotBegun {
+    pub(crate) fn mark(mut status: Status) -> Status {
+        status.set_source(Arc::new(Self));
+        status
+    }
+}
+
+/// The end of a run.
+pub(crate) struct Ran {
+    reply: Reply,
+    has_begun: bool,
+}
+
+impl Ran {
+    /// Reads the response of a server to its end.
+    pub(crate) async fn read(response: Response) -> Self {
+        let has_begun = !response
+            .extensions()
+            .get::<Status>()
+            .and_then(Status::source)
+            .is_some_and(|source| source.is::<NotBegun>());
+        Self { reply: Reply::read(response).await, has_begun }
+    }
+}
+
+impl From<Reply> for Ran {
+    fn from(reply: Reply) -> Self {
+        Self { has_begun: !headers::is_not_executed(&reply.headers), reply }
+    }
+}
+
 /// A run of the module. Writes an answer however it ends.
 struct Run {
     /// A weak reference, since the table holds its runs.
@@ -198,7 +236,7 @@ struct Run {
 }
 
 impl Run {
-    fn end(&self, reply: Reply) {
+    fn end(&self, reply: Ran) {
         if let Some(table) = self.table.upgrade() {
             table.ended(self.key.clone(), &self.running, reply);
         }
@@ -219,7 +257,7 @@ impl Run {
 impl Drop for Run {
     fn drop(&mut self) {
         // Does nothing after a run that has ended. Otherwise the task panicked, or was ended with the table.
-        self.end(Reply::of(CallError::Panicked.into()));
+        self.end(Reply::of(CallError::Panicked.into()).into());
     }
 }
 
@@ -334,12 +372,12 @@ mod tests {
     async fn abandoned_run_is_cancelled_later_and_not_repeated() {
         let table = table(10, 10_000);
         {
-            let mut call = std::pin::pin!(table.answer(key("a"), std::future::pending));
+            let mut call = std::pin::pin!(table.answer(key("a"), std::future::pending::<Reply>));
             assert!(poll!(call.as_mut()).is_pending());
         }
         sleep(RUN_ON / 2).await;
         {
-            let mut again = std::pin::pin!(table.answer(key("a"), std::future::pending));
+            let mut again = std::pin::pin!(table.answer(key("a"), std::future::pending::<Reply>));
             assert!(poll!(again.as_mut()).is_pending());
             sleep(RUN_ON * 2).await;
             assert!(poll!(again.as_mut()).is_pending(), "somebody waits");
@@ -366,7 +404,7 @@ mod tests {
     #[tokio::test]
     async fn panic_is_kept_as_internal_error() {
         let table = table(10, 10_000);
-        let panics = || async { panic!("in the module's response") };
+        let panics = async || -> Reply { panic!("in the module's response") };
         assert_eq!(code(&table.answer(key("a"), panics).await.unwrap()), Code::Internal);
         let again = table.answer(key("a"), || async { said("a second run") }).await.unwrap();
         assert_eq!(code(&again), Code::Internal);
@@ -376,7 +414,7 @@ mod tests {
     async fn cut_calls_never_rerun_on_source_or_target() {
         let (from, to) = (table(10, 10_000), table(10, 10_000));
         from.answer(key("a"), || async { said("done") }).await.unwrap();
-        let mut call = std::pin::pin!(from.answer(key("b"), std::future::pending));
+        let mut call = std::pin::pin!(from.answer(key("b"), std::future::pending::<Reply>));
         assert!(poll!(call.as_mut()).is_pending());
         from.cut(Epoch(3));
         assert_eq!(code(&call.await.unwrap()), Code::Unavailable);
@@ -392,7 +430,7 @@ mod tests {
     #[tokio::test]
     async fn call_running_at_snapshot_is_not_rerun_after_restore() {
         let (from, to) = (table(10, 10_000), table(10, 10_000));
-        let mut call = std::pin::pin!(from.answer(key("a"), std::future::pending));
+        let mut call = std::pin::pin!(from.answer(key("a"), std::future::pending::<Reply>));
         assert!(poll!(call.as_mut()).is_pending());
         to.decode(&from.encode()).unwrap();
         let again = to.answer(key("a"), || async { said("a second run") }).await.unwrap();
@@ -403,7 +441,7 @@ mod tests {
     #[tokio::test]
     async fn table_full_of_running_calls_refuses_new_ones() {
         let table = table(1, 10_000);
-        let mut call = std::pin::pin!(table.answer(key("a"), std::future::pending));
+        let mut call = std::pin::pin!(table.answer(key("a"), std::future::pending::<Reply>));
         assert!(poll!(call.as_mut()).is_pending());
         let refused = table.answer(key("b"), || async { said("one too many") }).await.unwrap_err();
         assert!(matches!(refused, CallError::TooManyKept { most: 1, .. }), "{refused}");

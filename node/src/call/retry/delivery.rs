@@ -20,7 +20,7 @@ const MAX_ID: usize = 64;
 ///
 /// If a module's registration gives descriptors, they are read before the first call.
 #[derive(Default)]
-pub(crate) struct Deliveries(ArcSwapOption<HashMap<String, MethodDelivery>>);
+pub(crate) struct Deliveries(ArcSwapOption<HashMap<String, MethodDelivery, foldhash::fast::FixedState>>);
 
 impl Deliveries {
     /// Returns the deliveries of a service, as far as the program itself knows them.
@@ -39,6 +39,10 @@ impl Deliveries {
         self.0.load().as_ref().and_then(|methods| methods.get(path).copied()).unwrap_or(ONCE)
     }
 
+    pub(crate) fn knows(&self, path: &str) -> bool {
+        self.0.load().as_ref().is_some_and(|methods| methods.contains_key(path))
+    }
+
     /// Returns the paths of the known methods.
     pub(crate) fn paths(&self) -> Vec<String> {
         self.0.load().iter().flat_map(|methods| methods.keys().cloned()).collect()
@@ -52,7 +56,9 @@ impl Deliveries {
     /// Reads the deliveries from the encoded descriptors of the service.
     pub(crate) fn learn(&self, service: &str, descriptors: &[u8]) {
         match options::deliveries(descriptors, service) {
-            Ok(methods) => self.0.store((!methods.is_empty()).then(|| methods.into())),
+            Ok(methods) => {
+                self.0.store((!methods.is_empty()).then(|| std::sync::Arc::new(methods.into_iter().collect())))
+            }
             Err(error) => {
                 tracing::warn!(service, %error, "the service's descriptors can't be read: no call is retried")
             }

@@ -5,10 +5,10 @@
 use std::any::Any;
 
 use futures_util::future::BoxFuture;
-use tonic::{Extensions, Response};
+use tonic::{Extensions, Response, Status};
 
 use super::{Call, CallFuture};
-use crate::call::{Applicant, Bulkhead, CallError, Crossing, Local, Origin, Pass};
+use crate::call::{Applicant, Bulkhead, Crossing, Local, Origin, Pass};
 
 type Erased = Box<dyn Any + Send>;
 
@@ -20,6 +20,15 @@ pub(super) fn restore<T: 'static>(message: Erased) -> T {
     *message.downcast().expect("a call returns the message of its own method")
 }
 
+/// Counts a call that is dropped in the queue.
+struct Waiting<'c>(&'c Call<'c>);
+
+impl Drop for Waiting<'_> {
+    fn drop(&mut self) {
+        self.0.route.refused(self.0.path, Status::cancelled(""));
+    }
+}
+
 impl Call<'_> {
     /// Waits for the turn of a request of `size` bytes: see [`Bulkhead::admit`].
     pub(super) fn admit<'c>(
@@ -27,10 +36,17 @@ impl Call<'_> {
         local: &'c Local,
         bulkhead: &'c Bulkhead,
         size: usize,
-    ) -> BoxFuture<'c, Result<Option<Pass>, CallError>> {
+    ) -> BoxFuture<'c, Result<Option<Pass>, Status>> {
         self.step_out();
         let call = Applicant { slot: self.slot, context: self.context, origin: Origin::Here, unary: true };
-        Box::pin(bulkhead.admit(&local.gate, call, move |_| size))
+        Box::pin(async move {
+            let waiting = Waiting(self);
+            let admitted = bulkhead.admit(&local.gate, call, move |_| size).await;
+            std::mem::forget(waiting);
+            admitted
+                .map_err(|error| self.route.refused(self.path, error))
+                .inspect_err(|status| self.outcome(status.code()))
+        })
     }
 
     /// Runs an admitted call, on the module's threads if it has some.
@@ -51,7 +67,7 @@ impl Call<'_> {
                 }
             });
             let (metadata, message, _) = self.direct(|| Box::pin(crossed)).await?.into_parts();
-            let message = message.map_err(tonic::Status::from).inspect_err(|status| self.slot.failed(status.code()))?;
+            let message = message.map_err(Status::from).inspect_err(|status| self.failed(status.code()))?;
             Ok(Response::from_parts(metadata, message, Extensions::default()))
         })
     }

@@ -34,9 +34,13 @@ pub(crate) fn each<'a>(
         parts.headers.remove(header::CONTENT_LENGTH);
         let mut answers = stream::SelectAll::new();
         for slot in call.slot.shards_in(range) {
+            if slot.target().here().is_none() {
+                call.went.elsewhere(call.slot);
+            }
             let part = IncomingCall {
                 request: Request::from_parts(parts.clone(), Body::new(Full::new(body.clone()))),
                 origin: if call.origin == Origin::Client { Origin::Here } else { call.origin },
+                source: None,
                 arrival: Arrival { range: Some(slot.shard().range), ..call.arrival },
                 ..IncomingCall::new(Arc::clone(slot), Request::default())
             };

@@ -134,3 +134,15 @@ impl<T> DerefMut for Entity<T> {
         &mut self.state
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn full_entity_replaces_a_reminder_and_takes_no_new_one() {
+        let mut entity = Entity::<u8>::empty(Key::new(&7), true);
+        let mut remind = |name: usize| entity.remind(&name.to_string(), Reminder::new("/a.B/C", Some(&7), &())).is_ok();
+        assert!((0..MAX_REMINDERS).all(&mut remind) && remind(0) && !remind(MAX_REMINDERS));
+    }
+}

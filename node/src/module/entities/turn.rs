@@ -33,7 +33,7 @@ use super::{
     table::Cell,
 };
 use crate::{
-    call::{BaggageId, CallContext, Frame, key_field},
+    call::{BaggageId, CallContext, Frame, NotBegun, key_field},
     machine::clock,
 };
 
@@ -80,7 +80,7 @@ impl<S, T: EntityState> Keyed<S, T> {
         });
         let cell = match found? {
             Some(cell) => cell,
-            None => entities.open_when_full(Key::new(key)).boxed().await?,
+            None => entities.open_when_full(Key::new(key)).boxed().await.map_err(NotBegun::mark)?,
         };
         Ok(Visit { entities, cell, service, method, baggage })
     }
@@ -108,7 +108,7 @@ impl<T: EntityState> Visit<'_, T> {
     pub async fn read(&self) -> Result<RwLockReadGuard<'_, Entity<T>>, Status> {
         let entity = match self.cell.entity.try_read().ok().filter(|entity| entity.is_loaded) {
             Some(entity) => entity,
-            None => self.wait_to_read().await?,
+            None => self.wait_to_read().await.map_err(NotBegun::mark)?,
         };
         self.holds();
         Ok(entity)
@@ -119,7 +119,7 @@ impl<T: EntityState> Visit<'_, T> {
     pub async fn write(&self, metadata: &MetadataMap) -> Result<Turn<'_, T>, Status> {
         let entity = match self.cell.entity.try_write().ok().filter(|entity| entity.is_loaded) {
             Some(entity) => entity,
-            None => self.wait_to_write().await?,
+            None => self.wait_to_write().await.map_err(NotBegun::mark)?,
         };
         self.holds();
         let mut turn = Turn { visit: self, entity, is_saved: false };

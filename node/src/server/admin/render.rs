@@ -427,6 +427,7 @@ pub(crate) fn version(known: &SpecVersion) -> proto::PlacementVersion {
 pub(crate) fn foreseen(foreseen: Foreseen) -> proto::PlannedChange {
     let names = |nodes: Vec<NodeId>| nodes.iter().map(ToString::to_string).collect();
     proto::PlannedChange {
+        count: 1,
         module: foreseen.module.to_string(),
         from: names(foreseen.from),
         to: names(foreseen.to),

@@ -18,12 +18,12 @@ fn health(state: &str) -> usize {
 }
 
 /// Joins the shards of a module that have the same value. Other modules keep a line each.
-fn group<'a, V: Ord>(lines: impl Iterator<Item = (&'a str, V)>) -> impl Iterator<Item = (String, &'a str, V)> {
+fn group<'a, V: Ord>(lines: impl Iterator<Item = (&'a str, V)>) -> impl Iterator<Item = (String, Vec<&'a str>, V)> {
     let mut groups: BTreeMap<_, Vec<&str>> = BTreeMap::new();
     for (name, value) in lines {
         groups.entry((name.split('/').next(), value)).or_default().push(name);
     }
-    groups.into_iter().map(|((_, value), names)| (abbreviate(names.iter().copied()), names[0], value))
+    groups.into_iter().map(|((_, value), names)| (abbreviate(names.iter().copied()), names, value))
 }
 
 /// Returns a module with its shards, and with their sum in its own fields.
@@ -57,8 +57,12 @@ pub(super) fn module(module: ClusterModule, shards: Vec<ClusterModule>) -> Clust
 /// Joins the shards that go the same way.
 pub(super) fn changes(changes: &[PlannedChange]) -> Vec<PlannedChange> {
     let ways = group(changes.iter().map(|change| (&*change.module, (&change.from, &change.to))));
-    ways.filter_map(|(module, first, _)| {
-        Some(PlannedChange { module, ..changes.iter().find(|it| it.module == first)?.clone() })
+    ways.filter_map(|(module, names, _)| {
+        Some(PlannedChange {
+            module,
+            count: names.len() as u32,
+            ..changes.iter().find(|it| it.module == names[0])?.clone()
+        })
     })
     .collect()
 }

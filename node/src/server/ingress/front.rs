@@ -25,7 +25,7 @@ use tower_http::cors::{AllowHeaders, AllowOrigin, Cors, CorsLayer, ExposeHeaders
 use super::{early_answer, mux_server::Parcels};
 use crate::{
     call::{
-        Arrival, CARRY, CallError, CutOff, Held, InFlight, IncomingCall, Inside, Origin, Signal, Slot, Table,
+        Arrival, CARRY, CallError, CutOff, Held, InFlight, IncomingCall, Inside, Origin, Signal, Slot, Source, Table,
         fast_path,
         link::{cluster_check, headers},
     },
@@ -361,14 +361,14 @@ impl Calls {
             Ok(client) => client,
             Err(refused) => {
                 let status = Status::from(refused);
-                slot.facts().counts.refused(status.code());
+                slot.refused_client(request.uri().path(), status.code());
                 return Box::pin(ready(Ok(status.into_http())));
             }
         };
         if !slot.is_built_in() && self.refusing.is_given() {
             let status = Status::from(CallError::Stopped { module: slot.module().clone(), epoch: slot.epoch() });
             if self.callers == Callers::Clients {
-                slot.facts().counts.refused(status.code());
+                slot.refused_client(request.uri().path(), status.code());
             }
             return Box::pin(ready(Ok(status.into_http())));
         }
@@ -386,9 +386,19 @@ impl Calls {
             }
         };
         let (module, callers) = (slot.module().clone(), self.callers);
-        let served =
-            IncomingCall { slot, request, origin, arrival, client: held, in_flight: Some(in_flight), streams: stays }
-                .serve();
+        let source = (origin == Origin::Client).then_some(Source::Clients);
+        let served = IncomingCall {
+            slot,
+            request,
+            origin,
+            source,
+            observation: None,
+            arrival,
+            client: held,
+            in_flight: Some(in_flight),
+            streams: stays,
+        }
+        .serve();
         Box::pin(async move {
             let served = cut.unless_cut(served).await;
             let response = served.unwrap_or_else(|| Status::from(CallError::NodeStops { module }).into_http());

@@ -1,0 +1,62 @@
+// The page of a module: its time, its calls, why it is where it is, its supervision and its events.
+
+import { offerMove } from "./move.js";
+import { bar, count, events, figures, h, hosts, legend, link, problems, quiet, rate, state, table, time } from "./view.js";
+
+const lines = (items) => items.map((item) => h("div", {}, item));
+
+function callTable(title, side, rows) {
+  const columns = [
+    ["Method", (it) => it.method],
+    [title, (it) => link(it[side])],
+    ...figures((it) => it.measured),
+    ["Errors", (it) => lines(Object.entries(it.errors).map(([code, errors]) => `${code} ${rate(errors)}/s`)), "bad"],
+    ["A slow trace", (it) => h("code", {}, it.trace ?? "–")],
+  ];
+  return table(columns, rows);
+}
+
+function placement({ module, rules, nodes }, matches) {
+  const mayMove = (it) => module.kind !== "replicated" && it.eligible && module.hosts.some((host) => host.node !== it.node);
+  const button = (it) => h("button", { onclick: () => offerMove(module.name, it.node) }, `Move to ${it.node}…`);
+  const columns = [
+    ["Node", (it) => it.node],
+    ["Host", (it) => (it.host ? state("serving", "yes") : "no")],
+    ["Why", (it) => it.reason],
+    ["Action", (it) => mayMove(it) && button(it), "number"],
+  ];
+  return [quiet(`Rules: ${rules.join("; ")}`), table(columns, nodes.filter((it) => it.host || matches(it.node)))];
+}
+
+function supervision(all) {
+  const task = (it) => [it.name, " ", state(it.state), it.restarts > 0 && `, ${count(it.restarts, "restart")}: ${it.last_error}`];
+  const counts = ["Restarts", "Panics", "Queued", "Refused", "Shed"];
+  const columns = [
+    ["Node", (it) => it.node],
+    ["State", (it) => state(it.state)],
+    ...counts.map((title) => [title, (it) => it[title.toLowerCase()], "number"]),
+    ["Budget", (it) => lines(it.budget)],
+    ["Tasks", (it) => lines(it.tasks.map(task))],
+    ["Last incidents", (it) => lines(it.history.slice(-3).map((incident) => [time(incident.at_ms), " ", incident.text]))],
+  ];
+  return table(columns, all.map(([node, module]) => ({ node, ...module })));
+}
+
+export function modulePage(data, matches) {
+  const { name, kind, epoch, movement, ...module } = data.module;
+  const calls = (side) => data.calls.filter((it) => it[side] === name && matches(it.method));
+  const spent = data.why?.length > 0 && [...data.why, [bar(data.profile, data.profile.mean_seconds, 260), legend()]];
+  return [
+    h("h1", {}, `${name} on ${hosts(module.hosts)}`),
+    quiet(state(module.state), movement && ` to ${movement.to} (${movement.phase})`, `; ${kind}, state: ${module.class}, epoch ${epoch}`),
+    problems(module.problems),
+    h("section", { class: "card" }, (spent || ["No calls to time."]).map((text) => h("p", {}, text))),
+    Object.entries({
+      "Calls that it serves": callTable("From", "from", calls("to")),
+      "Calls that it makes": callTable("To", "to", calls("from")),
+      "Why it is where it is": placement(data, matches),
+      Supervision: supervision(data.supervised ?? []),
+      Events: events(data.events),
+    }).map(([title, content]) => h("section", {}, h("h2", {}, title), content)),
+  ];
+}

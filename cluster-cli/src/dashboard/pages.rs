@@ -1,0 +1,125 @@
+//! Makes the data of each page. Pure. The scripts only lay it out.
+
+use std::time::Duration;
+
+use outpost_proto::admin::v1::{Cluster, ClusterModule, DescribeResponse, ExplainResponse, PlannedChange};
+use serde_json::{Value, json};
+
+use crate::traffic::{
+    diagnosis::{explain, profiles},
+    price::Price,
+    rates::Rates,
+};
+
+/// The cluster at one moment.
+#[derive(Debug, Default)]
+pub(super) struct Snapshot {
+    pub(super) cluster: Cluster,
+    pub(super) rates: Rates,
+    /// The time that the rates cover. The first snapshot has none: it covers the life of each node.
+    pub(super) window: Option<Duration>,
+}
+
+impl Snapshot {
+    fn head(&self) -> Value {
+        let Cluster { application, seen_by, .. } = &self.cluster;
+        json!({"application": application, "seen_by": seen_by, "window": self.window.map(|it| it.as_secs_f64())})
+    }
+}
+
+fn hosts(module: &ClusterModule) -> Value {
+    module
+        .hosts
+        .iter()
+        .map(|it| json!({"node": it.node, "state": it.state, "shards": module.shards_on(&it.node).count()}))
+        .collect()
+}
+
+fn problems(module: &ClusterModule) -> Vec<&String> {
+    module.problems.iter().chain(&module.troubles).chain(module.lost.iter().map(|lost| &lost.text)).collect()
+}
+
+pub(super) fn cluster(snapshot @ Snapshot { cluster, rates, .. }: &Snapshot) -> Value {
+    let profiles = profiles(rates);
+    let slowest = profiles.iter().max_by(|a, b| a.1.own.total_cmp(&b.1.own)).filter(|(_, profile)| profile.own > 0.0);
+    let nodes = cluster.nodes.iter().filter(|it| it.state != "left" && !cluster.crashed.contains(&it.name)).map(|it| {
+        json!({"name": it.name, "state": it.state, "role": it.role, "cordoned": it.cordoned, "version": it.version, "cpu": rates.cpu.get(&it.name)})
+    });
+    let modules = cluster.modules.iter().map(|it| {
+        json!({"name": it.name, "kind": it.kind, "state": it.state, "hosts": hosts(it), "problems": problems(it), "profile": profiles.get(&*it.name)})
+    });
+    json!({
+        "head": snapshot.head(),
+        "problems": cluster.problems,
+        "slowest": slowest.map(|(name, profile)| json!({"name": name, "why": explain(name, profile, rates)})),
+        "nodes": nodes.collect::<Value>(),
+        "modules": modules.collect::<Value>(),
+    })
+}
+
+pub(super) fn graph(snapshot: &Snapshot, program: &DescribeResponse) -> Value {
+    let hosts: Value = snapshot.cluster.modules.iter().map(|it| (&*it.name, hosts(it))).collect();
+    json!({"head": snapshot.head(), "graph": snapshot.rates.graph(program), "hosts": hosts})
+}
+
+pub(super) fn module(snapshot @ Snapshot { rates, .. }: &Snapshot, explained: &ExplainResponse) -> Value {
+    let Some(module @ ClusterModule { name, .. }) = &explained.module else { return Value::Null };
+    let calls = rates.by(|it| (it.module == *name || it.from == *name).then_some((&it.module, &it.method, &it.from)));
+    let calls = calls.into_iter().map(|((to, method, from), sum)| {
+        let traced = rates.flows.iter().find(|it| it.method == *method && it.from == *from && !it.trace_id.is_empty());
+        json!({"from": from, "to": to, "method": method, "measured": sum.measured(), "errors": sum.errors(), "trace": traced.map(|it| &it.trace_id)})
+    });
+    let profile = profiles(rates).remove(&**name);
+    json!({
+        "head": snapshot.head(),
+        "module": {"name": name, "kind": module.kind, "state": module.state, "class": module.state_class, "epoch": module.epoch,
+            "hosts": hosts(module), "problems": problems(module), "movement": module.movement},
+        "why": profile.as_ref().map(|profile| explain(name, profile, rates)),
+        "profile": profile,
+        "calls": calls.collect::<Value>(),
+        "rules": explained.rules,
+        "nodes": explained.nodes,
+        "events": explained.events,
+        "supervised": rates.supervised.get(name),
+    })
+}
+
+/// Says what a move would do. The cluster checks the move again when it is asked for.
+pub(super) fn plan(
+    Snapshot { cluster, rates, .. }: &Snapshot,
+    explained: &ExplainResponse,
+    node: &str,
+    call_cost: Duration,
+) -> Value {
+    let Some(module @ ClusterModule { name, .. }) = &explained.module else { return Value::Null };
+    let from: Vec<&String> = module.hosts.iter().map(|host| &host.node).filter(|host| *host != node).collect();
+    let changes = from.iter().map(|host| PlannedChange {
+        module: name.clone(),
+        from: vec![(*host).clone()],
+        to: vec![node.to_owned()],
+        count: module.shards_on(host).count() as u32,
+        reason: String::new(),
+    });
+    let refusal = match (&module.pin, explained.nodes.iter().find(|it| it.node == node && !it.eligible)) {
+        (Some(pin), _) => {
+            Some(format!("{name} is pinned to {} ({}). Use `outpost unpin {name}` first.", pin.node, pin.reason))
+        }
+        (_, Some(verdict)) => Some(format!("{node} can't host {name}: {}", verdict.reason)),
+        _ if module.state_class == "fixed" => {
+            Some(format!("The state of {name} would be lost. Use `outpost move --lose-state`."))
+        }
+        _ => None,
+    };
+    json!({
+        "from": from,
+        "refusal": refusal,
+        "state": match &*module.state_class {
+            "none" => "The module has no state. Calls under way finish where they are.",
+            "durable" => "The state stays in the module's own store. Callers wait for a moment.",
+            _ => "The state moves with the module. Callers wait for a moment.",
+        },
+        "price": Price::of(&changes.collect::<Vec<_>>(), cluster, rates, call_cost).to_string(),
+        // Each shard has an index of its own.
+        "check_index": module.shards.is_empty().then_some(module.index),
+    })
+}

@@ -1,0 +1,31 @@
+//! `graph`: shows which module may call which, and how often it does.
+
+use serde_json::json;
+
+use crate::{
+    admin::Admin,
+    args::{GraphArgs, GraphOutput},
+    error::CliError,
+    names,
+    output::Output,
+    traffic,
+};
+
+pub(crate) async fn run(args: &GraphArgs, out: &mut Output) -> Result<(), CliError> {
+    let admin = Admin::connect(&args.node).await?;
+    if let Some(module) = &args.who_calls {
+        names::module(&admin.cluster().await?, module)?;
+    }
+    let rates = traffic::measure(&admin, args.window).await?;
+    let graph = rates
+        .graph(&admin.describe().await?)
+        .answer(args.cycles, args.who_calls.as_ref())
+        .map_err(CliError::Refusal)?;
+    let idle = if rates.flows.is_empty() { "\nthe cluster had no calls; count for longer with --window" } else { "" };
+    match args.output {
+        GraphOutput::Table => out.print_told(&(graph.table() + idle)).await,
+        GraphOutput::Json => out.print_json(&json!(graph)).await,
+        GraphOutput::Mermaid => out.print_told(&graph.mermaid()).await,
+        GraphOutput::Dot => out.print_told(&graph.dot()).await,
+    }
+}

@@ -1,0 +1,87 @@
+//! Begins and ends the call of a handle that has an [`Observation`](crate::call::Observation). This code is compiled once, and
+//! not for each method.
+
+use std::sync::Arc;
+
+use outpost_proto::graph::PROGRAM;
+use tonic::{Code, Extensions, Status, metadata::MetadataMap};
+
+use super::{Call, Route};
+use crate::call::{CallContext, Interceptor, Locality, Observed, Origin, Slot, Source, figures::sample};
+
+impl Route {
+    /// Returns this route with one more interceptor, which runs after the others.
+    pub(crate) fn intercepted(&self, interceptor: Arc<dyn Interceptor>) -> Self {
+        let all = self.interceptors.iter().flat_map(|all| all.iter()).cloned().chain([interceptor]);
+        Self { interceptors: Some(Arc::new(all.collect())), is_intercepted: true, ..self.clone() }
+    }
+
+    pub(super) fn source(&self) -> Source {
+        self.from.as_ref().map_or(Source::Program, |from| Source::Module(from.module.clone()))
+    }
+
+    /// Returns the name of [`Route::source`].
+    pub(super) fn caller(&self) -> &str {
+        self.from.as_ref().map_or(PROGRAM, |from| from.module.as_str())
+    }
+
+    /// Counts a call that fails before any module admits it.
+    #[cold]
+    pub(super) fn refused(&self, path: &str, error: impl Into<Status>) -> Status {
+        let status = error.into();
+        self.slot.series(path, self.caller()).at(Locality::Direct).codes.count(status.code());
+        status
+    }
+
+    /// Begins a call as [`Route::begin`] does, and returns the extensions that layers have added.
+    #[cold]
+    #[inline(never)]
+    pub(super) fn begin_observed<'a>(
+        &'a self,
+        slot: &'a Arc<Slot>,
+        path: &'static str,
+        metadata: &mut MetadataMap,
+        is_direct: fn(&Call<'_>) -> bool,
+    ) -> Result<(Call<'a>, Extensions), Status> {
+        let (weight, outer) = (sample::take(), CallContext::current());
+        let observed =
+            Observed { slot, path, origin: Origin::Here, baggage: outer.baggage, headers: metadata.as_mut() };
+        let observation = observed.of_handle(slot.series(path, self.caller()), weight);
+        let begun = observation.context(outer).enter(|| {
+            if let Some(interceptors) = &self.interceptors {
+                observation
+                    .intercept(interceptors, metadata.as_mut(), Extensions::default())
+                    .map_err(|status| self.refused(path, status))?;
+            }
+            self.enter(slot, path, Some(&mut *metadata).filter(|metadata| !metadata.is_empty()))
+        });
+        let mut call = begun.inspect_err(|status| observation.outcome(status.code()))?;
+        call.observation = Some(observation);
+        let extensions = if is_direct(&call) { call.serve_directly(metadata)? } else { Extensions::default() };
+        Ok((call, extensions))
+    }
+}
+
+impl Call<'_> {
+    /// Runs the layers for a direct call that the gate has admitted.
+    pub(super) fn serve_directly(&self, metadata: &mut MetadataMap) -> Result<Extensions, Status> {
+        let Some(observation) = &self.observation else { return Ok(Extensions::default()) };
+        // A direct call reports only its failure.
+        observation.outcome(Code::Ok);
+        let served =
+            observation.serve(self.slot, Locality::Direct, self.context, metadata.as_mut(), Extensions::default());
+        served.inspect_err(|status| self.failed(status.code()))
+    }
+
+    /// Notes the code that the call has if it ends now.
+    pub(super) fn outcome(&self, code: Code) {
+        self.observation.iter().for_each(|observation| observation.outcome(code));
+    }
+
+    /// Counts a direct call that has failed.
+    #[cold]
+    pub(super) fn failed(&self, code: Code) {
+        self.outcome(code);
+        self.slot.failed(self.path, self.route.caller(), code);
+    }
+}

@@ -1,0 +1,111 @@
+//! Runs `APP check`: reads the files, and prints what [`architecture`](crate::architecture) finds.
+
+use std::{
+    path::{Path, PathBuf},
+    process::ExitCode,
+    time::{Duration, UNIX_EPOCH},
+};
+
+use clap::{Args, ValueEnum};
+
+use super::{App, Program, Settings, exit, json, print};
+use crate::{
+    architecture::{Day, Finding, Rules, Structure, excuses},
+    config::{CallersMode, UnmarkedModules},
+    machine::clock,
+    security::{Exposed, caller_policy::Policy, callers::fits},
+};
+
+pub(super) const EXAMPLES: &str = "\
+Examples:
+  APP check --set callers.policy=callers.toml
+  APP check --baseline 2030-12-31 >> architecture.toml      excuses today's violations until that day
+  APP check --since <(git show main:architecture.toml)      fails if the exceptions have grown
+
+Exit codes: 0 the program keeps the rules; 1 it does not; 2 a file or an argument is wrong; 3 the modules do not fit together.";
+
+#[derive(Debug, Args)]
+pub(super) struct CheckArgs {
+    /// The file with the rules. An empty file forbids circles, and nothing else.
+    #[arg(default_value = "architecture.toml")]
+    rules: PathBuf,
+    /// An earlier version of that file. Exceptions that are new, wider or longer fail the check.
+    #[arg(long, value_name = "FILE")]
+    since: Option<PathBuf>,
+    /// Prints an exception until this day for each violation, to add to rules that have none yet.
+    #[arg(long, value_name = "DAY", conflicts_with_all = ["since", "output"])]
+    baseline: Option<Day>,
+    /// How to print the findings.
+    #[arg(short, long, value_enum, default_value_t)]
+    output: Output,
+}
+
+#[derive(Debug, Clone, Copy, Default, ValueEnum)]
+enum Output {
+    #[default]
+    Text,
+    Json,
+}
+
+/// Checks the program. The error describes a file that can't be used.
+pub(super) fn run(args: &CheckArgs, app: &App, program: &Program, settings: &Settings) -> Result<ExitCode, String> {
+    let file = args.rules.display();
+    if !args.rules.exists() {
+        return Err(format!("there is no {file}; name the file with the rules, or begin with an empty one"));
+    }
+    let rules = read(&args.rules, Rules::parse)?;
+    let violations =
+        rules.violations(&structure(app, program, settings)?).map_err(|error| format!("{file}: {error}"))?;
+    match args.baseline {
+        Some(until) if rules.exceptions() == 0 => return Ok(print(&excuses(&violations, until))),
+        Some(_) => {
+            return Err(format!("{file} has a baseline already, which may only shrink; mend the new violations"));
+        }
+        None => {}
+    }
+    let earlier = args.since.as_deref().map(|path| read(path, Rules::parse)).transpose()?;
+    let today = humantime::format_rfc3339(UNIX_EPOCH + Duration::from_millis(clock::wall().0)).to_string().parse()?;
+    let findings = rules.findings(&violations, today, earlier.as_ref());
+    let policy = settings.callers.policy.as_ref().map(|path| path.display().to_string());
+    let (modules, exceptions) = (program.calls.len(), rules.exceptions());
+    let printed = print(&match args.output {
+        Output::Json => json(&serde_json::json!({"findings": findings, "exceptions": exceptions, "policy": policy})),
+        Output::Text => format!(
+            "{}{}: {modules} modules against {file}{}; findings: {}, exceptions: {exceptions}\n",
+            findings.iter().map(text).collect::<String>(),
+            if findings.is_empty() { "ok" } else { "failed" },
+            policy.map_or(", without a callers.policy".to_owned(), |policy| format!(" and {policy}")),
+            findings.len(),
+        ),
+    });
+    Ok(if findings.is_empty() { printed } else { ExitCode::from(exit::FAILED) })
+}
+
+fn text(Finding { rule, at, problem, remedy, .. }: &Finding) -> String {
+    format!("error[{rule}]: {at}: {problem}\n  help: {remedy}\n\n")
+}
+
+fn read<T>(path: &Path, parse: impl FnOnce(&str) -> Result<T, String>) -> Result<T, String> {
+    let text = std::fs::read_to_string(path).map_err(|error| format!("can't read {}: {error}", path.display()))?;
+    parse(&text).map_err(|error| format!("{}: {error}", path.display()))
+}
+
+fn structure(app: &App, program: &Program, settings: &Settings) -> Result<Structure, String> {
+    // CI has neither the keys of tokens nor certificates, so only the policy's names are checked.
+    let parse = |text: &str| {
+        Policy::parse(text).and_then(|it| fits(&it, &crate::node::services(app, program), true, true).map(|()| it))
+    };
+    let policy = settings.callers.policy.as_deref().map(|path| read(path, parse)).transpose()?.unwrap_or_default();
+    let edges = program.calls.iter().flat_map(|(from, callees)| callees.iter().map(|to| (from.clone(), to.clone())));
+    let open = app.modules.iter().zip(&program.names).filter(|(module, name)| {
+        let by_default =
+            module.exposed == Exposed::Public || settings.ingress.unmarked_modules != UnmarkedModules::Refuse;
+        let is_audited = settings.callers.mode == CallersMode::Audit;
+        module.exposed != Exposed::Internal && (policy.admits_some_client(name, by_default) || is_audited && by_default)
+    });
+    Ok(Structure {
+        calls: program.calls.clone(),
+        refused: edges.filter(|(from, to)| !policy.admits_to_some(from, to)).collect(),
+        open: open.map(|(_, name)| name.clone()).collect(),
+    })
+}

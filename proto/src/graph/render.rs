@@ -1,0 +1,105 @@
+//! Renders a call graph as a table, for mermaid, and for Graphviz.
+
+use std::collections::BTreeSet;
+
+use super::{Graph, Measured};
+use crate::text::{rate, seconds, table};
+
+impl Measured {
+    fn calls(&self) -> String {
+        format!("{}{}", if self.estimated { "~" } else { "" }, rate(self.calls_per_second))
+    }
+
+    fn route(&self) -> String {
+        match (100.0 * self.remote_per_second / self.calls_per_second).ceil() as u32 {
+            0 => "local".to_owned(),
+            100.. => "between nodes".to_owned(),
+            share => format!("{share} % between nodes"),
+        }
+    }
+
+    fn label(&self) -> String {
+        let errors = (self.errors_per_second > 0.0).then(|| format!(", {} errors/s", rate(self.errors_per_second)));
+        let p99 = self.p99_seconds.map(|p99| format!(", p99 {}", seconds(p99)));
+        format!("{}/s{}{}", self.calls(), errors.unwrap_or_default(), p99.unwrap_or_default())
+    }
+}
+
+impl Graph {
+    /// Renders the edges and the modules as tables for a terminal, with the circles below.
+    pub fn table(&self) -> String {
+        if self.modules.is_empty() {
+            return "no modules call each other in a circle\n".to_owned();
+        }
+        let rows = self.edges.iter().map(|edge| {
+            let cell =
+                |text: fn(&Measured) -> Option<String>| edge.measured.as_ref().and_then(text).unwrap_or("-".to_owned());
+            let (calls, errors) = (cell(|it| Some(it.calls())), cell(|it| Some(rate(it.errors_per_second))));
+            [
+                edge.from.clone(),
+                edge.to.clone(),
+                calls,
+                errors,
+                cell(|it| it.p99_seconds.map(seconds)),
+                cell(|it| Some(it.route())),
+            ]
+        });
+        let mut text = match self.is_measured() {
+            true => table(["FROM", "TO", "CALLS/S", "ERRORS/S", "P99", "ROUTE"], rows),
+            false => table(["FROM", "TO"], rows.map(|[from, to, ..]| [from, to])),
+        };
+        if self.edges.iter().flat_map(|edge| &edge.measured).any(|it| it.estimated) {
+            text += " ~ is estimated from a sample of direct calls\n";
+        }
+        let modules = self.modules.iter().map(|it| [it.name.clone(), it.fan_in.to_string(), it.fan_out.to_string()]);
+        let cycles: String = self.cycles.iter().map(|cycle| format!("\ncircle: {}\n", cycle.join(" -> "))).collect();
+        format!("{text}\n{}{cycles}", table(["MODULE", "FAN-IN", "FAN-OUT"], modules))
+    }
+
+    /// Renders a [mermaid](https://mermaid.js.org) flow chart. Calls between nodes are thick, and idle edges are dotted.
+    pub fn mermaid(&self) -> String {
+        // `end` is a keyword there and a dash begins an arrow, so no plain name is safe.
+        let id = |name: &str| format!("m_{}", name.replace(['-', '(', ')'], "_"));
+        let (mut text, idle) = ("graph LR\n".to_owned(), if self.is_measured() { "-.->" } else { "-->" });
+        text.extend(self.names().iter().map(|name| format!("    {}[\"{name}\"]\n", id(name))));
+        text.extend(self.edges.iter().map(|edge| {
+            let arrow = |it: &Measured| {
+                format!("{}|\"{}\"|", if it.remote_per_second > 0.0 { "==>" } else { "-->" }, it.label())
+            };
+            format!(
+                "    {} {} {}\n",
+                id(&edge.from),
+                edge.measured.as_ref().map_or(idle.to_owned(), arrow),
+                id(&edge.to)
+            )
+        }));
+        text
+    }
+
+    /// Renders the graph for [Graphviz](https://graphviz.org), with the lines of [`Graph::mermaid`].
+    pub fn dot(&self) -> String {
+        let mut text = "digraph calls {\n    rankdir=LR\n    node [shape=box]\n".to_owned();
+        let idle = if self.is_measured() { " [style=dotted]" } else { "" };
+        text.extend(self.names().iter().map(|name| format!("    \"{name}\"\n")));
+        text.extend(self.edges.iter().map(|edge| {
+            let line = |it: &Measured| {
+                format!(" [label=\"{}\"{}]", it.label(), if it.remote_per_second > 0.0 { ", style=bold" } else { "" })
+            };
+            format!(
+                "    \"{}\" -> \"{}\"{}\n",
+                edge.from,
+                edge.to,
+                edge.measured.as_ref().map_or(idle.to_owned(), line)
+            )
+        }));
+        text + "}\n"
+    }
+
+    fn is_measured(&self) -> bool {
+        self.edges.iter().any(|edge| edge.measured.is_some())
+    }
+
+    fn names(&self) -> BTreeSet<&String> {
+        self.modules.iter().map(|it| &it.name).chain(self.edges.iter().map(|it| &it.from)).collect()
+    }
+}

@@ -1,0 +1,205 @@
+//! Traces, and figures by method. `parity/observed.rs` has them over every path.
+
+use std::sync::Arc;
+
+use outpost::{App, BoxError, Handle as _, Sources, Trace};
+use outpost_tests::{
+    Obedient, app,
+    authority::Authority,
+    cluster::{Setup, TestCluster, nodes},
+    collector::Collector,
+    deliveries::{
+        self,
+        v1::{DeliveriesHandle, Work},
+    },
+    relay,
+    scrape::{get, scrape},
+    v1::{Ask, Deed, KindsHandle, RelayHandle, kinds_client::KindsClient, relay_client::RelayClient},
+};
+use shop::v1::{CartHandle, PlaceOrderRequest, checkout_client::CheckoutClient};
+use tonic::{
+    Code, Request, Status,
+    transport::{Identity, Server, ServerTlsConfig},
+};
+use tracing_subscriber::{layer::SubscriberExt as _, util::SubscriberInitExt as _};
+
+use crate::examples::{address, card, mugs};
+
+pub(crate) const TRACE: &str = "000102030405060708090a0b0c0d0e0f";
+pub(crate) const PARENT: &str = "00000000000000aa";
+
+pub(crate) fn traced<T>(message: T, flags: &str) -> Request<T> {
+    let mut request = Request::new(message);
+    for (key, value) in
+        [("traceparent", &*format!("00-{TRACE}-{PARENT}-{flags}")), ("tracestate", "a=b"), ("baggage", "c=d")]
+    {
+        request.metadata_mut().insert(key, value.parse().unwrap());
+    }
+    request
+}
+
+pub(crate) fn exporting(count: usize, collector: &Collector, sampler: &str) -> Setup {
+    nodes(count)
+        .with("OTEL_EXPORTER_OTLP_ENDPOINT", &format!("http://{}", collector.address))
+        .with("OTEL_TRACES_SAMPLER", sampler)
+}
+
+/// Stops all nodes, so that the collector has all spans.
+pub(crate) async fn stop(mut cluster: TestCluster) {
+    for name in cluster.names().iter().rev() {
+        cluster.stop(name).await;
+    }
+}
+
+#[tokio::test]
+async fn an_order_is_one_trace_through_three_nodes() {
+    let _subscriber = tracing_subscriber::registry().with(Trace::layer()).set_default();
+    let collector = Collector::start(Server::builder()).await;
+    let cluster = exporting(3, &collector, "parentbased_always_on").start(|_| shop::app()).await;
+    cluster.move_module("checkout", "n2").await;
+    let epoch = cluster.move_module("payment", "n3").await;
+    for module in ["catalog", "pricing"] {
+        cluster.wait_until_at("n2", "replicas", |view| outpost_tests::cluster::serves(view, module, 3)).await;
+    }
+    assert_eq!([cluster.home("checkout").await, cluster.home("payment").await], ["n2", "n3"]);
+    cluster.handle::<CartHandle>("n1").add(mugs(1)).await.unwrap();
+    let order = PlaceOrderRequest {
+        user_id: "ada".into(),
+        currency_code: "EUR".into(),
+        address: address(),
+        card: card(),
+        idempotency_key: None,
+    };
+    CheckoutClient::new(cluster.client("n1")).place_order(traced(order, "01")).await.unwrap();
+    stop(cluster).await;
+
+    let (spans, tree) = (collector.spans(), collector.tree(PARENT, &["name", "outpost.node", "kind", "outpost.route"]));
+    for part in [
+        "shop.v1.Checkout/PlaceOrder n1 Server remote\n  shop.v1.Checkout/PlaceOrder n2 Server local\n",
+        "\n    shop.v1.Pricing/Quote n2 Internal direct\n",
+        "\n    shop.v1.Payment/Charge n2 Client remote\n      shop.v1.Payment/Charge n3 Server local\n        ask_bank n3 Internal\n",
+    ] {
+        assert!(tree.contains(part), "{part} in\n{tree}");
+    }
+    assert_eq!(tree.lines().count(), spans.len(), "each span has its parent");
+    assert!(
+        spans.iter().all(|span| [&span["trace"], &span["state"], &span["service.name"]] == [TRACE, "a=b", "shop"]),
+        "{spans:#?}"
+    );
+    let served = |name: &str| spans.iter().find(|span| span["name"] == name && span["kind"] == "Server").unwrap();
+    assert_eq!(served("shop.v1.Payment/Charge")["outpost.epoch"], epoch.to_string());
+    assert!(served("shop.v1.Cart/Get")["outpost.shard"].starts_with("cart/"));
+}
+
+#[tokio::test]
+async fn trace_leaves_the_program_as_the_edge_has_decided() {
+    let echo = |mut request: Request<()>| {
+        let seen =
+            ["traceparent", "tracestate", "baggage"].map(|key| request.metadata().get(key).unwrap().to_str().unwrap());
+        let seen = seen.join(" ").parse().unwrap();
+        request.metadata_mut().insert("echo-trace", seen);
+        Ok(request)
+    };
+    let outside = nodes(1).start(move |_| app(Obedient::default()).layer(echo)).await;
+    for (variable, sampler, sent, passed, spans) in [
+        (("OTEL_SDK_DISABLED", "TRUE"), "always_on", "03", "03", ""),
+        (("OTEL_TRACES_EXPORTER", "none"), "always_on", "01", "01", ""),
+        (("OTEL_TRACES_SAMPLER_ARG", "1"), "parentbased_traceidratio", "02", "02", ""),
+        (("OTEL_TRACES_SAMPLER_ARG", "0"), "traceidratio", "03", "02", ""),
+        (("OTEL_TRACES_SAMPLER_ARG", "1"), "traceidratio", "02", "03", "Server local\n  Client external\n"),
+    ] {
+        let (collector, kinds) = (Collector::start(Server::builder()).await, KindsHandle::over(outside.client("n1")));
+        let factory = move || relay(kinds.clone());
+        let setup = exporting(1, &collector, sampler).with(variable.0, variable.1);
+        let cluster = setup.start(move |_| App::new("front", "1").module("relay", factory.clone())).await;
+        let answer = RelayClient::new(cluster.client("n1")).unary(traced(Ask::default(), sent)).await.unwrap();
+        stop(cluster).await;
+        assert_eq!(collector.tree(PARENT, &["kind", "outpost.route"]), spans, "{variable:?}");
+        let parent = collector.spans().first().map_or(PARENT.to_owned(), |span| span["id"].clone());
+        assert_eq!(answer.metadata().get("echo-trace").unwrap(), &format!("00-{TRACE}-{parent}-{passed} a=b c=d"));
+    }
+}
+
+#[tokio::test]
+async fn spans_go_by_tls_and_exemplars_lead_to_them() -> Result<(), BoxError> {
+    let authority = Authority::new();
+    let files = authority.server_files();
+    let identity = Identity::from_pem(std::fs::read(files.certificate)?, std::fs::read(files.key)?);
+    let collector = Collector::start(Server::builder().tls_config(ServerTlsConfig::new().identity(identity))?).await;
+    let cluster = nodes(1)
+        .with("metrics.listen", "127.0.0.1:0")
+        .with("OTEL_EXPORTER_OTLP_ENDPOINT", &format!("https://localhost:{}", collector.address.port()))
+        .with(
+            "OTEL_EXPORTER_OTLP_CERTIFICATE",
+            &authority.write("authority.pem", authority.pem()).display().to_string(),
+        )
+        .with("OTEL_SERVICE_NAME", "wins")
+        .with("OTEL_RESOURCE_ATTRIBUTES", "service.name=loses,team=a%20b");
+    let cluster = cluster.start(|_| app(Obedient::default())).await;
+    for deed in [Deed::Refuse, Deed::Panic] {
+        KindsClient::new(cluster.client("n1")).unary(Ask { deed: deed.into(), ..Ask::default() }).await.unwrap_err();
+    }
+    let at = cluster.node("n1").metrics_address().unwrap();
+    let pages = [get(at, "/metrics", "application/openmetrics-text").await?.1, get(at, "/metrics", "*/*").await?.1];
+    stop(cluster).await;
+    let tree = collector.tree("", &["service.name", "team", "rpc.status_code", "status"]);
+    assert_eq!(tree, "wins a b INTERNAL Error\nwins a b INVALID_ARGUMENT Unset\n");
+    let exemplar = format!(" # {{trace_id=\"{}\"}} ", collector.spans()[1]["trace"]);
+    assert_eq!(pages.map(|page| page.contains(&exemplar)), [true, false]);
+    Ok(())
+}
+
+#[tokio::test]
+async fn wrong_variable_stops_the_start_and_is_named() {
+    for (name, value) in [
+        ("OTEL_EXPORTER_OTLP_TRACES_ENDPOINT", "collector:4317"),
+        ("OTEL_EXPORTER_OTLP_PROTOCOL", "http/protobuf"),
+        ("OTEL_TRACES_EXPORTER", "zipkin"),
+        ("OTEL_TRACES_SAMPLER", "sometimes"),
+        ("OTEL_TRACES_SAMPLER_ARG", "1%"),
+    ] {
+        let variables = [("OTEL_TRACES_EXPORTER", "otlp"), ("OTEL_TRACES_SAMPLER", "traceidratio"), (name, value)];
+        let environment = variables.map(|(name, value)| (name.to_owned(), value.to_owned())).into();
+        let error = App::new("app", "1").start(&Sources { environment, ..Sources::on_free_ports() }).await.unwrap_err();
+        assert!(error.to_string().contains(&format!("{name} is `{value}`; ")), "{error}");
+    }
+}
+
+#[tokio::test]
+async fn errors_of_direct_calls_are_exact_and_strangers_add_no_series() {
+    let cluster = nodes(1).with("metrics.listen", "127.0.0.1:0").start(|_| app(Obedient::default())).await;
+    let relay: RelayHandle = cluster.handle("n1");
+    for deed in [Deed::Unspecified, Deed::Refuse].repeat(500) {
+        let _ = relay.unary(Ask { deed: deed.into(), ..Ask::default() }).await;
+    }
+    let stranger = http::Request::post("/kinds.v1.Kinds/MadeUp").body(tonic::body::Body::empty()).unwrap();
+    tower::ServiceExt::oneshot(cluster.node("n1").channel(), stranger).await.unwrap();
+    let metrics = scrape(cluster.node("n1")).await;
+    let calls = |code, estimated| {
+        metrics.sum(
+            "outpost_method_calls_total",
+            &[("from", "relay"), ("route", "direct"), ("code", code), ("estimated", estimated)],
+        )
+    };
+    assert_eq!(calls("INVALID_ARGUMENT", "false"), 500.0);
+    assert!(calls("OK", "true") >= 50.0, "the first calls of a thread are all in the sample");
+    assert_eq!(metrics.labels("method"), ["kinds.v1.Kinds", "kinds.v1.Kinds/Unary", "kinds.v1.Relay/Unary"].into());
+}
+
+#[tokio::test]
+async fn kept_answer_is_behind_the_layers() {
+    // The layer takes the pass, so it refuses a call that it sees twice.
+    let layer = |mut request: Request<()>| {
+        request.metadata_mut().remove("pass").map(|_| request).ok_or(Status::unauthenticated(""))
+    };
+    let cluster = nodes(1).start(move |node| deliveries::app(node, &Arc::default()).layer(layer)).await;
+    let adding = |key: &'static str| {
+        move |mut request: Request<()>| {
+            request.metadata_mut().insert(key, 1.into());
+            Ok(request)
+        }
+    };
+    let handle = cluster.handle::<DeliveriesHandle>("n1").with_interceptor(adding("outpost-call-id"));
+    assert_eq!(handle.with_interceptor(adding("pass")).dedupe(Work::default()).await.unwrap().get_ref().call_id, "1");
+    assert_eq!(handle.dedupe(Work::default()).await.unwrap_err().code(), Code::Unauthenticated);
+}
