@@ -26,7 +26,7 @@ async fn advice_from_measured_calls_can_be_planned_and_applied() {
         let ran = shop.run_with_stdin(&["apply", "-", "--format", "toml"], text).await;
         assert_eq!(ran.code, Some(0), "{ran:?}");
     };
-    apply("[module.catalog]\nreplicas = 1").await;
+    apply("module.catalog.replicas = 1\nmodule.recommendations.replicas = 1").await;
     let other = shop::app()
         .start(&sources("b").set("cluster.seeds", &format!("['{}']", shop.node.cluster_address())))
         .await

@@ -54,6 +54,12 @@ pub(crate) fn explain(facts: &Facts<'_>, module: &ModuleName) -> Option<Explanat
         Some(kind) if !shards.is_empty() => *kind = format!("kind = sharded, in {} shards", shards.len()),
         _ => {}
     }
+    let held = shards
+        .iter()
+        .chain([&module])
+        .filter(|it| it.is_shard() && survey.assignment(it).is_some_and(Assignment::is_chosen));
+    let held = abbreviate(held.map(|shard| shard.as_str()));
+    rules.extend((!held.is_empty()).then(|| format!("no balance for {held} (an operator's move)")));
     Some(Explanation { rules, nodes: nodes.collect(), problems: unmet.flat_map(|unmet| unmet.reasons).collect() })
 }
 

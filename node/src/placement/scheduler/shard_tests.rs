@@ -108,6 +108,22 @@ fn shards_give_way_to_a_module_that_keeps_apart() {
     assert_eq!((settle(&mut world, &[]), on(&world, &host(&world, "orders"))), (3, 0));
 }
 
+#[test]
+fn shards_that_stay_have_a_reason() {
+    let mut world = world(&["a"], 2, StateClass::Ephemeral);
+    world.join("b", &[]);
+    world.assignment("cart/1", AssignmentChange::BeginMove { to: world.incarnation("b"), chosen: true });
+    finish(&mut world);
+    assert_eq!(
+        explain(&world.facts(), &module("cart")).unwrap().rules[1],
+        "no balance for cart/1 (an operator's move)"
+    );
+    world.ask("module.cart.pin = { node = 'a', reason = 'disk' }");
+    world.stand("a", Standing::Draining);
+    let reasons = world.misplaced("cart/0").join("; ");
+    assert!(reasons.contains("pinned"), "{reasons}");
+}
+
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(24))]
 
