@@ -187,7 +187,7 @@ def browse(stack, shop, pictures):
     check(len(requests) == asked, "no request in two periods")
     dashboard.terminate()
     page.evaluate(hide, False)
-    expect(page.get_by_role("alert")).to_contain_text("out of date")
+    expect(page.get_by_role("alert")).to_contain_text("No current data")
     check(all(request.startswith(url.split("#")[0]) for request in requests), "all assets come from the tool")
     check(not errors, f"no script has failed: {errors}")
 

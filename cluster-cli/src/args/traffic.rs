@@ -58,9 +58,9 @@ pub(crate) struct CostArgs {
 
 pub(super) const ADVISE_EXAMPLES: &str = "\
 Examples:
-  outpost advise --window 1m > placement.toml
-  outpost plan placement.toml
-  outpost apply placement.toml";
+  outpost advise --window 1m > advice.toml
+  outpost plan advice.toml
+  outpost apply advice.toml";
 
 #[derive(Debug, Args)]
 #[command(mut_arg("window", |window| window.default_value("5s")))]

@@ -42,8 +42,9 @@ pub(crate) async fn run(args: &AdviseArgs, out: &mut Output) -> Result<(), CliEr
         return out.print_json(&json).await;
     }
     let mut notes = match advised.is_empty() {
+true if rates.flows.is_empty() => "The cluster had no calls; ask again under load. This is the placement in force.".to_owned(),
         true => {
-            format!("No rule saves more than {min_rate} calls a second between nodes. This is the placement in force.")
+            format!("No rule saves more than {min_rate} calls a second between nodes (--min-rate). This is the placement in force.")
         }
         false => format!(
             "{}\n\nIn all: {price}\n\nSave this, look at `outpost plan FILE`, and then use `outpost apply FILE --check-index {}`.",
@@ -52,7 +53,7 @@ pub(crate) async fn run(args: &AdviseArgs, out: &mut Output) -> Result<(), CliEr
         ),
     };
     if !left.is_empty() {
-        notes += &format!("\n\nWithout a new rule:\n  {}", left.join("\n  "));
+        notes += &format!("\n\nNo rule helps these:\n  {}", left.join("\n  "));
     }
     let notes: String = notes.lines().map(|line| format!("# {line}").trim_end().to_owned() + "\n").collect();
     out.print_told(&format!("{notes}\n{document}")).await

@@ -61,8 +61,8 @@ impl Pair<'_> {
     /// Describes what the pair's rule saves. `before` is the price of the rules before it.
     pub(crate) fn saving(&self, before: &Price, after: &Price) -> String {
         let edge = after.edges.iter().find(|edge| edge.from == self.from.name && edge.to == self.to.name);
-        let time = edge.and_then(|edge| edge.seconds).map(|time| format!(" and {} a call", seconds(-time)));
-        format!("together they save {}{}", cores(after.cores - before.cores), time.unwrap_or_default())
+        let time = edge.and_then(|edge| edge.seconds).map(|time| format!("{} a call and ", seconds(-time)));
+        format!("together they save {}{}", time.unwrap_or_default(), cores(after.cores - before.cores))
     }
 }
 

@@ -50,7 +50,8 @@ async fn advice_from_measured_calls_can_be_planned_and_applied() {
         assert_eq!(shop.run(&["where", "catalog"]).await.ok(), "a\n", "advice changes nothing");
         let plan = shop.run_with_stdin(&["plan", "-", "--format", "toml", "-o", "json"], &advice).await;
         assert!(plan.out.parse::<Value>().unwrap()["price"]["cores"].as_f64().unwrap() < 0.0, "{plan:?}");
-        apply(&advice).await;
+        assert!(shop.run(&["apply", "-", "--format", "toml"]).await.failed(2).contains("stdin is empty"));
+apply(&advice).await;
         shop.until(&graph, "m_reviews -->|").await;
     };
     tokio::select! {

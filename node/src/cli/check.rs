@@ -56,7 +56,9 @@ pub(super) fn run(args: &CheckArgs, app: &App, program: &Program, settings: &Set
     let rules = read(&args.rules, Rules::parse)?;
     let violations =
         rules.violations(&structure(app, program, settings)?).map_err(|error| format!("{file}: {error}"))?;
+    let today = humantime::format_rfc3339(UNIX_EPOCH + Duration::from_millis(clock::wall().0)).to_string().parse()?;
     match args.baseline {
+Some(until) if until < today => return Err(format!("{until} is over; choose the day by which the violations will be gone")),
         Some(until) if rules.exceptions() == 0 => return Ok(print(&excuses(&violations, until))),
         Some(_) => {
             return Err(format!("{file} has a baseline already, which may only shrink; mend the new violations"));
@@ -64,7 +66,6 @@ pub(super) fn run(args: &CheckArgs, app: &App, program: &Program, settings: &Set
         None => {}
     }
     let earlier = args.since.as_deref().map(|path| read(path, Rules::parse)).transpose()?;
-    let today = humantime::format_rfc3339(UNIX_EPOCH + Duration::from_millis(clock::wall().0)).to_string().parse()?;
     let findings = rules.findings(&violations, today, earlier.as_ref());
     let policy = settings.callers.policy.as_ref().map(|path| path.display().to_string());
     let (modules, exceptions) = (program.calls.len(), rules.exceptions());

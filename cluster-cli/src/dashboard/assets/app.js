@@ -42,7 +42,7 @@ async function watch() {
   while (!signal.aborted && !document.hidden && pause.ariaPressed !== "true") {
     const period = new Promise((wake) => setTimeout(wake, PERIOD));
     await load(signal).catch(({ message }) => {
-      if (!signal.aborted) Object.assign(error, { hidden: false, textContent: `This page is out of date: ${message}` });
+      if (!signal.aborted) Object.assign(error, { hidden: false, textContent: `No current data: ${message}` });
     });
     await period;
   }

@@ -14,7 +14,7 @@ function hostColumns(nodes) {
 
 function slowest({ slowest, modules }) {
   const module = modules.find((it) => it.name === slowest?.name);
-  const title = module ? ["Slowest module: ", link(module.name), ` on ${hosts(module.hosts)}`] : "No calls to time";
+  const title = module ? ["Slowest by its own time: ", link(module.name), ` on ${hosts(module.hosts)}`] : "No calls to time";
   return h("section", { class: "card", id: "slowest" }, h("h2", {}, title), slowest?.why.map((text) => h("p", {}, text)));
 }
 
@@ -41,7 +41,7 @@ export function clusterPage(data, matches) {
     problems(wrong),
     slowest(data),
     table(columns, modules, "No module matches the filter."),
-    quiet("Time in:", legend(), ". Figures with ~ are estimated from a sample of direct calls."),
+    quiet("Time in:", legend(), ". Figures with ~ are estimated from a sample of direct calls. Streams have no time."),
     h("h2", {}, "Nodes"),
     h("div", { class: "nodes" }, data.nodes.map(node)),
   ];
