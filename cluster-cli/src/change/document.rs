@@ -28,8 +28,8 @@ pub(crate) enum BadDocument {
     StdinFormat,
     #[error("{name} is not UTF-8 text")]
     NotText { name: String },
-#[error("{name} is empty; did the command fail that wrote it? To remove all rules, write a comment into it")]
-Empty { name: String },
+    #[error("{name} is empty; did the command fail that wrote it? To remove all rules, write a comment into it")]
+    Empty { name: String },
 }
 
 pub(crate) async fn plan(args: &PlanArgs, out: &mut Output) -> Result<(), CliError> {
@@ -175,8 +175,10 @@ async fn read(args: &DocumentArgs) -> Result<Document, CliError> {
         let bytes = fs::read(path).map_err(|error| CliError::File { path: path.clone(), error })?;
         (path.file_name().unwrap_or_default().to_string_lossy().into_owned(), bytes)
     };
-    if bytes.is_empty() { return Err(BadDocument::Empty { name }.into()); }
-let text = String::from_utf8(bytes).map_err(|_| BadDocument::NotText { name: name.clone() })?;
+    if bytes.is_empty() {
+        return Err(BadDocument::Empty { name }.into());
+    }
+    let text = String::from_utf8(bytes).map_err(|_| BadDocument::NotText { name: name.clone() })?;
     Ok(Document { text, format: format.to_owned(), name })
 }
 

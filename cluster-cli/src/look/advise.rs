@@ -42,9 +42,13 @@ pub(crate) async fn run(args: &AdviseArgs, out: &mut Output) -> Result<(), CliEr
         return out.print_json(&json).await;
     }
     let mut notes = match advised.is_empty() {
-true if rates.flows.is_empty() => "The cluster had no calls; ask again under load. This is the placement in force.".to_owned(),
+        true if rates.flows.is_empty() => {
+            "The cluster had no calls; ask again under load. This is the placement in force.".to_owned()
+        }
         true => {
-            format!("No rule saves more than {min_rate} calls a second between nodes (--min-rate). This is the placement in force.")
+            format!(
+                "No rule saves more than {min_rate} calls a second between nodes (--min-rate). This is the placement in force."
+            )
         }
         false => format!(
             "{}\n\nIn all: {price}\n\nSave this, look at `outpost plan FILE`, and then use `outpost apply FILE --check-index {}`.",

@@ -51,7 +51,7 @@ async fn advice_from_measured_calls_can_be_planned_and_applied() {
         let plan = shop.run_with_stdin(&["plan", "-", "--format", "toml", "-o", "json"], &advice).await;
         assert!(plan.out.parse::<Value>().unwrap()["price"]["cores"].as_f64().unwrap() < 0.0, "{plan:?}");
         assert!(shop.run(&["apply", "-", "--format", "toml"]).await.failed(2).contains("stdin is empty"));
-apply(&advice).await;
+        apply(&advice).await;
         shop.until(&graph, "m_reviews -->|").await;
     };
     tokio::select! {

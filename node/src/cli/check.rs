@@ -58,7 +58,9 @@ pub(super) fn run(args: &CheckArgs, app: &App, program: &Program, settings: &Set
         rules.violations(&structure(app, program, settings)?).map_err(|error| format!("{file}: {error}"))?;
     let today = humantime::format_rfc3339(UNIX_EPOCH + Duration::from_millis(clock::wall().0)).to_string().parse()?;
     match args.baseline {
-Some(until) if until < today => return Err(format!("{until} is over; choose the day by which the violations will be gone")),
+        Some(until) if until < today => {
+            return Err(format!("{until} is over; choose the day by which the violations will be gone"));
+        }
         Some(until) if rules.exceptions() == 0 => return Ok(print(&excuses(&violations, until))),
         Some(_) => {
             return Err(format!("{file} has a baseline already, which may only shrink; mend the new violations"));
