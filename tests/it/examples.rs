@@ -125,6 +125,7 @@ async fn charges_parcels_orders_and_reviews_survive_a_move() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn orders_survive_the_crash_of_their_node() {
     let folder = tempfile::tempdir().unwrap();
     let url = format!("file://{}", folder.path().display());

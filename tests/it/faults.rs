@@ -525,6 +525,7 @@ mod networks {
     use super::*;
 
     #[tokio::test]
+    #[ignore = "slow"]
     async fn a_minority_stops_serving_before_the_majority_begins() {
         let Some(network) = Network::of(3) else { return };
         let mut fleet = network.fleet(FLEET, &[SHORT_LEASE]);

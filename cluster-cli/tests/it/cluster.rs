@@ -92,7 +92,7 @@ async fn plan_exit_code_tells_whether_anything_changes() {
     assert!(plan.out.contains(" cart    node-1  ->  node-2  pinned\n"), "{}", plan.out);
     assert!(plan.out.ends_with("\ncheck index: 4\n"), "{}", plan.out);
 
-    let (_dir, empty) = document("");
+    let (_dir, empty) = document("\n");
     assert_eq!(fake.run(&["plan", &empty]).await.ok(), "placement.toml changes nothing.\n\ncheck index: 4\n");
     let (_dir, wrong) = document("wrong");
     let err = fake.run(&["plan", &wrong]).await.failed(2);
@@ -136,7 +136,7 @@ async fn apply_reports_deviation_from_plan_without_waiting() {
     let ran = fake.run(&["apply", &path]).await;
     assert_eq!(ran.code, Some(0), "{ran:?}");
     assert!(ran.out.contains("otherwise than planned: cart is on node-1, not on node-2"), "{}", ran.out);
-    let (_dir, empty) = document("");
+    let (_dir, empty) = document("\n");
     assert_eq!(fake.run(&["apply", &empty]).await.ok(), "placement.toml is in force already\n");
 }
 

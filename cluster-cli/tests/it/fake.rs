@@ -334,7 +334,7 @@ impl Admin for Operators {
             return Err(Status::invalid_argument(format!("{}:1: there is no rule `wrong`", document.name)));
         }
         let index = self.cluster.borrow().placement;
-        if document.text.is_empty() {
+        if document.text.trim().is_empty() {
             return Ok(Response::new(PlanResponse { index, ..PlanResponse::default() }));
         }
         let change = PlannedChange {
@@ -356,7 +356,7 @@ impl Admin for Operators {
         let ApplyRequest { document, check_index, by, why } = request.into_inner();
         self.check(check_index)?;
         self.log(format!("apply by {by}: {why}"));
-        if document.unwrap().text.is_empty() {
+        if document.unwrap().text.trim().is_empty() {
             return self.already();
         }
         self.commit(|cluster| cluster.placement += 1)

@@ -102,7 +102,7 @@ impl Operators {
     }
 
     fn module<'a>(&self, state: &'a State, name: &str) -> Result<(ModuleName, &'a Declared), AdminError> {
-        if let Some(shard) = ModuleName::parse(name).ok().filter(|name| state.shards.has(name)) {
+        if let Some(shard) = ModuleName::parse_shard(name).ok().filter(|name| state.shards.has(name)) {
             return Err(AdminError::NotForShard(shard));
         }
         let declared = state.declared();

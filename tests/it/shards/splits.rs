@@ -25,6 +25,8 @@ async fn whole_module_and_its_shard_split_under_load() {
     assert_eq!((once().await, value(&counters, "ada").await), (0, 5), "kept answers follow their keys");
     refused(split(&cluster, "counter", 2).await, Code::FailedPrecondition, "split already");
     refused(split(&cluster, "counter/2", 2).await, Code::NotFound, "counter/0-1,2.0,2.1.0-2.1.2,3-4");
+    let of_shard = cluster.any_admin().top(TopRequest { module: "counter/0".to_owned(), window_ms: 0 }).await;
+    assert!(of_shard.unwrap_err().message().contains("shard"));
     refused(split(&cluster, "counter/0", 1020).await, Code::FailedPrecondition, "room for 1017");
 }
 

@@ -13,7 +13,7 @@ use crate::placement::{
 };
 
 pub(crate) fn module(name: &str) -> ModuleName {
-    ModuleName::parse(name).unwrap()
+    ModuleName::parse_shard(name).unwrap()
 }
 
 pub(crate) fn node(name: &str) -> NodeId {
