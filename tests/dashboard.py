@@ -135,6 +135,7 @@ def browse(stack, shop, pictures):
             page.wait_for_event("requestfinished")
 
     step("the first page says which module is slow, where, and why")
+    page.clock.install()
     page.goto(url)
     updates(16 if pictures else 1)
     expect(page.locator("#slowest")).to_contain_text(re.compile("payment on node-3.*Payment/Charge.*concurrency = 1"))
@@ -179,12 +180,13 @@ def browse(stack, shop, pictures):
 
     step("a hidden page asks nothing")
     hide = "it => { Object.defineProperty(document, 'hidden', { value: it, configurable: true }); document.dispatchEvent(new Event('visibilitychange')) }"
+    page.evaluate("() => { const real = fetch; window.asked = 0; window.fetch = (...all) => (asked++, real(...all)) }")
+    until("a request of the visible page", lambda: page.evaluate("asked"))
     updates(1)
     page.evaluate(hide, True)
-    page.wait_for_timeout(500)
-    asked = len(requests)
-    page.wait_for_timeout(2500)
-    check(len(requests) == asked, "no request in two periods")
+    asked = page.evaluate("asked")
+    page.clock.run_for(60_000)
+    check(page.evaluate("asked") == asked, "no request in a minute of the page's clock")
     dashboard.terminate()
     page.evaluate(hide, False)
     expect(page.get_by_role("alert")).to_contain_text("No current data")

@@ -20,7 +20,9 @@ pub(crate) async fn run(args: &AdviseArgs, out: &mut Output) -> Result<(), CliEr
     let admin = Admin::connect(&args.node).await?;
     let (rates, cluster) = (traffic::measure(&admin, args.price.window).await?, admin.cluster().await?);
     let current = history(&admin).await?.into_iter().next().unwrap_or_default();
-    let unreadable = |error| CliError::Failed(format!("can't read the placement in force: {error}"));
+    let unreadable = |error| {
+        CliError::Failed(format!("can't read the placement in force: {error}; use the tool of the cluster's version"))
+    };
     let (mut document, mut price): (Table, _) = (current.document.parse().map_err(unreadable)?, Price::default());
     let (min_rate, mut advised, mut left) = (f64::from(args.min_rate), Vec::new(), Vec::new());
     for pair in advice::pairs(&cluster, &rates, min_rate).iter().take(TRIED) {
