@@ -28,16 +28,18 @@ fn ask() -> Request<Ask> {
     Request::new(Ask { payload: vec![0; 100], ..Ask::default() })
 }
 
-/// Returns the allocations and bytes of the median call. Each is over at its first poll, so that no other task can run.
+/// Allocations and bytes of a thousand calls. Each is over at its first poll, so that no other task can run. Threads of the
+/// node's own can, such as the one that watches its clocks, and are counted too: the least of several counts is the calls'.
 fn allocated<F: Future<Output = Result<Response<Answer>, Status>>>(call: impl Fn() -> F) -> (usize, usize) {
     let run = || call().now_or_never().expect("an echo does not wait").expect("an echo does not fail");
-    let counted = (0..10_000).map(|_| {
+    run();
+    let counted = (0..150).map(|_| {
         let region = Region::new(ALLOCATOR);
-        drop(run());
+        (0..1000).for_each(|_| drop(run()));
         let change = region.change();
         (change.allocations + change.reallocations, change.bytes_allocated)
     });
-    *counted.collect::<Vec<_>>().select_nth_unstable(5000).1
+    counted.min().expect("there are some")
 }
 
 #[test]
@@ -51,7 +53,9 @@ fn local_call_allocates_no_more_than_a_trait_call() {
     let plain: Arc<dyn Relay> = Arc::new(Echo);
 
     let _context = runtime.enter();
+    // While the clock stands, the sample thins out as it does at full speed. Then most runs of a thousand calls have none of it.
+    tokio::time::pause();
     let (plain, local) = (allocated(|| plain.unary(ask())), allocated(|| handle.unary(ask())));
-    assert_eq!(plain.0, 2, "the payload, and the future that tonic's trait boxes");
-    assert_eq!(local, plain, "(allocations, bytes) of a call by a handle and of the trait");
+    assert_eq!(plain.0, 2000, "the payload, and the future that tonic's trait boxes");
+    assert_eq!(local, plain, "(allocations, bytes) of 1,000 calls by a handle and of the trait");
 }
