@@ -1,4 +1,4 @@
-# What clients.sh and moves.sh share: they are given a Python that has the packages of the clients.
+# What the scripts here share. Each is given a Python that has the packages of the clients.
 python=$(realpath -s "${1:?write: $0 PYTHON, which has examples/shop/clients/python/requirements.txt}")
 cd "$(dirname "$0")/.."
 clients=examples/shop/clients/python
@@ -14,4 +14,16 @@ waits_for() {
   echo "$3 did not start:"
   cat "$1"
   exit 1
+}
+
+# starts PROGRAM FLAGS...: starts a node on free ports, until the script ends. Sets `pid`, `address` and `admin`.
+starts() {
+  "$built/$1" "${@:2}" --listen 127.0.0.1:0 --admin-listen 127.0.0.1:0 --cluster-listen 127.0.0.1:0 --set log.format=json \
+    2>"$folder/log" &
+  pid=$!
+  trap 'kill $(jobs -p) 2>/dev/null || true; rm -rf "$folder"' EXIT
+  # The line is written once the node accepts calls.
+  waits_for "$folder/log" '"ingress":' "$1"
+  address=$(sed -n 's/.*"ingress":"\([^"]*\)".*/\1/p' "$folder/log" | head -n 1)
+  admin=$(sed -n 's/.*"admin":"\([^"]*\)".*/\1/p' "$folder/log" | head -n 1)
 }

@@ -17,6 +17,7 @@
 
 mod bulkhead;
 mod channel;
+mod compression;
 pub(crate) mod context;
 pub(crate) mod counters;
 pub(crate) mod descriptors;
@@ -49,6 +50,7 @@ use bulkhead::{
 pub(crate) use bulkhead::{executor::Executor, limiter::Limiter};
 pub use channel::Channel;
 pub(crate) use channel::Declared;
+pub(crate) use compression::decompress;
 use context::panics::Guarded;
 pub(crate) use context::{
     CallContext,

@@ -2,6 +2,7 @@
 
 mod check;
 mod log;
+mod openapi;
 
 use std::{
     fmt,
@@ -63,6 +64,7 @@ Examples:
   APP modules -o mermaid                 a picture of who calls whom
   APP modules --who-calls cart           the modules that depend on one
   APP check                              holds the modules against architecture.toml
+  APP openapi > openapi.json             describes the JSON API for clients
   APP config                             every setting in force, and where it was set
 
 Exit codes: 0 stopped when asked to; 1 failed while running; 2 wrong arguments or settings;
@@ -77,6 +79,8 @@ enum Verb {
     Modules(ModulesArgs),
     /// Checks the modules against the rules of the architecture, without running them.
     Check(check::CheckArgs),
+    /// Prints the JSON API of the modules that clients may call, as OpenAPI 3.1.
+    Openapi,
     /// Prints every setting in force, and where it was set.
     Config {
         /// How to print them.
@@ -184,7 +188,7 @@ fn environment() -> Vec<(String, String)> {
 impl App {
     /// Runs the application's command line. A `main` function needs nothing else.
     ///
-    /// Without a verb, it runs the modules until SIGTERM or Ctrl-C. `modules`, `check` and `config` print and exit. `--help`
+    /// Without a verb, it runs the modules until SIGTERM or Ctrl-C. `modules`, `check`, `openapi` and `config` print and exit. `--help`
     /// lists all options.
     #[must_use]
     pub fn main(self) -> ExitCode {
@@ -225,6 +229,7 @@ impl App {
             Verb::Check(args) => {
                 Ok(check::run(&args, &self, &program, &self.load(&sources)?.settings).unwrap_or_else(wrong))
             }
+            Verb::Openapi => Ok(openapi::run(&self, &program, &self.load(&sources)?.settings).unwrap_or_else(wrong)),
             Verb::Config { output } => {
                 let loaded = self.load(&sources)?;
                 Ok(print(&match output {

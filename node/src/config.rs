@@ -257,7 +257,9 @@ pub struct IngressSettings {
     pub preface_timeout: Span,
     /// Whether browsers can call by gRPC-Web.
     pub grpc_web: bool,
-    /// The origins (`https://shop.example`) whose pages may use gRPC-Web. `*` allows every origin.
+    /// Whether clients can call by the Connect protocol, and by `google.api.http` rules.
+    pub json: bool,
+    /// The origins (`https://shop.example`) whose pages may use gRPC-Web and JSON. `*` allows every origin.
     pub grpc_web_origins: Vec<String>,
     /// Whether the node offers server reflection to clients.
     pub reflection: bool,
@@ -528,6 +530,7 @@ impl Default for IngressSettings {
             handshake_timeout: Span::seconds(5),
             preface_timeout: Span::seconds(5),
             grpc_web: true,
+            json: true,
             grpc_web_origins: Vec::new(),
             reflection: true,
             unmarked_modules: UnmarkedModules::Serve,

@@ -40,6 +40,7 @@ mod consensus;
 #[cfg(any(test, fuzzing))]
 #[doc(hidden)]
 pub mod fuzzing;
+mod json;
 mod machine;
 #[cfg(feature = "measure")]
 #[doc(hidden)]

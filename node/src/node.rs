@@ -291,7 +291,8 @@ impl Node {
         for slot in served.slots() {
             health.set_service_status(slot.service(), tonic_health::ServingStatus::Serving).await;
         }
-        let front = Front::new(Arc::clone(&served), &settings.ingress, callers);
+        let front = Front::new(Arc::clone(&served), &settings.ingress, callers)
+            .with_json(reflection.known(), &settings.ingress);
         let listener = workers.enter(|| listen.listen())?;
         let ingress = workers.enter(|| Server::start(listener, tls, front.clone(), &settings.ingress, None));
         facts.serving(&ingress, front.calls().clone(), settings.ingress.tls.is_some());

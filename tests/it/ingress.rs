@@ -477,7 +477,7 @@ fn post(content_type: &str) -> http::request::Builder {
 async fn non_grpc_request_gets_http_status_415() {
     use http::Version;
 
-    let fixture = Fixture::new(&[]).await;
+    let fixture = Fixture::new(&[("ingress.json", "false")]).await;
     for (version, request) in [
         (Version::HTTP_2, post("application/json")),
         (Version::HTTP_2, http::Request::post("/kinds.v1.Kinds/Unary")),

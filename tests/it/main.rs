@@ -12,6 +12,7 @@ mod examples;
 mod faults;
 mod faults_state;
 mod ingress;
+mod json;
 mod metrics;
 mod parity;
 mod process;

@@ -49,11 +49,13 @@ fn pure_cores_do_no_io() {
     ]
     .map(str::to_owned)
     .to_vec();
-    for folder in ["cluster-cli/src/traffic", "node/src/placement/document", "node/src/placement/scheduler"] {
+    for folder in
+        ["cluster-cli/src/traffic", "node/src/json", "node/src/placement/document", "node/src/placement/scheduler"]
+    {
         let entries = fs::read_dir(root().join(folder)).unwrap();
         files.extend(entries.map(|entry| format!("{folder}/{}", entry.unwrap().file_name().into_string().unwrap())));
     }
-    for file in files {
+    for file in files.into_iter().filter(|file| !file.ends_with("tests.rs")) {
         let code = code(&file);
         for word in ["tokio", "tonic::", "Instant", "SystemTime", "async ", "std::fs", "std::net"] {
             assert!(!code.contains(word), "{file} names `{word}`: I/O and time belong in the shell around it");

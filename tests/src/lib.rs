@@ -10,6 +10,7 @@ pub mod deliveries;
 pub mod frames;
 pub mod history;
 pub mod keyed;
+pub mod library;
 pub mod linear;
 pub mod load;
 pub mod measure;
@@ -153,6 +154,14 @@ pub fn failure() -> Status {
     Status::with_details_and_metadata(Code::Aborted, "asked to fail: ünïcödé", vec![1, 2, 3].into(), metadata)
 }
 
+fn with_details(detail: Answer) -> Status {
+    use prost::Message as _;
+    let any =
+        prost_types::Any { type_url: "type.googleapis.com/kinds.v1.Answer".to_owned(), value: detail.encode_to_vec() };
+    let details = tonic_types::Status { code: Code::NotFound as i32, message: "gone".to_owned(), details: vec![any] };
+    Status::with_details(Code::NotFound, "gone", details.encode_to_vec().into())
+}
+
 /// Returns the machine's clock, which all of its processes share, in microseconds since 1970.
 #[expect(clippy::disallowed_methods, reason = "it is told, and nothing is decided by it")]
 fn wall_clock_us() -> u128 {
@@ -183,6 +192,7 @@ impl Obedient {
             },
             Deed::TellDeadline => outpost::remaining().map_or(-1, |left| left.as_millis() as i64),
             Deed::Refuse => return Err(Status::invalid_argument(ask.text)),
+            Deed::FailWithDetails => return Err(with_details(Answer { text: ask.text, ..Answer::default() })),
             Deed::FailWithOk => return Err(Status::ok("not an error")),
             Deed::TellClient => {
                 text = Some(describe(&Caller::current()));

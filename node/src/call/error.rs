@@ -75,7 +75,7 @@ pub(crate) enum CallError {
     #[error("the call's headers have {size} bytes; this node takes {most} (`ingress.max_header_list_size`)")]
     HeadersTooLarge { size: usize, most: usize },
     #[error(
-        "the request is larger than {most} bytes, the limit for methods with `DEDUPE` or a key (`ingress.max_message_size`)"
+        "the request is larger than {most} bytes, the limit for JSON, `DEDUPE` and keys (`ingress.max_message_size`)"
     )]
     TooLarge { most: usize },
     #[error(
@@ -95,10 +95,14 @@ pub(crate) enum CallError {
     Abandoned(Duration),
     #[error("the request's key `{field}` {problem}")]
     BadKey { field: String, problem: &'static str },
-    #[error("the request can't be decompressed to find its key: {0}")]
+    #[error("the request can't be decompressed: {0}")]
     BadCompression(String),
-    #[error("the request is compressed with `{0}`, so this node can't find its key; use gzip or zstd")]
+    #[error("the request is compressed with `{0}`, which this node can't read; use gzip or zstd")]
     UnknownEncoding(String),
+    #[error("the request can't be read: {0}")]
+    BadRequest(String),
+    #[error("the module's response can't be translated: {0}")]
+    BadResponse(String),
 }
 
 impl CallError {
@@ -140,7 +144,9 @@ impl CallError {
             Self::WaitCycle(_) => (Code::FailedPrecondition, NO, "wait-cycle"),
             Self::AnswerNotKept { .. } => (Code::FailedPrecondition, MAYBE, "answer-not-kept"),
             Self::Malformed(_) => (Code::InvalidArgument, NO, "malformed"),
-            Self::BadKey { .. } | Self::BadCompression(_) => (Code::InvalidArgument, NO, "bad-key"),
+            Self::BadRequest(_) | Self::BadCompression(_) => (Code::InvalidArgument, NO, "bad-request"),
+            Self::BadResponse(_) => (Code::Internal, MAYBE, "bad-response"),
+            Self::BadKey { .. } => (Code::InvalidArgument, NO, "bad-key"),
             Self::UnknownEncoding(_) => (Code::Unimplemented, NO, "unknown-encoding"),
             Self::BadCallId { .. } => (Code::InvalidArgument, NO, "bad-call-id"),
             // tonic's servers use the same code.

@@ -93,7 +93,7 @@ fn read<T>(path: &Path, parse: impl FnOnce(&str) -> Result<T, String>) -> Result
     parse(&text).map_err(|error| format!("{}: {error}", path.display()))
 }
 
-fn structure(app: &App, program: &Program, settings: &Settings) -> Result<Structure, String> {
+pub(super) fn structure(app: &App, program: &Program, settings: &Settings) -> Result<Structure, String> {
     // CI has neither the keys of tokens nor certificates, so only the policy's names are checked.
     let parse = |text: &str| {
         Policy::parse(text).and_then(|it| fits(&it, &crate::node::services(app, program), true, true).map(|()| it))

@@ -1,17 +1,19 @@
-//! Accepts connections and serves their calls: from any gRPC client in any language, and from browsers by gRPC-Web.
+//! Accepts connections and serves their calls: by gRPC, by gRPC-Web, and as JSON.
 //!
 //! ```text
 //! accept ─▶ TLS ─▶ preface ─▶ HTTP/2 ─▶ front ─┬─ gRPC ─────▶ table ─▶ slot
-//! (cap)   (timeout) (timeout) (limits)         └─ gRPC-Web ─▶ CORS, translation ─▶ table ─▶ slot
+//! (cap)   (timeout) (timeout) (limits)         └─ gRPC-Web, JSON ─▶ CORS, translation ─▶ table ─▶ slot
 //! ```
 //!
 //! The accept loop is ours. tonic's loop spins when file descriptors run out, has no limit on connections, and finally
 //! waits for clients that never answer.
 
+mod calls;
 mod connection;
 mod early_answer;
 mod front;
 pub(crate) mod idle_stream;
+mod json;
 pub(crate) mod mux_server;
 
 use std::{

@@ -26,16 +26,20 @@ pub(crate) struct Reflection {
     known: BTreeMap<String, &'static [u8]>,
 }
 
+/// Finds a service among descriptors that were registered by hand.
+pub(crate) fn given_for(service: &str, given: &[&'static [u8]]) -> Option<&'static [u8]> {
+    given.iter().copied().find(|set| deliveries(set, service).is_ok_and(|methods| !methods.is_empty()))
+}
+
 impl Reflection {
     /// Offers these services. `given` has the encoded descriptors that were registered by hand.
     pub(crate) fn new(services: Vec<Arc<Slot>>, callers: CallPolicy, given: Vec<&'static [u8]>) -> Self {
         let mut known = BTreeMap::new();
         for slot in &services {
             let service = slot.service();
-            let says = |set: &&&[u8]| deliveries(set, service).is_ok_and(|methods| !methods.is_empty());
-            if let Some(set) = given.iter().find(says) {
+            if let Some(set) = given_for(service, &given) {
                 slot.deliveries.learn(service, set);
-                known.insert(service.to_owned(), *set);
+                known.insert(service.to_owned(), set);
             } else if let Some(set) = descriptors::of(service) {
                 known.insert(service.to_owned(), set);
             }
@@ -46,6 +50,11 @@ impl Reflection {
     /// Returns the encoded descriptors of these services, with all that they import, as far as they are known.
     pub(crate) fn descriptors_of<'a>(&self, services: &'a [String]) -> BTreeMap<&'a str, &'static [u8]> {
         services.iter().filter_map(|service| Some((service.as_str(), *self.known.get(service)?))).collect()
+    }
+
+    /// Returns the encoded descriptors of each service that has some.
+    pub(crate) fn known(&self) -> BTreeMap<String, &'static [u8]> {
+        self.known.clone()
     }
 
     /// Returns the slots of the two reflection services for clients. They show only what clients may call.

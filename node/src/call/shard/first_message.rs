@@ -1,15 +1,14 @@
 //! Reads the first message of a request, and leaves the request whole for its module.
 
-use std::{io::Read, mem};
+use std::mem;
 
 use bytes::{Buf as _, Bytes, BytesMut};
-use flate2::read::{GzDecoder, ZlibDecoder};
 use futures_util::{StreamExt as _, stream};
 use http_body::{Body as _, Frame};
 use http_body_util::{BodyExt as _, BodyStream, Full, StreamBody};
 use tonic::{Status, body::Body};
 
-use crate::call::{CallError, Request, link::frame::PREFIX};
+use crate::call::{CallError, Request, decompress, link::frame::PREFIX};
 
 /// Returns the size of the first message in `bytes` with its prefix, once the prefix is there.
 pub(super) fn framed_size(bytes: &[u8]) -> Option<usize> {
@@ -41,17 +40,4 @@ pub(crate) async fn peek(request: &mut Request, most: usize) -> Result<Option<By
     };
     let encoding = request.headers().get("grpc-encoding").and_then(|name| name.to_str().ok());
     Ok(Some(if is_compressed { decompress(&message, encoding.unwrap_or_default(), most)? } else { message }))
-}
-
-fn decompress(message: &[u8], encoding: &str, most: usize) -> Result<Bytes, CallError> {
-    let damaged = |error: std::io::Error| CallError::BadCompression(error.to_string());
-    let decoder: Box<dyn Read> = match encoding {
-        "gzip" => Box::new(GzDecoder::new(message)),
-        "deflate" => Box::new(ZlibDecoder::new(message)),
-        "zstd" => Box::new(zstd::Decoder::with_buffer(message).map_err(damaged)?),
-        other => return Err(CallError::UnknownEncoding(other.to_owned())),
-    };
-    let mut plain = Vec::new();
-    decoder.take((most as u64).saturating_add(1)).read_to_end(&mut plain).map_err(damaged)?;
-    if plain.len() > most { Err(CallError::TooLarge { most }) } else { Ok(plain.into()) }
 }

@@ -24,7 +24,8 @@ use tonic::transport::server::Connected;
 
 use super::{
     Seldom,
-    front::{Callers, Ending, Front},
+    calls::Callers,
+    front::{Ending, Front},
     idle_stream::Watched,
 };
 use crate::{

@@ -1,15 +1,10 @@
 //! Turns HTTP requests into calls.
 
-use std::{convert::Infallible, future::ready, sync::Arc};
+use std::{collections::BTreeMap, convert::Infallible, future::ready, sync::Arc};
 
 use bytes::Bytes;
-use futures_util::{
-    future::{BoxFuture, FutureExt as _, TryFutureExt as _},
-    stream,
-};
-use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode, Version, header};
-use http_body::Frame;
-use http_body_util::StreamBody;
+use futures_util::future::{BoxFuture, FutureExt as _, TryFutureExt as _};
+use http::{HeaderValue, Method, Request, Response, StatusCode, Version, header};
 use hyper::body::Incoming;
 use outpost_proto::{
     cluster::v1::{CarriedCall, consensus_server, placement_server, supervision_server},
@@ -20,24 +15,22 @@ use tokio_util::task::TaskTracker;
 use tonic::{Status, body::Body};
 use tonic_web::{GrpcWebLayer, GrpcWebService};
 use tower::{Layer as _, ServiceExt as _};
-use tower_http::cors::{AllowHeaders, AllowOrigin, Cors, CorsLayer, ExposeHeaders};
+use tower_http::cors::{AllowHeaders, AllowMethods, AllowOrigin, Cors, CorsLayer, ExposeHeaders};
 
-use super::{early_answer, mux_server::Parcels};
+use super::{
+    calls::{Callers, Calls},
+    early_answer,
+    json::JsonIngress,
+    mux_server::Parcels,
+};
 use crate::{
-    call::{
-        Arrival, CARRY, CallError, CutOff, Held, InFlight, IncomingCall, Inside, Origin, Signal, Slot, Source, Table,
-        fast_path,
-        link::{cluster_check, headers},
-    },
+    call::{CARRY, CallError, CutOff, InFlight, Inside, Signal, Table, link::cluster_check},
     config::IngressSettings,
     machine::{StreamExecutor, YieldOnce},
-    security::{Accepted, CallPolicy, Certified, Client},
+    security::{Accepted, CallPolicy},
 };
 
 type Web = Cors<GrpcWebService<Calls>>;
-
-/// The size from which an error's fields are sent as trailers. nginx takes no headers of more than 4,000 bytes.
-const LONG_ERROR: usize = 2 << 10;
 
 /// The services that the control threads serve. They run no code of a module, and have connections of their own.
 const CONTROL: [&str; 3] =
@@ -48,6 +41,28 @@ const CONTROL: [&str; 3] =
 pub(crate) struct Front {
     calls: Calls,
     web: Option<Web>,
+    json: Option<Arc<Json>>,
+}
+
+/// The service for all requests that are neither gRPC nor gRPC-Web.
+struct Json {
+    door: JsonIngress,
+    calls: Calls,
+    cors: CorsLayer,
+}
+
+impl Json {
+    async fn serve(self: Arc<Self>, request: Request<Body>, cut: CutOff) -> Result<Response<Body>, Infallible> {
+        Ok(self.door.serve(&self.calls, request, cut).await)
+    }
+
+    /// Serves a page. The page may read each header, since a unary call has its trailers there.
+    async fn serve_page(self: Arc<Self>, request: Request<Body>, cut: CutOff) -> Result<Response<Body>, Infallible> {
+        let cors = self.cors.clone().expose_headers(ExposeHeaders::any());
+        cors.layer(tower::service_fn(move |request| Arc::clone(&self).serve(request, cut.clone()).boxed()))
+            .oneshot(request)
+            .await
+    }
 }
 
 debug_fields!(Front {});
@@ -59,12 +74,19 @@ impl Front {
         let calls = Calls { policy, max_headers, ..Calls::of(table, Callers::Clients) };
         let web_origins = settings.grpc_web.then_some(settings.grpc_web_origins.as_slice());
         let web = web_origins.map(|origins| (cors(origins), GrpcWebLayer::new()).layer(calls.clone()));
-        Self { calls, web }
+        Self { calls, web, json: None }
+    }
+
+    /// Serves the Connect protocol and HTTP rules too, if the settings allow it. Each service comes with its descriptors.
+    pub(crate) fn with_json(self, descriptors: BTreeMap<String, &'static [u8]>, settings: &IngressSettings) -> Self {
+        let door = JsonIngress::new(descriptors, settings);
+        let json = Json { door, calls: self.calls.clone(), cors: cors(&settings.grpc_web_origins) };
+        Self { json: settings.json.then(|| Arc::new(json)), ..self }
     }
 
     /// Makes a front for other nodes. It trusts what they report about a call.
     pub(crate) fn for_nodes(table: Arc<Table>) -> Self {
-        Self { calls: Calls::of(table, Callers::Nodes), web: None }
+        Self { calls: Calls::of(table, Callers::Nodes), web: None, json: None }
     }
 
     pub(crate) fn table(&self) -> &Table {
@@ -73,7 +95,7 @@ impl Front {
 
     /// Restricts the front to calls that are meant for this node's cluster.
     pub(crate) fn of_cluster(self, cluster: watch::Receiver<String>) -> Self {
-        Self { calls: Calls { cluster: Some(cluster), ..self.calls }, web: self.web }
+        Self { calls: Calls { cluster: Some(cluster), ..self.calls }, ..self }
     }
 
     /// Whether a request is meant for another cluster.
@@ -84,7 +106,7 @@ impl Front {
 
     /// Returns this front with another table.
     pub(crate) fn with(&self, table: Arc<Table>) -> Self {
-        Self { calls: Calls { table, ..self.calls.clone() }, web: self.web.clone() }
+        Self { calls: Calls { table, ..self.calls.clone() }, ..self.clone() }
     }
 
     /// Admits no more calls of modules. Callers learn that their call did not run.
@@ -216,7 +238,15 @@ impl<I> Connected<I> {
                 request.extensions_mut().insert(self.cut.clone());
                 web.clone().oneshot(request).boxed()
             }
-            (Kind::Web, None) | (Kind::Other, _) => Box::pin(ready(Ok(not_grpc()))),
+            (Kind::Web, None) | (Kind::Other, _) => {
+                match self.front.json.clone().filter(|_| !content_type(&request).starts_with(b"application/grpc")) {
+                    Some(json) if request.headers().contains_key(header::ORIGIN) => {
+                        json.serve_page(request, self.cut.clone()).boxed()
+                    }
+                    Some(json) => json.serve(request, self.cut.clone()).boxed(),
+                    None => Box::pin(ready(Ok(not_grpc()))),
+                }
+            }
         }
     }
 }
@@ -228,8 +258,12 @@ enum Kind {
     Other,
 }
 
+fn content_type(request: &Request<Body>) -> &[u8] {
+    request.headers().get(header::CONTENT_TYPE).map(HeaderValue::as_bytes).unwrap_or_default()
+}
+
 fn kind(request: &Request<Body>) -> Kind {
-    let content_type = request.headers().get(header::CONTENT_TYPE).map(HeaderValue::as_bytes).unwrap_or_default();
+    let content_type = content_type(request);
     if let Some(codec) = content_type.strip_prefix(b"application/grpc-web") {
         if matches!(codec, b"" | b"+proto" | b"-text" | b"-text+proto") { Kind::Web } else { Kind::Other }
     } else if content_type.starts_with(b"application/grpc") && request.version() == Version::HTTP_2 {
@@ -259,7 +293,7 @@ fn cors(origins: &[String]) -> CorsLayer {
     };
     CorsLayer::new()
         .allow_origin(origins)
-        .allow_methods([Method::POST])
+        .allow_methods(AllowMethods::mirror_request())
         .allow_headers(AllowHeaders::mirror_request())
         .expose_headers(ExposeHeaders::list(
             [
@@ -273,150 +307,4 @@ fn cors(origins: &[String]) -> CorsLayer {
             ]
             .map(header::HeaderName::from_static),
         ))
-}
-
-/// The service that passes gRPC requests to the services of a table.
-#[derive(Clone)]
-struct Calls {
-    table: Arc<Table>,
-    in_flight: TaskTracker,
-    callers: Callers,
-    /// The policy for clients' calls.
-    policy: CallPolicy,
-    /// Maximum size of the headers of a client's call.
-    max_headers: usize,
-    refusing: Arc<Signal>,
-    parcels: Parcels,
-    /// The id of this node's cluster, if calls for other clusters are to be refused.
-    cluster: Option<watch::Receiver<String>>,
-}
-
-/// The kind of callers that connect to a listener.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Callers {
-    Clients,
-    /// Other nodes of the cluster. Each of them brings the calls of many clients.
-    Nodes,
-}
-
-impl tower::Service<Request<Body>> for Calls {
-    type Response = Response<Body>;
-    type Error = Infallible;
-    type Future = BoxFuture<'static, Result<Response<Body>, Infallible>>;
-
-    fn poll_ready(&mut self, _: &mut std::task::Context<'_>) -> std::task::Poll<Result<(), Infallible>> {
-        std::task::Poll::Ready(Ok(()))
-    }
-
-    fn call(&mut self, mut request: Request<Body>) -> Self::Future {
-        let cut = request.extensions_mut().remove::<CutOff>().unwrap_or_default();
-        Calls::call(self, request, None, cut)
-    }
-}
-
-impl Calls {
-    fn of(table: Arc<Table>, callers: Callers) -> Self {
-        let (in_flight, refusing, parcels) = (TaskTracker::new(), Arc::default(), Parcels::default());
-        let (policy, max_headers) = (CallPolicy::default(), usize::MAX);
-        Self { table, in_flight, callers, policy, max_headers, refusing, parcels, cluster: None }
-    }
-
-    /// Returns the client that makes a call, if it is known. Refuses the call if its headers are too large, or by the
-    /// policy.
-    fn client(&self, slot: &Slot, request: &Request<Body>) -> Result<Option<Arc<Client>>, CallError> {
-        let size = headers::size(request.headers());
-        if size > self.max_headers {
-            return Err(CallError::HeadersTooLarge { size, most: self.max_headers });
-        }
-        // The node's own services are open to everybody: health, and reflection if it is enabled.
-        if slot.is_built_in() {
-            return Ok(None);
-        }
-        let (extensions, path) = (request.extensions(), request.uri().path());
-        let module = (slot.module(), slot.exposed());
-        Ok(self.policy.admit(module, path, request.headers(), extensions.get::<Certified>())?)
-    }
-
-    /// Serves a call. `streams` is the executor of the connection, if the call has a stream there.
-    fn call(
-        &self,
-        mut request: Request<Body>,
-        streams: Option<&StreamExecutor>,
-        cut: CutOff,
-    ) -> BoxFuture<'static, Result<Response<Body>, Infallible>> {
-        if self.callers == Callers::Nodes
-            && let Some(parcel) = self.parcels.fetch(request.uri().path())
-        {
-            return Box::pin(ready(Ok(parcel)));
-        }
-        let slot = match self.table.find(request.uri().path()) {
-            Ok(slot) => Arc::clone(slot),
-            Err(error) => return Box::pin(ready(Ok(Status::from(error).into_http()))),
-        };
-        let client = match self.callers {
-            Callers::Clients => self.client(&slot, &request),
-            Callers::Nodes => Ok(None),
-        };
-        let client = match client {
-            Ok(client) => client,
-            Err(refused) => {
-                let status = Status::from(refused);
-                slot.refused_client(request.uri().path(), status.code());
-                return Box::pin(ready(Ok(status.into_http())));
-            }
-        };
-        if !slot.is_built_in() && self.refusing.is_given() {
-            let status = Status::from(CallError::Stopped { module: slot.module().clone(), epoch: slot.epoch() });
-            if self.callers == Callers::Clients {
-                slot.refused_client(request.uri().path(), status.code());
-            }
-            return Box::pin(ready(Ok(status.into_http())));
-        }
-        let in_flight = InFlight::new((!slot.is_built_in()).then(|| self.in_flight.token()), cut.clone());
-        let mut stays = None;
-        let (origin, (arrival, held)) = match self.callers {
-            Callers::Nodes => (Origin::Node, Arrival::take(request.headers_mut())),
-            Callers::Clients => {
-                headers::strip_request(request.headers_mut());
-                // A call that is only forwarded costs less in the connection's task.
-                stays = streams.filter(|_| fast_path::passes_on(&slot, request.uri().path())).cloned();
-                stays.iter().for_each(StreamExecutor::next_stays);
-                let held = client.map(Held::of);
-                (Origin::Client, (Arrival { baggage: held.as_ref().map(Held::id), ..Arrival::default() }, held))
-            }
-        };
-        let (module, callers) = (slot.module().clone(), self.callers);
-        let source = (origin == Origin::Client).then_some(Source::Clients);
-        let served = IncomingCall {
-            slot,
-            request,
-            origin,
-            source,
-            observation: None,
-            arrival,
-            client: held,
-            in_flight: Some(in_flight),
-            streams: stays,
-        }
-        .serve();
-        Box::pin(async move {
-            let served = cut.unless_cut(served).await;
-            let response = served.unwrap_or_else(|| Status::from(CallError::NodeStops { module }).into_http());
-            Ok(if callers == Callers::Clients { with_trailers(response) } else { response })
-        })
-    }
-}
-
-/// Moves the fields of a long error from the headers to trailers: some proxies take no large headers.
-fn with_trailers(mut response: Response<Body>) -> Response<Body> {
-    let fields = response.headers_mut();
-    if !fields.contains_key("grpc-status") || headers::size(fields) <= LONG_ERROR {
-        return response;
-    }
-    let mut trailers = std::mem::take(fields);
-    let content_type = trailers.remove(header::CONTENT_TYPE);
-    *fields = HeaderMap::from_iter(content_type.map(|content_type| (header::CONTENT_TYPE, content_type)));
-    // hyper would announce the length of an empty body, and nginx then expects no trailers.
-    let body = StreamBody::new(stream::iter([Ok::<Frame<Bytes>, Status>(Frame::trailers(trailers))]));
-    response.map(|_| Body::new(body))
 }

@@ -1,0 +1,28 @@
+//! `APP openapi`: prints the JSON API, without running a module.
+
+use std::{collections::BTreeMap, process::ExitCode};
+
+use super::{App, Program, Settings, check, json, print};
+use crate::{
+    call::descriptors,
+    json::{Api, openapi},
+    server::reflection::given_for,
+};
+
+pub(super) fn run(app: &App, program: &Program, settings: &Settings) -> Result<ExitCode, String> {
+    let warn = |problem: &str| eprintln!("{}: warning: {problem}", app.name);
+    let open = check::structure(app, program, settings)?.open;
+    let given: Vec<_> = app.modules.iter().flat_map(|module| module.descriptors.iter().copied()).collect();
+    let mut known = BTreeMap::new();
+    for service in
+        app.modules.iter().filter(|module| open.contains(module.name.as_str())).flat_map(|module| &module.services)
+    {
+        match given_for(service, &given).or_else(|| descriptors::of(service)) {
+            Some(set) => drop(known.insert((*service).to_owned(), set)),
+            None => warn(&format!("`{service}` is left out; give its module `.descriptors(..)`")),
+        }
+    }
+    let api = Api::new(&known);
+    api.problems.iter().for_each(|problem| warn(problem));
+    Ok(print(&json(&openapi(&api, &app.name, &app.version))))
+}

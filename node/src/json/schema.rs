@@ -1,0 +1,213 @@
+//! Compiles descriptors into tables, so that a translation looks up no names of types.
+
+use std::collections::HashMap;
+
+use prost::encoding::WireType;
+use prost_reflect::{DescriptorPool, EnumDescriptor, Kind as Described, MessageDescriptor};
+
+/// The index of a message in its schema.
+pub(crate) type MessageId = usize;
+
+/// The messages of a program.
+#[derive(Debug, Default)]
+pub(crate) struct Schema {
+    messages: Vec<Message>,
+    /// The message of each full name, for `Any`. The first definition wins.
+    named: HashMap<String, MessageId>,
+}
+
+#[derive(Debug)]
+pub(super) struct Message {
+    pub(super) name: String,
+    pub(super) form: Form,
+    /// The fields and extensions, in the order of their numbers.
+    pub(super) fields: Vec<Field>,
+    pub(super) has_oneofs: bool,
+    /// The index of each field, by its name and by its JSON name.
+    names: HashMap<String, usize, foldhash::fast::FixedState>,
+}
+
+/// The JSON of a message: an object, or the special form of a well-known type.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Form {
+    Object,
+    /// The JSON of its only field: wrappers, `Struct` and `ListValue`.
+    Unwrapped,
+    Value,
+    Any,
+    Timestamp,
+    Duration,
+    FieldMask,
+}
+
+#[derive(Debug, Clone)]
+pub(super) struct Field {
+    pub(super) json_name: String,
+    /// The JSON name in quotes, with a colon.
+    pub(super) key: String,
+    pub(super) number: u32,
+    pub(super) kind: Kind,
+    pub(super) shape: Shape,
+    /// The index of the field's `oneof`, if that has other fields too.
+    pub(super) oneof: Option<usize>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Shape {
+    /// A single value, whose default counts as not set.
+    Implicit,
+    Optional,
+    List,
+    /// A list of entries with a key and a value.
+    Map(MessageId),
+}
+
+#[derive(Debug, Clone, PartialEq)]
+pub(super) enum Kind {
+    Double,
+    Float,
+    Integer(Integer),
+    Bool,
+    String,
+    Bytes,
+    Enum(EnumDescriptor),
+    /// `google.protobuf.NullValue`.
+    Null,
+    Message(MessageId),
+    Group(MessageId),
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct Integer {
+    pub(super) bits: u32,
+    pub(super) signed: bool,
+    pub(super) encoding: Encoding,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Encoding {
+    Varint,
+    ZigZag,
+    Fixed,
+}
+
+impl Schema {
+    /// Adds all messages of a pool, and returns their ids by name.
+    pub(super) fn add(&mut self, pool: &DescriptorPool) -> HashMap<String, MessageId> {
+        let names = pool.all_messages().map(|message| message.full_name().to_owned());
+        let ids: HashMap<_, _> = names.zip(self.messages.len()..).collect();
+        for message in pool.all_messages() {
+            self.named.entry(message.full_name().to_owned()).or_insert(self.messages.len());
+            self.messages.push(Message::of(&message, &ids));
+        }
+        ids
+    }
+
+    pub(super) fn get(&self, id: MessageId) -> &Message {
+        &self.messages[id]
+    }
+
+    /// Returns the message of an `Any`. Its name follows the last slash of the URL, or is all of it.
+    pub(super) fn of_url(&self, url: &str) -> Result<&Message, String> {
+        let id = url.rsplit('/').next().and_then(|name| self.named.get(name));
+        id.map(|id| self.get(*id)).ok_or_else(|| format!("this program has no message `{url:.200}`"))
+    }
+
+    /// Returns the fields along a path such as `book.author.name`.
+    pub(super) fn path(&self, from: MessageId, path: &str) -> Option<Vec<&Field>> {
+        let mut next = Some(from);
+        let step = |(depth, name)| {
+            let message = self.get(next.filter(|_| depth < super::MAX_DEPTH)?);
+            let field = &message.fields[message.find(name)?];
+            next = if let (Kind::Message(id), Shape::Optional) = (&field.kind, field.shape) { Some(*id) } else { None };
+            Some(field)
+        };
+        path.split('.').enumerate().map(step).collect()
+    }
+}
+
+impl Message {
+    fn of(message: &MessageDescriptor, ids: &HashMap<String, MessageId>) -> Self {
+        let own = message.fields().map(|field| {
+            let kind = Kind::of(field.kind(), field.is_group(), ids);
+            let shape = match kind {
+                Kind::Message(entry) if field.is_map() => Shape::Map(entry),
+                _ if field.is_list() => Shape::List,
+                _ if field.supports_presence() => Shape::Optional,
+                _ => Shape::Implicit,
+            };
+            let shared = field.containing_oneof().filter(|oneof| oneof.fields().len() > 1);
+            let oneof = shared.and_then(|shared| message.oneofs().position(|oneof| oneof == shared));
+            Field { oneof, ..Field::new(field.json_name(), field.number(), kind, shape) }
+        });
+        let extensions = message.extensions().map(|field| {
+            let shape = if field.is_list() { Shape::List } else { Shape::Optional };
+            Field::new(field.json_name(), field.number(), Kind::of(field.kind(), field.is_group(), ids), shape)
+        });
+        let mut fields: Vec<Field> = own.chain(extensions).collect();
+        fields.sort_by_key(|field| field.number);
+        let indexed = || fields.iter().zip(0..);
+        let names = indexed().filter_map(|(field, at)| Some((message.get_field(field.number)?.name().to_owned(), at)));
+        let names = names.chain(indexed().map(|(field, at)| (field.json_name.clone(), at))).collect();
+        let form = match (message.full_name().strip_prefix("google.protobuf.").unwrap_or_default(), fields.len()) {
+            ("Any", 2) => Form::Any,
+            ("Value", 6) => Form::Value,
+            ("Timestamp", 2) => Form::Timestamp,
+            ("Duration", 2) => Form::Duration,
+            ("FieldMask", 1) => Form::FieldMask,
+            (name, 1) if name == "Struct" || name.ends_with("Value") => Form::Unwrapped,
+            _ => Form::Object,
+        };
+        let has_oneofs = fields.iter().any(|field| field.oneof.is_some());
+        Self { name: message.full_name().to_owned(), form, fields, has_oneofs, names }
+    }
+
+    /// Returns the index of a field, by either of its names.
+    pub(super) fn find(&self, name: &str) -> Option<usize> {
+        self.names.get(name).copied()
+    }
+}
+
+impl Field {
+    fn new(json_name: &str, number: u32, kind: Kind, shape: Shape) -> Self {
+        let key = format!("{}:", serde_json::Value::from(json_name));
+        Self { json_name: json_name.to_owned(), key, number, kind, shape, oneof: None }
+    }
+}
+
+impl Kind {
+    fn of(kind: Described, is_group: bool, ids: &HashMap<String, MessageId>) -> Self {
+        let integer = |bits, signed, encoding| Self::Integer(Integer { bits, signed, encoding });
+        match kind {
+            Described::Double => Self::Double,
+            Described::Float => Self::Float,
+            Described::Int32 => integer(32, true, Encoding::Varint),
+            Described::Int64 => integer(64, true, Encoding::Varint),
+            Described::Uint32 => integer(32, false, Encoding::Varint),
+            Described::Uint64 => integer(64, false, Encoding::Varint),
+            Described::Sint32 => integer(32, true, Encoding::ZigZag),
+            Described::Sint64 => integer(64, true, Encoding::ZigZag),
+            Described::Fixed32 => integer(32, false, Encoding::Fixed),
+            Described::Fixed64 => integer(64, false, Encoding::Fixed),
+            Described::Sfixed32 => integer(32, true, Encoding::Fixed),
+            Described::Sfixed64 => integer(64, true, Encoding::Fixed),
+            Described::Bool => Self::Bool,
+            Described::String => Self::String,
+            Described::Bytes => Self::Bytes,
+            Described::Enum(values) if values.full_name() == "google.protobuf.NullValue" => Self::Null,
+            Described::Enum(values) => Self::Enum(values),
+            Described::Message(message) if is_group => Self::Group(ids[message.full_name()]),
+            Described::Message(message) => Self::Message(ids[message.full_name()]),
+        }
+    }
+
+    pub(super) fn wire_type(&self) -> WireType {
+        match self {
+            Self::Double | Self::Integer(Integer { bits: 64, encoding: Encoding::Fixed, .. }) => WireType::SixtyFourBit,
+            Self::Float | Self::Integer(Integer { encoding: Encoding::Fixed, .. }) => WireType::ThirtyTwoBit,
+            Self::Integer(_) | Self::Bool | Self::Enum(_) | Self::Null => WireType::Varint,
+            Self::String | Self::Bytes | Self::Message(_) => WireType::LengthDelimited,
+            Self::Group(_) => WireType::StartGroup,
+        }
+    }
+}

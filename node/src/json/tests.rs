@@ -1,0 +1,187 @@
+use std::sync::LazyLock;
+
+use proptest::prelude::*;
+
+use super::{Api, Method, template::Template};
+
+const PROTOS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../tests/proto");
+
+fn compile(folder: &std::path::Path, file: &str, service: &str) -> Api {
+    let mut compiler = protox::Compiler::new([folder, PROTOS.as_ref()]).unwrap();
+    let set = compiler.include_imports(true).open_file(file).unwrap().encode_file_descriptor_set();
+    Api::new(&[(service.to_owned(), &*set)].into())
+}
+
+static API: LazyLock<Api> =
+    LazyLock::new(|| compile(PROTOS.as_ref(), "library/v1/library.proto", "library.v1.Library"));
+
+fn get() -> &'static Method {
+    API.method("/library.v1.Library/Get").unwrap()
+}
+
+fn read(json: &str) -> Result<Vec<u8>, String> {
+    let mut out = Vec::new();
+    API.read(get(), json.as_bytes(), &mut out).map(|()| out)
+}
+
+fn write(bytes: &[u8]) -> Result<String, String> {
+    let mut out = Vec::new();
+    API.write(get(), None, bytes, &mut out).map(|()| String::from_utf8(out).unwrap())
+}
+
+/// Returns the two sides of each line `LEFT => RIGHT`. A line without an arrow is both.
+fn rows(table: &str) -> impl Iterator<Item = (&str, &str)> {
+    table.trim().lines().map(str::trim).map(|line| line.split_once(" => ").unwrap_or((line, line)))
+}
+
+#[test]
+fn json_comes_back_in_its_canonical_form() {
+    let table = r#"
+        {"int32":-2147483648,"int64":"-9223372036854775808","uint32":4294967295,"uint64":"18446744073709551615"}
+        {"sint32":-1,"sint64":"9223372036854775807","fixed32":4294967295,"sfixed32":-2,"sfixed64":"-3"}
+        {"int64":9007199254740993,"uint64":9007199254740993.0} => {"int64":"9007199254740993","uint64":"9007199254740993"}
+        {"int32":"1.0","int64":"-1.5e3","uint32":"-0","uint64":100e-2} => {"int32":1,"int64":"-1500","uint64":"1"}
+        {"single":3.4028235e38,"double":"-0"} => {"single":3.4028235e+38,"double":-0.0}
+        {"single":0.1,"ratings":["NaN","Infinity",0.30000000000000004],"weight":"-Infinity","sold":"0"}
+        {"name":"","int32":0,"color":0,"edition":0,"tags":[],"sequel":null} => {"edition":0}
+        {"in_print":true,"renamed":"x","unknown":[{}],"empty":{"x":1}} => {"inPrint":true,"other name":"x","empty":{}}
+        {"cover":"-_8"} => {"cover":"+/8="}
+        {"color":1.0,"colors":["CRIMSON","NEW",9,-1],"nothing":0} => {"color":"RED","colors":["RED",9,"INFRARED"],"nothing":null}
+        {"byName":{"b":0,"c":"NEW","a":1}} => {"byName":{"a":"RED","b":"COLOR_UNSPECIFIED"}}
+        {"byNumber":{"-2":{},"3":{},"10":{}},"byTruth":{"false":""}}
+        {"isbn":"","original":null} => {"isbn":""}
+        {"struct":{"a":[null,true,1.5,"x",{}]},"value":null,"values":[null]}
+        {"values":null} => {}
+        {"any":{}}
+        {"any":{"@type":"x/google.protobuf.Empty","value":{}}} => {"any":{"@type":"x/google.protobuf.Empty"}}
+        {"any":{"name":"n","@type":"library.v1.Book"}} => {"any":{"@type":"library.v1.Book","name":"n"}}
+        {"any":{"@type":"/google.protobuf.Any","value":{"@type":"/google.protobuf.Duration","value":"-0.500s"}}}
+        {"time":"1970-01-01T01:00:00.0001+01:00","duration":"100s"} => {"duration":"100s","time":"1970-01-01T00:00:00.000100Z"}
+        {"mask":"inPrint,sequel.byName","time":"0001-01-01T00:00:00Z"}
+        {"legacy":{"count":7,"part":{"label":"x"},"unpacked":[-1],"[library.v1.note]":"y"}}"#;
+    for (json, canonical) in rows(table) {
+        assert_eq!(read(json).and_then(|bytes| write(&bytes)).as_deref(), Ok(canonical), "{json}");
+    }
+}
+
+#[test]
+fn a_fault_names_its_field() {
+    let table = r#"
+        {"name":"a","name":"b"} => field `name`: it is given twice
+        {"inPrint":true,"in_print":true} => field `in_print`: it is given twice
+        {"byName":{"a":1,"a":1}} => field `byName["a"]`: it is given twice
+        {"isbn":"","original":{}} => field `original`: another field of its oneof is set
+        {"parts":[{},{"uint32":-1}]} => field `parts[1].uint32`: `-1` is not a whole number from 0 to 4294967295 at line 1
+        {"int64":9.223372036854775808e18} => field `int64`
+        {"int32":1.5} => field `int32`
+        {"int32":" 1"} => field `int32`
+        {"double":"1e400"} => field `double`
+        {"double":"inf"} => field `double`
+        {"single":1e39} => field `single`
+        {"inPrint":"true"} => field `inPrint`
+        {"color":true} => field `color`
+        {"name":1} => field `name`: invalid type: integer `1`, expected a string
+        {"tags":[null]} => field `tags[0]`
+        {"cover":"!"} => field `cover`: `!` is not base64
+        {"time":"2016-12-31T23:59:60Z"} => field `time`
+        {"time":"2016-12-31T23:59:59.0000000001Z"} => field `time`
+        {"duration":"0.0000000001s"} => field `duration`
+        {"mask":"in_print"} => field `mask`
+        {"any":{"@type":"x/Other"}} => field `any`: this program has no message `x/Other`
+        {"any":{"name":"n"}} => field `any`: missing field `@type`
+        [] => invalid type: sequence, expected an object
+        {} {} => trailing characters"#;
+    for (json, fault) in rows(table) {
+        assert!(read(json).is_err_and(|error| error.starts_with(fault)), "{json}: {:?}", read(json));
+    }
+}
+
+#[test]
+fn messages_nest_a_hundred_deep() {
+    let nested = |depth| format!("{}{{}}{}", r#"{"parts":["#.repeat(depth), "]}".repeat(depth));
+    assert_eq!(write(&read(&nested(100)).unwrap()).unwrap(), nested(100));
+    assert!(read(&nested(101)).unwrap_err().contains("more than 100 deep"));
+}
+
+#[test]
+fn concatenated_messages_are_merged() {
+    let parts = [
+        r#"{"name":"a","sequel":{"name":"s"},"tags":["1"],"original":{"int32":1},"byName":{"k":1}}"#,
+        r#"{"isbn":"i"}"#,
+        r#"{"name":"b","sequel":{"int32":2},"tags":["2"],"original":{},"byName":{"k":9}}"#,
+    ];
+    let merged = r#"{"name":"b","sequel":{"name":"s","int32":2},"tags":["1","2"],"original":{},"byName":{"k":9}}"#;
+    assert_eq!(write(&parts.map(|json| read(json).unwrap()).concat()).unwrap(), merged);
+}
+
+#[test]
+fn a_mask_whose_path_would_change_is_refused() {
+    for path in ["a_", "foo_3_bar", "fooBar"] {
+        let mut bytes = Vec::new();
+        prost::encoding::message::encode(32, &prost_types::FieldMask { paths: vec![path.to_owned()] }, &mut bytes);
+        assert!(write(&bytes).unwrap_err().contains("has no JSON name"), "{path}");
+    }
+}
+
+#[test]
+fn a_rule_builds_the_request_from_path_query_and_body() {
+    let table = r#"
+        GET /v1/shelves/a%20b/books/c%2Fd => Get {"name":"shelves/a b/books/c%2Fd"}
+        GET /v1/books/7?int64=8&tags=a&tags=b+c&sequel.in_print=true&x=1 => Get {"sequel":{"inPrint":true},"tags":["a","b c"],"int64":"7"}
+        GET /v1/files/a/b?color=RED&sold=3&duration=2s => Get {"name":"a/b","color":"RED","duration":"2s","sold":"3"}
+        GET /v1/books/tags => Tags {}
+        GET /v1/books/a%2Fb:watch => Watch {"name":"a/b"}
+        GET /v1/books/x => Get parameter `int64`: `x` is not a whole number
+        POST /v1/books/a:publish?uint32=1 {"name":"b","int32":2} => Publish {"name":"a","int32":2}
+        PATCH /v1/shelves/1/books/2?mask=int32 {"int32":3} => Update {"sequel":{"name":"shelves/1/books/2","int32":3},"mask":"int32"}"#;
+    for (request, expected) in rows(table) {
+        let parts: Vec<&str> = request.split(' ').chain([""]).collect();
+        let (url, mut bytes) = (parts[1].parse::<http::Uri>().unwrap(), Vec::new());
+        let rule = API.rule(parts[0], url.path()).unwrap();
+        let (Ok(text) | Err(text)) =
+            API.read_by(rule, &url, parts[2].as_bytes(), &mut bytes).and_then(|()| write(&bytes));
+        let found = format!("{} {text}", rule.method.path.rsplit('/').next().unwrap());
+        assert!(found.starts_with(expected), "{request}: {found}");
+    }
+    assert_eq!(API.rule("PUT", "/v1/shelves/1/books/2").unwrap_err(), ["GET", "PATCH"]);
+    assert!(API.rule("GET", "/v1/shelves//books/2").unwrap_err().is_empty());
+}
+
+#[test]
+fn a_wrong_rule_is_reported_and_the_others_stay() {
+    let folder = tempfile::tempdir().unwrap();
+    let rules = ["/a/{x}", "/a/*", "/b/{y}", "c"].into_iter().zip(0..);
+    let methods: String = rules
+        .map(|(path, n)| format!("rpc M{n}(R) returns (R) {{ option (google.api.http).get = '{path}'; }}"))
+        .collect();
+    let file = format!(
+        "syntax = 'proto3'; import 'google/api/annotations.proto'; message R {{ string x = 1; }} service S {{ {methods} }}"
+    );
+    std::fs::write(folder.path().join("s.proto"), file).unwrap();
+    let api = compile(folder.path(), "s.proto", "S");
+    let problems: Vec<_> = api.problems.iter().map(|problem| problem.split_once(": ").unwrap().1).collect();
+    assert_eq!(
+        problems,
+        ["/S/M0 has the same URL", "the request has no field `y` with a single value", "`c` is not a path template"]
+    );
+    assert_eq!(api.rule("GET", "/a/1").unwrap().method.path, "/S/M0");
+}
+
+proptest! {
+    #[test]
+    fn damaged_bytes_give_an_error_or_json_that_reads_back(changes: [(prop::sample::Index, u8); 2]) {
+        let json = r#"{"parts":[{"sint32":-5}],"byNumber":{"1":{}},"value":[{"a":1}],"legacy":{"part":{}},"duration":"1.5s"}"#;
+        let mut bytes = read(json).unwrap();
+        changes.into_iter().for_each(|(at, byte)| *at.get_mut(&mut bytes) = byte);
+        if let Ok(json) = write(&bytes) {
+            prop_assert!(read(&json).is_ok(), "{json}");
+        }
+    }
+
+    #[test]
+    fn a_match_has_each_variable(template in r"(/(a|\*|\*\*|\{x\}|\{y=a/\*\*\})){1,4}(:v)?", path in "(/[ab]?){1,5}(:v)?") {
+        if let Some(template) = Template::parse(&template) && let Some(values) = template.matches(&path) {
+            prop_assert_eq!(values.len(), template.variables.len());
+        }
+    }
+}

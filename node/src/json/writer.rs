@@ -1,0 +1,267 @@
+//! Turns protobuf's wire format into JSON. Fields and the keys of maps are sorted, so equal messages give equal texts.
+//!
+//! The wire format allows any order and any repetition of fields. So the writer first lists a message's records on a stack,
+//! and then writes all records of each field together.
+
+use std::ops::Range;
+
+use bytes::Buf as _;
+use prost::encoding::{DecodeContext, WireType, decode_key, decode_varint, skip_field};
+
+use super::{
+    MAX_DEPTH,
+    scalar::{self, put_json},
+    schema::{Field, Form, Kind, Message, Schema, Shape},
+    well_known,
+};
+
+/// A value on the wire: a number or bytes. The default is that of each type.
+#[derive(Clone, Copy, Default)]
+struct Record<'a> {
+    /// The index of the field in its message.
+    field: usize,
+    bits: u64,
+    bytes: &'a [u8],
+}
+
+/// Some records on the stack.
+type Records = Range<usize>;
+type Written = Result<(), String>;
+
+struct Writer<'a> {
+    schema: &'a Schema,
+    stack: Vec<Record<'a>>,
+    out: &'a mut Vec<u8>,
+    depth: usize,
+}
+
+/// Appends the JSON of a message, or `only` that of one field.
+pub(super) fn write(
+    schema: &Schema,
+    message: &Message,
+    only: Option<usize>,
+    bytes: &[u8],
+    out: &mut Vec<u8>,
+) -> Written {
+    let mut writer = Writer { schema, stack: Vec::with_capacity(32), out, depth: 0 };
+    writer.stack.push(Record { bytes, ..Record::default() });
+    let Some(field) = only else { return writer.message(message, 0..1) };
+    let records = writer.scan(message, 0..1)?;
+    writer.field(&message.fields[field], writer.of(field, &records))
+}
+
+impl<'a> Writer<'a> {
+    /// Lists the records of a message by field. A message that comes in several `parts` is merged.
+    fn scan(&mut self, message: &Message, parts: Records) -> Result<Records, String> {
+        let start = self.stack.len();
+        for part in parts {
+            self.push(message, self.stack[part].bytes).ok_or_else(|| format!("the bytes are no `{}`", message.name))?;
+        }
+        if message.has_oneofs {
+            self.drop_replaced(message, start);
+        }
+        self.stack[start..].sort_by_key(|record| record.field);
+        Ok(start..self.stack.len())
+    }
+
+    fn push(&mut self, message: &Message, mut rest: &'a [u8]) -> Option<()> {
+        while !rest.is_empty() {
+            let (number, wire_type) = decode_key(&mut rest).ok()?;
+            let record = take(number, wire_type, &mut rest)?;
+            let Ok(field) = message.fields.binary_search_by_key(&number, |field| field.number) else { continue };
+            let Field { kind, shape, .. } = &message.fields[field];
+            if wire_type == kind.wire_type() {
+                self.stack.push(Record { field, ..record });
+            } else if *shape == Shape::List && wire_type == WireType::LengthDelimited {
+                let mut packed = record.bytes;
+                while !packed.is_empty() {
+                    self.stack.push(Record { field, ..take(number, kind.wire_type(), &mut packed)? });
+                }
+            }
+        }
+        Some(())
+    }
+
+    /// Removes each record of a `oneof` that a record of another of its fields follows.
+    fn drop_replaced(&mut self, message: &Message, start: usize) {
+        let mut winners = std::collections::BTreeMap::new();
+        let mut records = self.stack.split_off(start);
+        records.reverse();
+        records.retain(|record| {
+            let Some(oneof) = message.fields[record.field].oneof else { return true };
+            let winner = winners.entry(oneof).or_insert(Some(record.field));
+            winner.take_if(|field| *field != record.field);
+            winner.is_some()
+        });
+        self.stack.extend(records.into_iter().rev());
+    }
+
+    /// Returns the records of one field.
+    fn of(&self, field: usize, records: &Records) -> Records {
+        let before = |field| records.start + self.stack[records.clone()].partition_point(|record| record.field < field);
+        before(field)..before(field + 1)
+    }
+
+    /// Returns the record that counts for a single value.
+    fn last(&self, records: Records) -> Record<'a> {
+        self.stack[records].last().copied().unwrap_or_default()
+    }
+
+    fn message(&mut self, message: &Message, parts: Records) -> Written {
+        if self.depth > MAX_DEPTH {
+            return Err(format!("messages are nested more than {MAX_DEPTH} deep"));
+        }
+        self.depth += 1;
+        let records = self.scan(message, parts)?;
+        match message.form {
+            Form::Object => {
+                self.out.push(b'{');
+                self.members(message, records.clone())?;
+            }
+            Form::Unwrapped => self.field(&message.fields[0], records.clone())?,
+            Form::Any => self.any(&records)?,
+            Form::Value => {
+                let Record { field, bits, .. } = self.last(records.clone());
+                if records.is_empty() || message.fields[field].kind == Kind::Double && !f64::from_bits(bits).is_finite()
+                {
+                    return Err("a `google.protobuf.Value` has no kind, or a number that is not finite".to_owned());
+                }
+                self.value(&message.fields[field], records.clone())?;
+            }
+            Form::Timestamp | Form::Duration => {
+                let time =
+                    (self.last(self.of(0, &records)).bits.cast_signed(), self.last(self.of(1, &records)).bits as i32);
+                let write = if message.form == Form::Duration {
+                    well_known::write_duration
+                } else {
+                    well_known::write_timestamp
+                };
+                put_json(&write(time).ok_or_else(|| format!("{time:?} is no valid `{}`", message.name))?, self.out);
+            }
+            Form::FieldMask => {
+                let paths = self.stack[records.clone()].iter().map(|record| {
+                    let path = scalar::text(record.bytes)?;
+                    well_known::write_path(path)
+                        .ok_or_else(|| format!("the path `{path:.80}` of a field mask has no JSON name"))
+                });
+                put_json(&paths.collect::<Result<Vec<_>, _>>()?.join(","), self.out);
+            }
+        }
+        self.stack.truncate(records.start);
+        self.depth -= 1;
+        Ok(())
+    }
+
+    /// Writes the fields that are set, and closes the object.
+    fn members(&mut self, message: &Message, mut records: Records) -> Written {
+        while let Some(first) = self.stack[records.clone()].first() {
+            let count = self.stack[records.clone()].iter().take_while(|record| record.field == first.field).count();
+            let (field, own) = (&message.fields[first.field], records.start..records.start + count);
+            records.start = own.end;
+            if field.shape != Shape::Implicit || !matches!(self.last(own.clone()), Record { bits: 0, bytes: [], .. }) {
+                self.out.extend_from_slice(field.key.as_bytes());
+                self.field(field, own)?;
+                self.out.push(b',');
+            }
+        }
+        self.close(b'}');
+        Ok(())
+    }
+
+    fn field(&mut self, field: &Field, records: Records) -> Written {
+        match field.shape {
+            Shape::Implicit | Shape::Optional => self.value(field, records),
+            Shape::Map(entry) => self.map(self.schema.get(entry), records),
+            Shape::List => {
+                self.out.push(b'[');
+                for record in records {
+                    self.value(field, record..record + 1)?;
+                    self.out.push(b',');
+                }
+                self.close(b']');
+                Ok(())
+            }
+        }
+    }
+
+    fn value(&mut self, field: &Field, records: Records) -> Written {
+        match &field.kind {
+            Kind::Message(id) | Kind::Group(id) => self.message(self.schema.get(*id), records),
+            kind => {
+                let Record { bits, bytes, .. } = self.last(records);
+                scalar::write(kind, bits, bytes, self.out)
+            }
+        }
+    }
+
+    fn map(&mut self, entry: &Message, records: Records) -> Written {
+        let (kind, mut entries) = (&entry.fields[0].kind, Vec::with_capacity(records.len()));
+        // The last entry of a key counts.
+        for record in records.rev() {
+            let fields = self.scan(entry, record..record + 1)?;
+            let Record { bits, bytes, .. } = self.last(self.of(0, &fields));
+            let number = if let Kind::Integer(integer) = kind { integer.value(bits) } else { (bits != 0).into() };
+            entries.push(((number, bytes), self.of(1, &fields)));
+        }
+        entries.sort_by_key(|(key, _)| *key);
+        entries.dedup_by_key(|(key, _)| *key);
+        self.out.push(b'{');
+        for ((number, bytes), value) in entries {
+            match kind {
+                Kind::String => put_json(scalar::text(bytes)?, self.out),
+                Kind::Bool => put_json(&(number != 0).to_string(), self.out),
+                _ => put_json(&number.to_string(), self.out),
+            }
+            self.out.push(b':');
+            self.value(&entry.fields[1], value)?;
+            self.out.push(b',');
+        }
+        self.close(b'}');
+        Ok(())
+    }
+
+    fn any(&mut self, records: &Records) -> Written {
+        let (url, value) = (scalar::text(self.last(self.of(0, records)).bytes)?, self.last(self.of(1, records)));
+        self.out.push(b'{');
+        if !url.is_empty() || !value.bytes.is_empty() {
+            let (message, part) = (self.schema.of_url(url)?, self.stack.len()..self.stack.len() + 1);
+            self.stack.push(value);
+            self.out.extend_from_slice(br#""@type":"#);
+            put_json(url, self.out);
+            self.out.push(b',');
+            if message.form == Form::Object {
+                return self.scan(message, part).and_then(|records| self.members(message, records));
+            }
+            self.out.extend_from_slice(br#""value":"#);
+            self.message(message, part)?;
+        }
+        self.close(b'}');
+        Ok(())
+    }
+
+    /// Puts a bracket in the place of the last comma.
+    fn close(&mut self, bracket: u8) {
+        self.out.pop_if(|last| *last == b',');
+        self.out.push(bracket);
+    }
+}
+
+/// Takes the value of a record whose key was read.
+fn take<'a>(number: u32, wire_type: WireType, rest: &mut &'a [u8]) -> Option<Record<'a>> {
+    let mut record = Record::default();
+    match wire_type {
+        WireType::Varint => record.bits = decode_varint(rest).ok()?,
+        WireType::SixtyFourBit => record.bits = rest.try_get_u64_le().ok()?,
+        WireType::ThirtyTwoBit => record.bits = rest.try_get_u32_le().ok()?.into(),
+        WireType::LengthDelimited => {
+            let length = usize::try_from(decode_varint(rest).ok()?).ok()?;
+            record.bytes = rest.split_off(..length)?;
+        }
+        WireType::StartGroup | WireType::EndGroup => {
+            let group = *rest;
+            skip_field(wire_type, number, rest, DecodeContext::default()).ok()?;
+            record.bytes = &group[..group.len() - rest.len() - prost::encoding::key_len(number)];
+        }
+    }
+    Some(record)
+}

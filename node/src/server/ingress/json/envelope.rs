@@ -1,0 +1,78 @@
+//! Reads and writes envelopes, which gRPC and Connect's streams share: a byte of flags, four bytes of length, a message.
+
+use bytes::{Buf as _, Bytes, BytesMut};
+use http::HeaderMap;
+use http_body_util::BodyExt as _;
+use tonic::{Status, body::Body};
+
+use crate::call::{CallError, link::frame::PREFIX};
+
+pub(super) const COMPRESSED: u8 = 1;
+/// The flag of the last envelope of a Connect stream.
+pub(super) const END: u8 = 2;
+
+/// Returns an envelope around what `write` appends, which has about `size` bytes.
+pub(super) fn around<E>(flags: u8, size: usize, write: impl FnOnce(&mut Vec<u8>) -> Result<(), E>) -> Result<Bytes, E> {
+    let mut out = Vec::with_capacity(PREFIX + size);
+    out.resize(PREFIX, flags);
+    write(&mut out)?;
+    let length = u32::try_from(out.len() - PREFIX).unwrap_or(u32::MAX);
+    out[1..PREFIX].copy_from_slice(&length.to_be_bytes());
+    Ok(out.into())
+}
+
+/// The envelopes of a body.
+pub(super) struct Envelopes {
+    body: Body,
+    read: Bytes,
+    /// The most bytes of a message.
+    most: usize,
+    /// The error for a body that ends within an envelope.
+    broken: fn(String) -> CallError,
+    /// The trailers, once the body has ended.
+    pub(super) trailers: HeaderMap,
+}
+
+impl Envelopes {
+    pub(super) fn new(body: Body, most: usize, broken: fn(String) -> CallError) -> Self {
+        Self { body, read: Bytes::new(), most, broken, trailers: HeaderMap::new() }
+    }
+
+    /// Returns the flags and the message of the next envelope.
+    pub(super) async fn next(&mut self) -> Result<Option<(u8, Bytes)>, Status> {
+        loop {
+            match self.read.get(1..PREFIX).map(|mut length| length.get_u32() as usize) {
+                Some(length) if length > self.most => return Err(CallError::TooLarge { most: self.most }.into()),
+                Some(length) if length <= self.read.len() - PREFIX => {
+                    let flags = self.read[0];
+                    self.read.advance(PREFIX);
+                    return Ok(Some((flags, self.read.split_to(length))));
+                }
+                _ => {}
+            }
+            match self.body.frame().await.transpose()?.map(http_body::Frame::into_data) {
+                Some(Ok(data)) => append(&mut self.read, data),
+                Some(Err(trailers)) => {
+                    self.trailers = trailers.into_trailers().unwrap_or_default();
+                    // A call that is cut off within a message says why.
+                    if self.trailers.get(Status::GRPC_STATUS).is_some_and(|code| code != "0") {
+                        return Ok(None);
+                    }
+                }
+                None if self.read.is_empty() => return Ok(None),
+                None => return Err((self.broken)("it ends within a message".to_owned()).into()),
+            }
+        }
+    }
+}
+
+/// Appends a part of a body. The first part is not copied.
+pub(super) fn append(read: &mut Bytes, data: Bytes) {
+    if read.is_empty() {
+        *read = data;
+    } else {
+        let mut both = BytesMut::from(std::mem::take(read));
+        both.extend_from_slice(&data);
+        *read = both.freeze();
+    }
+}

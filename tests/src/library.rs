@@ -1,0 +1,53 @@
+//! A service that answers with the bytes of its request. So a JSON client sees only what the ingress does to a message.
+
+use std::{
+    convert::Infallible,
+    future::{Ready, ready},
+    task::{Context, Poll},
+};
+
+use http::{HeaderMap, HeaderName, HeaderValue, Request, Response};
+use http_body_util::BodyExt as _;
+use outpost::{App, Module};
+use tonic::{body::Body, server::NamedService};
+
+use crate::Obedient;
+
+#[derive(Clone)]
+struct Library;
+
+impl NamedService for Library {
+    const NAME: &'static str = "library.v1.Library";
+}
+
+impl tower::Service<Request<Body>> for Library {
+    type Response = Response<Body>;
+    type Error = Infallible;
+    type Future = Ready<Result<Response<Body>, Infallible>>;
+
+    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn call(&mut self, request: Request<Body>) -> Self::Future {
+        let field = |(name, value)| (HeaderName::from_static(name), HeaderValue::from_static(value));
+        let trailers = HeaderMap::from_iter([("grpc-status", "0"), ("shelf", "top")].map(field));
+        let mut response = Response::new(Body::new(request.into_body().with_trailers(ready(Some(Ok(trailers))))));
+        response.headers_mut().extend([field(("content-type", "application/grpc"))]);
+        ready(Ok(response))
+    }
+}
+
+/// Returns the module `library`.
+#[must_use]
+pub fn module() -> Module {
+    Module::new("library", async || Ok::<_, Infallible>(Library))
+        .descriptors(include_bytes!(concat!(env!("OUT_DIR"), "/library.v1.descriptors.bin")))
+        .stateless()
+}
+
+/// Returns [`crate::app`] with the module `library`.
+#[must_use]
+pub fn app(kinds: Obedient) -> App {
+    crate::app(kinds).with(module())
+}
