@@ -133,7 +133,7 @@ impl Connection {
         );
         let idle = calls.holders();
         let spoke = CancellationToken::new();
-        let stream = Watched::new(stream, self.settings.preface_timeout.get(), self.moved, spoke.clone());
+        let stream = Watched::new(stream, &self.settings, self.moved, spoke.clone());
         let stream = TokioIo::new(CoalescedWrites::new(stream, Some(turn.clone())));
         let http = http(&self.settings, self.front.callers(), streams.clone());
         let inward = PollLoop::with(turn);

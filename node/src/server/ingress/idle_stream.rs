@@ -1,5 +1,5 @@
-//! Watches a client's connection: closes it if the client sends nothing at first, counts reads and writes, and keeps it
-//! open until the client has read the last answer.
+//! Watches a client's connection: closes it if the client sends nothing at first or stops reading, counts reads and writes,
+//! and keeps it open until the client has read the last answer.
 
 use std::{
     io,
@@ -18,6 +18,8 @@ use tokio::{
     time::{Instant, Sleep, sleep},
 };
 use tokio_util::sync::CancellationToken;
+
+use crate::config::IngressSettings;
 
 /// The length of HTTP/2's connection preface; no HTTP/1.1 request with a host is shorter.
 const PREFACE: usize = 24;
@@ -43,6 +45,7 @@ pin_project! {
         moved: Arc<AtomicUsize>,
         spoke: CancellationToken,
         linger: Option<Linger>,
+        stall: Stall,
     }
 }
 
@@ -52,19 +55,48 @@ struct Linger {
     words: usize,
 }
 
-impl<S> Watched<S> {
-    /// `moved` counts the reads and writes of all connections together. `spoke` is cancelled when the first 24 bytes
-    /// have arrived.
-    pub(crate) fn new(stream: S, limit: Duration, moved: Arc<AtomicUsize>, spoke: CancellationToken) -> Self {
-        Self { stream, missing: PREFACE, limit: Some(Box::pin(sleep(limit))), moved, spoke, linger: None }
+/// The time for which a client may take no data. A ping can't end such a connection: HTTP/2 first has to send its last frame.
+struct Stall {
+    limit: Duration,
+    timer: Option<Pin<Box<Sleep>>>,
+}
+
+impl Stall {
+    fn watch<T>(&mut self, poll: Poll<io::Result<T>>, cx: &mut Context<'_>) -> Poll<io::Result<T>> {
+        if poll.is_ready() {
+            return poll;
+        }
+        ready!(self.timer.get_or_insert_with(|| Box::pin(sleep(self.limit))).as_mut().poll(cx));
+        Poll::Ready(Err(io::Error::new(io::ErrorKind::TimedOut, "the client has stopped reading")))
     }
 }
 
-fn counted(wrote: Poll<io::Result<usize>>, moved: &AtomicUsize) -> Poll<io::Result<usize>> {
+impl<S> Watched<S> {
+    /// `moved` counts the reads and writes of all connections together. `spoke` is cancelled when the first 24 bytes
+    /// have arrived.
+    pub(crate) fn new(
+        stream: S,
+        settings: &IngressSettings,
+        moved: Arc<AtomicUsize>,
+        spoke: CancellationToken,
+    ) -> Self {
+        let limit = Some(Box::pin(sleep(settings.preface_timeout.get())));
+        let stall = Stall { limit: settings.keepalive_interval.get() + settings.keepalive_timeout.get(), timer: None };
+        Self { stream, missing: PREFACE, limit, moved, spoke, linger: None, stall }
+    }
+}
+
+fn counted(
+    wrote: Poll<io::Result<usize>>,
+    moved: &AtomicUsize,
+    stall: &mut Stall,
+    cx: &mut Context<'_>,
+) -> Poll<io::Result<usize>> {
     if let Poll::Ready(Ok(1..)) = wrote {
         moved.fetch_add(1, Ordering::Relaxed);
+        stall.timer = None;
     }
-    wrote
+    stall.watch(wrote, cx)
 }
 
 impl<S: AsyncRead> AsyncRead for Watched<S> {
@@ -91,17 +123,18 @@ impl<S: AsyncRead> AsyncRead for Watched<S> {
 impl<S: AsyncRead + AsyncWrite> AsyncWrite for Watched<S> {
     fn poll_write(self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
         let this = self.project();
-        counted(this.stream.poll_write(cx, buf), this.moved)
+        counted(this.stream.poll_write(cx, buf), this.moved, this.stall, cx)
     }
 
     fn poll_flush(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        self.project().stream.poll_flush(cx)
+        let this = self.project();
+        this.stall.watch(this.stream.poll_flush(cx), cx)
     }
 
     fn poll_shutdown(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         let mut this = self.project();
         if this.linger.is_none() {
-            ready!(this.stream.as_mut().poll_shutdown(cx))?;
+            ready!(this.stall.watch(this.stream.as_mut().poll_shutdown(cx), cx))?;
         }
         let linger = this.linger.get_or_insert_with(|| Linger { silence: Box::pin(sleep(LINGER)), words: LAST_WORDS });
         while linger.words > 0 {
@@ -130,6 +163,28 @@ impl<S: AsyncRead + AsyncWrite> AsyncWrite for Watched<S> {
         bufs: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
         let this = self.project();
-        counted(this.stream.poll_write_vectored(cx, bufs), this.moved)
+        counted(this.stream.poll_write_vectored(cx, bufs), this.moved, this.stall, cx)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, duplex};
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn write_fails_only_if_the_client_takes_nothing_for_a_ping_and_its_timeout() {
+        let (mut client, server) = duplex(1);
+        let mut server = Watched::new(server, &IngressSettings::default(), Arc::default(), CancellationToken::new());
+        let began = Instant::now();
+        let reads_slowly = async {
+            for _ in 0..2 {
+                sleep(Duration::from_secs(14)).await;
+                client.read_u8().await.unwrap();
+            }
+        };
+        let (written, ()) = tokio::join!(server.write_all(&[0; 9]), reads_slowly);
+        assert_eq!((written.unwrap_err().kind(), began.elapsed().as_secs()), (io::ErrorKind::TimedOut, 14 + 14 + 15));
     }
 }
