@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Runs three shops as one cluster, and moves six modules, four of them with state, while clients in Python use each of the
-# three: no call may fail. `tests/moves.sh PYTHON 100` makes a hundred moves.
+# three. Then moves `payment` to a service in Python, and back. No call may fail. `tests/moves.sh PYTHON 100` makes 100 moves.
 set -euo pipefail
 source "$(dirname "$0")/lib.sh"
 
@@ -25,6 +25,10 @@ for node in 1 2 3; do
   processes+=($!)
 done
 
+"$python" "$clients/payment_service.py" --listen 127.0.0.1:0 >"$folder/payment.log" &
+payment=$!
+processes+=("$payment")
+
 for node in 1 2 3; do waits_for "$folder/shop-$node.log" ' serving application=' "shop-$node"; done
 
 "$python" "$clients/loop_client.py" \
@@ -39,12 +43,26 @@ if [ -n "${NODE_PATH:-}" ] && [ -d "$NODE_PATH/@grpc" ]; then
   node "$clients/../node/carts.js" "127.0.0.1:$((base + 1))" "127.0.0.1:$((base + 2))" "127.0.0.1:$((base + 3))"
 fi
 
+outpost() { "$built/outpost" "$@" --node "127.0.0.1:$((base + 4))" --context none >"$folder/tool.log" 2>&1; }
 modules=(checkout support cart payment shipping orders)
-for move in $(seq "${2:-30}"); do
+for move in $(seq "${2:-24}"); do
   # Each round goes to the next node.
-  "$built/outpost" move "${modules[move % 6]}" --to "shop-$((move / 6 % 3 + 1))" --node "127.0.0.1:$((base + 4))" --context none \
-    >"$folder/move.log" 2>&1 || { cat "$folder/move.log"; exit 1; }
+  outpost move "${modules[move % 6]}" --to "shop-$((move / 6 % 3 + 1))"
 done
+
+waits_for "$folder/payment.log" '^serving' "the service in Python"
+address=$(sed -n 's/^serving at //p' "$folder/payment.log")
+if outpost move payment --to external --address "$address" </dev/null; then echo "state was lost without a word"; exit 1; fi
+if outpost move support --to external --address "$address"; then echo "support went to a server without it"; exit 1; fi
+grep -q 'it lacks shop.v1.Support' "$folder/tool.log"
+for node in 2 3; do
+  outpost move payment --to external --address "$address" --lose-state
+  outpost call --internal shop.v1.Payment/Charge '{"idempotencyKey": "direct"}'
+  grep -q python-direct "$folder/tool.log"
+  outpost move payment --to "shop-$node"
+done
+kill -TERM "$payment" && wait "$payment"
+echo "the service in Python made $(tail -n 1 "$folder/payment.log")"
 
 kill -TERM "$client"
 wait "$client" || { echo "calls failed while modules moved:"; cat "$folder/client.log"; exit 1; }

@@ -13,6 +13,7 @@ pub(crate) use drain::{Left, Rest, rest};
 pub(crate) use follow::{Outcome, follow, views};
 pub(crate) use movement::{Ending, Moved, cut, ending, phase};
 use outpost_proto::admin::v1::{Cluster, ClusterModule, Movement};
+use outpost_proto::external::TARGET;
 
 use crate::{status::printable, text::count};
 
@@ -41,6 +42,10 @@ pub(crate) enum Goal {
     Gathered {
         module: String,
         to: String,
+    },
+    /// The calls of the module have left the program, or returned to it.
+    Switched {
+        module: String,
     },
     /// Every module serves, and no module is moving.
     Settled {
@@ -105,6 +110,11 @@ impl Wait {
         match &self.goal {
             Goal::Moved { module, to, id } => movement::on_cluster(cluster, module, to, *id),
             Goal::Gathered { module, to } => movement::gathered(cluster, module, to),
+            Goal::Switched { module } => cluster
+                .module(module)
+                .filter(|it| !it.moving_to.is_empty())
+                .map(standing)
+                .map_or(Progress::Done, Progress::Going),
             Goal::Settled { targets, firm } => settled(cluster, targets, *firm),
             Goal::Forgotten { node } => match cluster.nodes.iter().any(|it| it.name == *node) {
                 true => Progress::Going(format!("{node} is still known")),
@@ -176,7 +186,7 @@ fn miss(cluster: &Cluster, target: &Target) -> Option<String> {
         Hosts::Nodes(nodes) => {
             let mut names: Vec<&String> = module.hosts.iter().map(|host| &host.node).collect();
             names.sort();
-            let there = names.into_iter().eq(nodes);
+            let there = names.into_iter().eq(nodes) || *nodes == [&*module.address];
             (!there).then(|| format!("{} is on {}, not on {}", module.name, host_names(module), nodes.join(", ")))
         }
         Hosts::Shards => module.problems.first().cloned(),
@@ -204,8 +214,16 @@ fn voters(cluster: &Cluster, count: u32) -> Progress {
     }
 }
 
+/// Returns whether the calls of a module are about to leave the program, or to return.
+pub(crate) fn is_switching(module: &ClusterModule) -> bool {
+    module.moving_to == TARGET && module.movement.is_none() || module.kind == TARGET && !module.moving_to.is_empty()
+}
+
 /// Lists the hosts of a module: `node-1, node-2`.
 pub(crate) fn host_names(module: &ClusterModule) -> String {
+    if !module.address.is_empty() {
+        return module.address.clone();
+    }
     let names: Vec<&str> = module.hosts.iter().map(|host| host.node.as_str()).collect();
     if names.is_empty() { "no node".to_owned() } else { names.join(", ") }
 }

@@ -21,9 +21,11 @@ mod compression;
 pub(crate) mod context;
 pub(crate) mod counters;
 pub(crate) mod descriptors;
+mod direct_answer;
 pub(crate) mod dispatch;
 pub(crate) mod ending;
 pub(crate) mod error;
+mod external;
 pub(crate) mod fast_path;
 pub(crate) mod figures;
 pub(crate) mod gate;
@@ -32,6 +34,7 @@ pub(crate) mod incoming;
 mod interceptor;
 pub(crate) mod link;
 mod observation;
+mod pool;
 mod queue;
 pub(crate) mod retry;
 pub(crate) mod route;
@@ -63,10 +66,18 @@ pub(crate) use context::{
 pub use context::{caller::Caller, deadline::remaining};
 use counters::{Account, Went};
 pub(crate) use counters::{BOUNDS_US, Codes, Counts, Durations, Endings, Origin};
-pub(crate) use dispatch::balance::Hosts;
-use dispatch::{Answer, Call, attempt::Outgoing, balance::Choice, remote_answer::Told, response::CallBody};
+pub use direct_answer::{BoxStream, CallFuture};
+use dispatch::{
+    Answer, Call,
+    attempt::Outgoing,
+    balance::Choice,
+    remote_answer::{Responder, Told},
+    response::CallBody,
+};
+pub(crate) use dispatch::{balance::Hosts, external::External, pooled::Pooled};
 pub(crate) use ending::{CutOff, InFlight, Signal};
 pub(crate) use error::CallError;
+pub(crate) use external::{Contract, Externals, Health, Upstream};
 pub(crate) use fast_path::Inside;
 use fast_path::PassedOn;
 pub use fast_path::{CarriedFuture, Carries, carry, carry_nothing};
@@ -84,12 +95,13 @@ pub(crate) use link::{
 };
 use link::{Carried, Counted, Unanswered, frame::Written, send_queue::Place};
 use observation::{Observation, Observed};
+pub(crate) use pool::Pool;
 pub(crate) use queue::Patience;
 use queue::{Queue, Queued};
 pub(crate) use retry::dedupe::{Bounds, Dedupe, NotBegun, Reply};
 use retry::{Budget, delivery::Deliveries, replay::Replay};
 use route::Method;
-pub use route::{BoxStream, CallFuture, Route, box_stream};
+pub use route::{Route, box_stream};
 use shard::{Address, hot_keys::HotKeys};
 pub(crate) use shard::{
     Census, Shard, Usage,

@@ -7,6 +7,7 @@
 //! ```
 
 mod check;
+mod external_and_pool;
 mod layers;
 mod secret;
 pub(crate) mod seed;
@@ -18,6 +19,7 @@ use outpost_proto::id::NodeId;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use toml::{Table, Value};
 
+pub use external_and_pool::{ExternalSettings, PoolSettings};
 use layers::{Layers, flatten, join};
 pub use layers::{Origin, Sources};
 pub use secret::Secret;
@@ -49,6 +51,10 @@ pub struct Settings {
     pub metrics: MetricsSettings,
     /// `[checkpoints]`
     pub checkpoints: CheckpointSettings,
+    /// `[external.MODULE]`
+    pub external: BTreeMap<String, ExternalSettings>,
+    /// `[pools.MODULE]`
+    pub pools: BTreeMap<String, PoolSettings>,
     /// `[log]`
     pub log: LogSettings,
 }
@@ -681,6 +687,12 @@ impl Loaded {
             }
         };
         if let Some(settings) = &settings {
+            errors.extend(
+                settings
+                    .faults_by_module(&names)
+                    .into_iter()
+                    .map(|(key, problem)| layers.value_error(&key, None, problem)),
+            );
             errors.extend(settings.faults().into_iter().map(|(key, problem)| {
                 let value = flatten(&effective).into_iter().find(|(known, _)| known == key).map(|(_, value)| value);
                 layers.value_error(key, value.as_ref(), problem)

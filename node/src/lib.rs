@@ -70,6 +70,8 @@ pub use module::{
     Restart, ServiceSet, Services, Snapshot, SnapshotError, SnapshotReader, SnapshotWriter, StartError, State, Store,
     Stored, fence, services,
 };
+#[doc(hidden)]
+pub use node::testing;
 pub use node::{App, Failure, NoService, Node, Stopped};
 pub use outpost_proto::{
     id::{BadModuleName, BadNodeId, ModuleName, NodeId},

@@ -7,8 +7,9 @@
 pub(crate) mod clock;
 pub(crate) mod connection_task;
 pub(crate) mod disk;
+pub(crate) mod hardware;
 mod lag;
-pub(crate) mod lease;
+pub(crate) mod lease_end;
 pub(crate) mod net;
 mod opaque;
 pub(crate) mod probes;
@@ -16,6 +17,7 @@ mod relocation;
 #[cfg(feature = "simulation")]
 #[doc(hidden)]
 pub(crate) mod simulated;
+mod switch;
 mod threads;
 pub(crate) mod watchdog;
 pub(crate) mod write_coalescing;
@@ -23,9 +25,11 @@ pub(crate) mod write_coalescing;
 pub(crate) use clock::Coarse;
 pub(crate) use connection_task::{ConnectionTask, PollLoop, StreamExecutor, YieldOnce};
 pub(crate) use lag::{Lag, requeue};
-pub(crate) use lease::LeaseEnd;
+pub(crate) use lease_end::LeaseEnd;
 pub(crate) use net::{TcpListener, TcpSocket, TcpStream, UdpTransport};
 pub(crate) use opaque::Opaque;
 pub(crate) use relocation::{MovableStream, Relocation, Runtimes};
+pub use switch::Switch;
+pub(crate) use switch::Switched;
 pub(crate) use threads::Threads;
 pub(crate) use write_coalescing::CoalescedWrites;

@@ -31,7 +31,7 @@ use crate::{
         table::Table,
     },
     config::{CallerSettings, UnmarkedModules},
-    machine::{clock::Coarse, lease::LeaseEnd},
+    machine::{clock::Coarse, lease_end::LeaseEnd},
     security::{
         TrustError,
         callers::{CallPolicy, CallingModule},

@@ -9,10 +9,10 @@
 //! module.
 
 mod core;
+mod discovery;
 pub(crate) mod gossip;
 pub(crate) mod identity;
 pub(crate) mod own_address;
-mod seeds;
 #[cfg(not(feature = "simulation"))]
 mod transport;
 
@@ -22,9 +22,11 @@ use outpost_proto::id::{Epoch, ModuleName, NodeId, RaftId, Timestamp};
 use serde::{Deserialize, Serialize};
 
 use crate::security::Shown;
+pub(crate) use discovery::Seeds;
+#[cfg(feature = "kubernetes-client")]
+pub(crate) use discovery::kubernetes::connect as kubernetes_client;
 pub(crate) use gossip::{Membership, Options};
 pub(crate) use identity::Identity;
-pub(crate) use seeds::Seeds;
 
 /// The members as one node sees them: the newest process of each name.
 pub(crate) type Members = BTreeMap<NodeId, Member>;
@@ -64,6 +66,9 @@ pub(crate) struct Member {
     pub(crate) keys: Option<BTreeMap<ModuleName, String>>,
     /// The calls a second and the KiB of the node's shards. The figures of a shard that has left fade out.
     pub(crate) shard_loads: BTreeMap<ModuleName, (u32, u32)>,
+    /// The external modules, as the node reaches them; `None` if the version knows neither them nor pools.
+    pub(crate) externals: Option<BTreeMap<ModuleName, Reach>>,
+    pub(crate) pools: BTreeMap<ModuleName, PoolLoad>,
     pub(crate) load: Load,
     pub(crate) trust: Shown,
 }
@@ -91,6 +96,8 @@ impl Member {
             budgets: false,
             keys: None,
             shard_loads: BTreeMap::new(),
+            externals: None,
+            pools: BTreeMap::new(),
             load: Load::default(),
             trust: Shown::default(),
         }
@@ -185,6 +192,33 @@ impl Instance {
             Self::Failed => "failed",
         }
     }
+}
+
+/// The health of an external module's address, as one node sees it.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Reach {
+    pub(crate) address: String,
+    /// The number of servers that get calls.
+    pub(crate) up: usize,
+    pub(crate) known: usize,
+    /// Whether the module can move to the address without a failed call.
+    pub(crate) is_ready: bool,
+    pub(crate) problem: Option<String>,
+}
+
+/// The part that a node has in a pool.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct PoolLoad {
+    /// The mean number of the node's own calls that run or wait, in hundredths.
+    pub(crate) demand: u32,
+    /// The hosts that the demand of all nodes has needed lately.
+    pub(crate) wanted: u16,
+    /// Whether a call runs on the node.
+    pub(crate) busy: bool,
+    /// The reason why the hook has failed.
+    pub(crate) problem: Option<String>,
 }
 
 /// The load of a node.

@@ -13,6 +13,7 @@ pub(crate) mod error;
 
 mod context;
 mod direct_access;
+mod doubles;
 pub(crate) mod entities;
 pub(crate) mod factory;
 pub mod fence;
@@ -27,6 +28,7 @@ use std::{sync::Arc, time::Duration};
 use outpost_proto::routing::Routing;
 
 use crate::{
+    call::Handle,
     placement::{Budget, Count, Kind, RestartLimit, StateClass},
     security::Exposed,
 };
@@ -78,6 +80,8 @@ pub struct Module {
     pub(crate) exposed: Exposed,
     pub(crate) budget: Budget,
     pub(crate) sharding: Option<sharding::Registration>,
+    /// Whether the program has no code for the module.
+    pub(crate) is_external: bool,
     pub(crate) factory: Arc<dyn ErasedFactory>,
 }
 
@@ -113,8 +117,20 @@ impl Module {
             exposed: Exposed::Unmarked,
             budget: Budget::default(),
             sharding: None,
+            is_external: false,
             factory: factory::erase(factory, needs.config),
         }
+    }
+
+    /// Creates a module that the program has no code for: a gRPC service in any language, with the handle `H`.
+    ///
+    /// The setting `external.MODULE.address` or the placement gives its address. Other modules take the handle as a parameter,
+    /// as for any module. A module with code needs no declaration: `outpost move NAME --to external` takes it out.
+    #[must_use]
+    pub fn external<H: Handle>(name: &str) -> Self {
+        // Each node hosts an instance without services. So earlier versions can read the registration.
+        let empty = Self::new(name, async || Ok::<_, crate::BoxError>(factory::Nothing)).on_every_node();
+        Self { services: vec![H::SERVICE], is_external: true, ..empty }
     }
 
     /// Declares that this module calls another module, by that module's name. A handle parameter declares this by itself.

@@ -4,7 +4,9 @@ pub(crate) mod app;
 pub(crate) mod cluster;
 mod load;
 mod monitor;
+mod pools;
 mod stuck;
+pub mod testing;
 
 use std::{
     collections::BTreeMap,
@@ -43,9 +45,10 @@ pub(crate) use crate::{
     },
 };
 use crate::{
-    call::{Export, Exporting, Variables},
+    call::{Contract, Export, Exporting, Externals, Variables},
     machine::{Lag, Runtimes, Threads},
     placement::{Kind, Notice},
+    security::ExternalTrust,
     server::ModuleEntry,
     supervision::Supervisor,
 };
@@ -130,7 +133,7 @@ impl Node {
         let Settings { ingress, admin, cluster, .. } = &loaded.settings;
         let tls = ingress.tls.as_ref().map(Acceptor::for_clients).transpose()?;
         let name = if cluster.name.is_empty() { &app.name } else { &cluster.name }.clone();
-        let trust = NodeTls::load(&loaded.settings, &name)?;
+        let trust = NodeTls { switch: app.switch.clone(), ..NodeTls::load(&loaded.settings, &name)? };
         let seal = GossipKeys::load(&loaded.settings.trust)?;
         let admission = OperatorAdmission::load(admin, &trust)?;
         let certificates = ingress.tls.as_ref().is_some_and(|tls| tls.client_authorities.is_some());
@@ -167,7 +170,10 @@ impl Node {
         // The node follows these files from the start, since a fault in one of them may keep it from joining.
         let followed = trust.follows().into_iter().chain(tls.as_ref().and_then(Acceptor::follows));
         let followed = followed.chain(seal.as_ref().map(GossipKeys::follows)).chain(admission.follows());
+        let contracts = contracts(&app, &facts, &reflection, &settings)?;
+        let followed = followed.chain(contracts.values().filter_map(|contract| contract.trust.follows()));
         let followed: Vec<_> = followed.chain(callers.follows()).collect();
+        let externals = Externals::new(contracts, workers.clone(), Arc::clone(&wake));
         let mut tasks = JoinSet::new();
         tasks.spawn(security::follow(followed.clone()).boxed());
         // Probes are answered from the start, too: a node that waits for its cluster is alive.
@@ -226,6 +232,7 @@ impl Node {
             lease_end: cluster.lease_end(),
             offers: cluster.offers(),
             checkpoints,
+            externals: Arc::clone(&externals),
             table: Arc::clone(&table),
             waits,
             wake,
@@ -266,6 +273,10 @@ impl Node {
         };
         tasks.spawn(monitor.run().boxed());
         tasks.spawn(monitor::announce(cluster.view(), noticed).boxed());
+        tasks.spawn(
+            pools::scale(Arc::clone(&facts), cluster.view(), cluster.membership().clone(), settings.pools.clone())
+                .boxed(),
+        );
         if app.modules.iter().any(|module| module.sharding.is_some()) {
             tasks.spawn(load::report(Arc::clone(&facts), cluster.membership().clone()).boxed());
         }
@@ -300,7 +311,7 @@ impl Node {
         let ingress_calls = front.calls();
         let admin = match admin_listen {
             Some(bound) => {
-                let operators = admin_api::server(Arc::clone(&facts), cluster.view());
+                let operators = admin_api::server(Arc::clone(&facts), cluster.view(), externals);
                 let acceptor = Acceptor::for_operators(&trust, &admission);
                 let reflection =
                     reflection.for_operators().map_err(|error| StartError::Descriptors(error.to_string()))?;
@@ -634,8 +645,14 @@ fn declared(app: &App, facts: &Facts, reflection: &Reflection, max_message: usiz
     for (entry, module) in facts.modules.iter().zip(&app.modules) {
         let name = entry.supervisor.module();
         let services: Vec<String> = module.services.iter().map(ToString::to_string).collect();
-        let mut declared =
-            Declared { kind: module.kind, state: module.class(), services, interface: None, sharding: None };
+        let mut declared = Declared {
+            kind: module.kind,
+            state: module.class(),
+            services,
+            interface: None,
+            sharding: None,
+            external: module.is_external,
+        };
         let descriptors = reflection.descriptors_of(&declared.services);
         if let Some(registration) = &module.sharding {
             let resolved = match module.kind {
@@ -670,6 +687,31 @@ fn declared(app: &App, facts: &Facts, reflection: &Reflection, max_message: usiz
         all.insert(name.clone(), declared);
     }
     Ok((all, interfaces))
+}
+
+/// Returns what the node needs to call each module outside the program.
+fn contracts(
+    app: &App,
+    facts: &Facts,
+    reflection: &Reflection,
+    settings: &Settings,
+) -> Result<BTreeMap<ModuleName, Contract>, StartError> {
+    let contracts = facts.modules.iter().zip(&app.modules).map(|(entry, module)| {
+        let own = settings.external.get(&module.name);
+        let compared = reflection
+            .descriptors_of(&entry.services)
+            .into_iter()
+            .filter(|_| !own.is_some_and(|own| own.skip_reflection));
+        let contract = Contract {
+            services: entry.services.clone(),
+            descriptors: compared.map(|(service, set)| (service.to_owned(), set)).collect(),
+            trust: own.map(ExternalTrust::load).transpose()?.unwrap_or_default(),
+            address: own.and_then(|own| own.address.clone()),
+            is_always_external: module.is_external,
+        };
+        Ok((entry.supervisor.module().clone(), contract))
+    });
+    contracts.collect()
 }
 
 fn reflection(app: &App, table: &Table, callers: CallPolicy) -> Reflection {

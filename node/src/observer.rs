@@ -9,7 +9,7 @@ use tokio::sync::watch;
 use crate::{
     call::{context::call_path::CallPath, counters::Origin, table::Table},
     consensus::log::Log,
-    machine::lease::LeaseEnd,
+    machine::lease_end::LeaseEnd,
     node::cluster::Cluster,
     placement::{assignment::Hosting, state::State},
 };

@@ -21,6 +21,7 @@ mod certificates;
 mod client;
 mod error;
 mod expiring_stream;
+mod external_trust;
 mod files;
 #[cfg_attr(feature = "simulation", expect(dead_code, reason = "a simulated machine hands on messages as they are"))]
 pub(crate) mod gossip_crypto;
@@ -41,6 +42,7 @@ pub(crate) use cert_expiry::{Passes, Until};
 pub(crate) use certificates::Shown;
 pub use client::{Client, Token};
 pub use error::TrustError;
+pub(crate) use external_trust::ExternalTrust;
 pub(crate) use files::{Follows, follow};
 pub(crate) use gossip_crypto::Datagrams;
 pub(crate) use gossip_keys::GossipKeys;

@@ -12,6 +12,7 @@ pub(crate) mod ingress;
 pub(crate) mod metrics;
 pub(crate) mod reflection;
 pub(crate) mod reports;
+pub(crate) mod seats;
 pub(crate) mod view;
 
 pub(crate) use grpc_health::GrpcHealth;

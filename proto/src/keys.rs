@@ -35,6 +35,10 @@ pub mod gossip {
     pub const KEYS: &str = "keys";
     /// The measured load of the node's shards: a JSON object, from shard to calls a second and KiB.
     pub const SHARD_LOADS: &str = "shard-loads";
+    /// The health of each external module: a JSON object. A version without external modules and pools sends none.
+    pub const EXTERNALS: &str = "externals";
+    /// The node's demand for each pool: a JSON object.
+    pub const POOLS: &str = "pools";
     /// The node's load: a JSON object.
     pub const LOAD: &str = "load";
     /// The expiry of the node's certificate, the ids of its gossip keys, and problems with either: a JSON object.
@@ -96,3 +100,35 @@ pub const KNOWN_FIELDS: [&str; 18] = [
     metadata::CALL_ID,
     "date",
 ];
+
+/// The labels that have a meaning to nodes.
+pub mod labels {
+    /// The only module that the node hosts. An operator sets it, for the machines of a pool.
+    pub const DEDICATED: &str = "outpost-only";
+    /// The architecture: `x86_64`, `aarch64`.
+    pub const ARCH: &str = "arch";
+    /// The operating system: `linux`.
+    pub const OS: &str = "os";
+    /// The number of cores that the process may use.
+    pub const CPUS: &str = "cpus";
+    /// The prefix of a feature of the CPU: `cpu-avx2 = "true"`.
+    pub const CPU_FEATURE: &str = "cpu-";
+    /// The memory that the process may use, in whole GiB.
+    pub const MEMORY: &str = "memory-gib";
+    /// Whether the process has a GPU.
+    pub const GPU: &str = "gpu";
+    /// The number of GPUs.
+    pub const GPUS: &str = "gpus";
+    /// The maker of the GPUs: `nvidia`, `amd`, `intel`.
+    pub const GPU_VENDOR: &str = "gpu-vendor";
+    /// The number of accelerators that are no GPUs.
+    pub const ACCELERATORS: &str = "accelerators";
+
+    /// Returns whether nearly each node has a label by itself, so that a short list leaves the label out.
+    #[must_use]
+    pub fn is_usual(label: &str, value: &str) -> bool {
+        [ARCH, OS, CPUS, MEMORY].contains(&label)
+            || label.starts_with(CPU_FEATURE)
+            || matches!((label, value), (GPU, "false") | (GPUS | ACCELERATORS, "0"))
+    }
+}

@@ -14,6 +14,7 @@ pub mod codes;
 pub mod compat;
 pub mod describe;
 pub mod descriptors;
+pub mod external;
 pub mod graph;
 pub mod id;
 pub mod keys;

@@ -3,6 +3,7 @@
 use std::{path::Path, sync::Arc};
 
 use outpost::{App, BoxError, Context, Module, Node, Sources};
+use outpost_testkit::until;
 use outpost_tests::{
     Obedient, app,
     authority::{Authority, Kind, replace},
@@ -19,7 +20,6 @@ use outpost_tests::{
         relay_client::RelayClient,
         relay_server::{Relay, RelayServer},
     },
-    wait::until,
 };
 use tonic::{
     Code, Request, Response, Status,
@@ -92,7 +92,7 @@ impl Files {
 
     /// Two nodes, with `kinds` on one and `relay` on the other.
     async fn apart(&self) -> TestCluster {
-        let cluster = self.cluster(2).start(|_| app(Obedient::default())).await;
+        let cluster = self.cluster(2).start(|| app(Obedient::default())).await;
         cluster.move_module("relay", &cluster.node_without("kinds").await).await;
         cluster
     }
@@ -144,7 +144,7 @@ async fn client_identity_follows_its_call_across_nodes() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn forged_identity_metadata_of_a_client_is_ignored() {
     let files = Files::new("");
-    let cluster = files.cluster(2).start(|_| app(Obedient::default())).await;
+    let cluster = files.cluster(2).start(|| app(Obedient::default())).await;
     let forged = |metadata: &mut MetadataMap| {
         let value = tonic::metadata::MetadataValue::from_bytes(b"\n\x05admin");
         metadata.insert_bin("outpost-client-bin", value);
@@ -240,7 +240,7 @@ async fn a_policy_says_which_modules_may_call_a_method() {
         modules = []
     "#;
     let files = Files::new(policy);
-    let cluster = files.cluster(2).start(|_| app(Obedient::default())).await;
+    let cluster = files.cluster(2).start(|| app(Obedient::default())).await;
     for apart in [false, true] {
         if apart {
             cluster.move_module("relay", &cluster.node_without("relay").await).await;
@@ -280,7 +280,7 @@ fn by_channel(declares: bool) -> App {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn module_may_call_only_its_declared_dependencies() {
     for (declares, mode, served) in [(true, "enforce", true), (false, "enforce", false), (false, "audit", true)] {
-        let cluster = nodes(2).with("callers.mode", mode).start(move |_| by_channel(declares)).await;
+        let cluster = nodes(2).with("callers.mode", mode).start(move || by_channel(declares)).await;
         for apart in [false, true] {
             if apart {
                 cluster.move_module("relay", &cluster.node_without("relay").await).await;
@@ -351,7 +351,7 @@ async fn deduplicated_answer_goes_only_to_the_same_client() {
     let files = Files::new("");
     let ledger = Arc::new(Ledger::default());
     let written = Arc::clone(&ledger);
-    let cluster = files.cluster(2).start(move |node| deliveries::app(node, &written)).await;
+    let cluster = files.cluster(2).start_each(move |node| deliveries::app(node, &written)).await;
     let ask = async |subject: &str, scopes: &str, node: &str| {
         let token = files.issuer.token(subject, scopes, 600);
         let mut request = Request::new(Work { text: "pay".to_owned(), ..Work::default() });
@@ -359,7 +359,7 @@ async fn deduplicated_answer_goes_only_to_the_same_client() {
         let answer = DeliveriesClient::new(bearing(cluster.client(node), &token)).dedupe(request).await;
         answer.unwrap().into_inner().run
     };
-    let home = cluster.home("deliveries").await;
+    let home = cluster.host_of("deliveries").await;
     let other = cluster.node_without("deliveries").await;
     for node in [&home, &other] {
         assert_eq!(ask("alice", "", node).await, 1);

@@ -7,15 +7,12 @@ use std::{
 };
 
 use outpost::{App, BoxError, Node, Sources, StartError};
-use outpost_tests::{
-    v1::{
-        Answer, Ask, KindsHandle, RelayHandle,
-        kinds_client::KindsClient,
-        kinds_server::{Kinds, KindsServer},
-        relay_client::RelayClient,
-        relay_server::{Relay, RelayServer},
-    },
-    wait,
+use outpost_tests::v1::{
+    Answer, Ask, KindsHandle, RelayHandle,
+    kinds_client::KindsClient,
+    kinds_server::{Kinds, KindsServer},
+    relay_client::RelayClient,
+    relay_server::{Relay, RelayServer},
 };
 use tokio::sync::{mpsc, oneshot};
 use tokio_stream::{Stream, StreamExt as _, wrappers::ReceiverStream};
@@ -224,12 +221,13 @@ async fn dropped_node_drops_its_services() {
     handle.unary(Ask::default()).await.unwrap();
     assert_eq!(Arc::strong_count(&resource), 3, "the test's, the factory's and the service's");
     drop(node);
-    wait::until("the end of the service, though it had a handle on itself", async || {
-        match Arc::strong_count(&resource) {
+    outpost_testkit::until(
+        "the end of the service, though it had a handle on itself",
+        async || match Arc::strong_count(&resource) {
             1 => Ok(()),
             count => Err(format!("{count} hold it")),
-        }
-    })
+        },
+    )
     .await;
     assert_eq!(handle.unary(Ask::default()).await.unwrap_err().code(), Code::Unavailable);
 }

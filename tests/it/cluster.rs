@@ -21,6 +21,7 @@ use outpost_proto::{
     },
     keys::metadata as keys,
 };
+use outpost_testkit::{until, within};
 use outpost_tests::{
     Obedient, app,
     cluster::{TestCluster, connection, module, nodes, serves, settled},
@@ -37,7 +38,6 @@ use outpost_tests::{
         relay_client::RelayClient,
         relay_server::{Relay, RelayServer},
     },
-    wait::{until, within},
     witness::{self, Book, SERVED_BY},
 };
 use tokio::{sync::mpsc, task::JoinSet, time::Instant};
@@ -48,7 +48,7 @@ use tonic::{Code, IntoRequest as _, Request, Response, Status};
 async fn witnessed(setup: outpost_tests::cluster::Setup) -> (TestCluster, Arc<Book>) {
     let book = Arc::new(Book::default());
     let written = Arc::clone(&book);
-    (setup.start(move |node| witness::app(node, &written)).await, book)
+    (setup.start_each(move |node| witness::app(node, &written)).await, book)
 }
 
 fn ask(text: &str) -> Ask {
@@ -83,7 +83,7 @@ async fn a_module_answers_at_every_node_wherever_it_is() {
     let (cluster, book) = witnessed(nodes(3)).await;
     cluster.move_module("kinds", "n2").await;
     cluster.move_module("relay", "n3").await;
-    cluster.home("kinds").await;
+    cluster.host_of("kinds").await;
     for node in cluster.names() {
         assert_eq!(answered_by(&cluster, &node).await.unwrap(), "n2");
         RelayClient::new(cluster.client(&node)).unary(ask(&node)).await.unwrap();
@@ -101,7 +101,7 @@ async fn no_call_fails_or_runs_twice_during_a_hundred_moves() {
     let (cluster, book) = witnessed(nodes(3)).await;
     let names = cluster.names();
     let load = Load::start(&cluster, &names);
-    let mut owners = vec![cluster.home("kinds").await];
+    let mut owners = vec![cluster.host_of("kinds").await];
     for round in 1..=100 {
         let target = &names[round % names.len()];
         let before = book.admitted_by(target);
@@ -111,7 +111,7 @@ async fn no_call_fails_or_runs_twice_during_a_hundred_moves() {
             cluster.move_module("relay", &names[round / 10 % names.len()]).await;
         }
         // Each owner lets a call in, so that the book tells all of them.
-        outpost_tests::wait::until("a call at the new owner", async || match book.admitted_by(target) {
+        outpost_testkit::until("a call at the new owner", async || match book.admitted_by(target) {
             after if after > before => Ok(()),
             after => Err(format!("{target} has let {after} calls in")),
         })
@@ -124,7 +124,7 @@ async fn no_call_fails_or_runs_twice_during_a_hundred_moves() {
 #[tokio::test]
 async fn open_stream_finishes_at_old_node_after_a_move() {
     let (cluster, _) = witnessed(nodes(2)).await;
-    let home = cluster.home("kinds").await;
+    let home = cluster.host_of("kinds").await;
     let (asks, open) = mpsc::channel(1);
     let asked = ReceiverStream::new(open);
     let mut client = KindsClient::new(cluster.client("n2"));
@@ -143,7 +143,7 @@ async fn open_stream_finishes_at_old_node_after_a_move() {
 async fn call_by_stale_route_is_forwarded_within_hop_limit() {
     let (cluster, _) = witnessed(nodes(3)).await;
     cluster.move_module("kinds", "n2").await;
-    cluster.home("kinds").await;
+    cluster.host_of("kinds").await;
     let mut node = KindsClient::new(connection(cluster.node("n3").cluster_address()));
     let mut by_route = async |hops: &str, epoch: &str| {
         let mut request = ask("").into_request();
@@ -165,7 +165,7 @@ async fn call_to_lost_module_waits_then_fails_as_not_executed() {
     let setup = nodes(2).with("cluster.call_wait", "1s").with("cluster.max_waiting_calls", "4");
     let (mut cluster, book) = witnessed(setup).await;
     cluster.move_module("kinds", "n2").await;
-    cluster.home("kinds").await;
+    cluster.host_of("kinds").await;
     cluster.kill("n2");
     let mut calls = JoinSet::new();
     for _ in 0..20 {
@@ -194,7 +194,7 @@ async fn call_to_lost_module_waits_then_fails_as_not_executed() {
 async fn waiting_calls_are_limited_in_bytes_and_block_no_others() {
     const EACH: usize = 60 << 10;
     let setup = nodes(2).with("cluster.call_wait", "2s").with("cluster.max_waiting_bytes", "1500KiB");
-    let mut cluster = setup.start(|_| outpost_tests::fleet()).await;
+    let mut cluster = setup.start(outpost_tests::fleet).await;
     cluster.move_module("kinds", "n2").await;
     cluster.kill("n2");
     let channel = cluster.client("n1");
@@ -219,7 +219,7 @@ async fn waiting_calls_are_limited_in_bytes_and_block_no_others() {
 async fn waiting_call_is_answered_when_its_module_returns() {
     let (mut cluster, book) = witnessed(nodes(2).with("cluster.call_wait", "20s")).await;
     cluster.move_module("kinds", "n2").await;
-    cluster.home("kinds").await;
+    cluster.host_of("kinds").await;
     cluster.kill("n2");
     let handle: KindsHandle = cluster.handle("n1");
     let (answer, ()) = tokio::join!(handle.unary(ask("patient")), cluster.restart("n2"));
@@ -243,8 +243,8 @@ async fn take_over_skips_node_whose_factory_fails_and_says_why() {
         };
         App::new("frail", "1.0.0").with(Module::new("frail", factory).stateless())
     };
-    let mut cluster = nodes(3).voters(3).with("cluster.lease", "2s").start(app).await;
-    let home = cluster.home("frail").await;
+    let mut cluster = nodes(3).voters(3).with("cluster.lease", "2s").start_each(app).await;
+    let home = cluster.host_of("frail").await;
     arm.store(true, Ordering::SeqCst);
     cluster.kill(&home);
     let taken_over = |view: &admin::Cluster| match settled(view, "frail")? {
@@ -281,7 +281,7 @@ impl Relay for Teller {
 async fn small_remote_call_by_handle_bypasses_http() {
     let teller = || async { Ok::<_, BoxError>(RelayServer::new(Teller)) };
     let cluster =
-        nodes(2).start(move |_| App::new("teller", "1.0.0").with(Module::new("relay", teller).stateless())).await;
+        nodes(2).start(move || App::new("teller", "1.0.0").with(Module::new("relay", teller).stateless())).await;
     cluster.move_module("relay", "n2").await;
     let handle = cluster.handle::<RelayHandle>("n1");
     // While the nodes connect, calls take the long way.
@@ -319,8 +319,8 @@ fn strict(_: &str) -> App {
 
 #[tokio::test]
 async fn client_cannot_forge_metadata_of_nodes() {
-    let cluster = nodes(2).start(strict).await;
-    cluster.home("kinds").await;
+    let cluster = nodes(2).start_each(strict).await;
+    cluster.host_of("kinds").await;
     for node in cluster.names() {
         let mut request = ask("").into_request();
         for (key, value) in [
@@ -342,8 +342,8 @@ async fn client_cannot_forge_metadata_of_nodes() {
 /// of the outer one.
 #[tokio::test]
 async fn outcome_of_inner_call_is_not_reported_for_outer_call() {
-    let cluster = nodes(2).start(|_| outpost_tests::app(Obedient::default())).await;
-    cluster.home("relay").await;
+    let cluster = nodes(2).start(|| outpost_tests::app(Obedient::default())).await;
+    cluster.host_of("relay").await;
     for node in cluster.names() {
         let kinds = KindsClient::new(cluster.client(&node)).unary(asked_to(Deed::Panic)).await.unwrap_err();
         assert_eq!(outcome(&kinds), Some("unknown"), "{kinds:?}");
@@ -357,20 +357,20 @@ async fn outcome_of_inner_call_is_not_reported_for_outer_call() {
 async fn stateful_module_moves_only_with_lose_state() {
     let book = Arc::new(Book::default());
     let cluster = nodes(2)
-        .start(move |node| {
+        .start_each(move |node| {
             let kinds = witness::kinds(node, &book, &Obedient::default()).stateful();
             App::new("kinds", "1.0.0").with(kinds).with(Module::new("relay", relay).stateless())
         })
         .await;
-    assert_eq!(cluster.home("kinds").await, "n1");
+    assert_eq!(cluster.host_of("kinds").await, "n1");
     let status = cluster.begin_move("kinds", "n2").await.unwrap_err();
     assert_eq!(status.code(), Code::FailedPrecondition);
     assert!(status.message().contains("--lose-state"), "{status:?}");
-    let status = cluster.apply("[module.kinds]\nkind = \"replicated\"").await.unwrap_err();
+    let status = cluster.try_apply("[module.kinds]\nkind = \"replicated\"").await.unwrap_err();
     assert_eq!(status.code(), Code::InvalidArgument, "{status:?}");
     let scale = ScaleRequest { module: "kinds".into(), replicas: 2, ..ScaleRequest::default() };
     assert_eq!(cluster.any_admin().scale(scale).await.unwrap_err().code(), Code::InvalidArgument);
-    assert_eq!(cluster.home("kinds").await, "n1", "nothing of it has moved it");
+    assert_eq!(cluster.host_of("kinds").await, "n1", "nothing of it has moved it");
 
     let request = MoveRequest { module: "kinds".into(), node: "n2".into(), lose_state: true, ..MoveRequest::default() };
     cluster.any_admin().r#move(request).await.unwrap();
@@ -385,8 +385,8 @@ async fn stateful_module_moves_only_with_lose_state() {
 #[tokio::test]
 async fn undeclared_state_is_lost_only_at_node_stop_and_reported() {
     let kinds = || async { Ok::<_, BoxError>(KindsServer::new(Obedient::default())) };
-    let mut cluster = nodes(2).start(move |_| App::new("plain", "1.0.0").module("kinds", kinds)).await;
-    assert_eq!(cluster.home("kinds").await, "n1");
+    let mut cluster = nodes(2).start(move || App::new("plain", "1.0.0").module("kinds", kinds)).await;
+    assert_eq!(cluster.host_of("kinds").await, "n1");
     let drain = DrainRequest { node: "n1".into(), ..DrainRequest::default() };
     let refusals =
         [cluster.begin_move("kinds", "n2").await.unwrap_err(), cluster.any_admin().drain(drain).await.unwrap_err()];
@@ -394,7 +394,7 @@ async fn undeclared_state_is_lost_only_at_node_stop_and_reported() {
         assert_eq!(status.code(), Code::FailedPrecondition, "{status:?}");
         assert!(status.message().contains("--lose-state") && status.message().contains("`.stateless()`"), "{status:?}");
     }
-    assert_eq!(cluster.home("kinds").await, "n1", "nothing of it has moved it");
+    assert_eq!(cluster.host_of("kinds").await, "n1", "nothing of it has moved it");
 
     let mut client = KindsClient::new(cluster.client("n2"));
     let going = cluster.take("n1");
@@ -427,10 +427,10 @@ async fn periodic_task_runs_only_where_its_module_serves() {
         };
         App::new("busy", "1.0.0").with(Module::new("kinds", new).stateless())
     };
-    let cluster = nodes(2).start(app).await;
+    let cluster = nodes(2).start_each(app).await;
     for home in ["n2", "n1"] {
         cluster.move_module("kinds", home).await;
-        assert_eq!(cluster.home("kinds").await, home);
+        assert_eq!(cluster.host_of("kinds").await, home);
         worked.lock().unwrap().clear();
         let much = async || match worked.lock().unwrap().len() {
             20.. => Ok(()),
@@ -448,7 +448,7 @@ async fn stopping_node_hands_over_modules_and_no_call_fails() {
     let (mut cluster, book) = witnessed(nodes(3)).await;
     cluster.move_module("kinds", "n2").await;
     cluster.move_module("relay", "n2").await;
-    cluster.home("kinds").await;
+    cluster.host_of("kinds").await;
     let stay = ["n1".to_owned(), "n3".to_owned()];
     let load = Load::start(&cluster, &stay);
     load.more(100).await;
@@ -469,14 +469,14 @@ async fn stopping_node_hands_over_modules_and_no_call_fails() {
     assert!(left - ended < Duration::from_secs(1), "others saw it after {:?}", left - ended);
     load.more(100).await;
     assert_once(&load.stop().await, &book);
-    assert!(stay.contains(&cluster.home("kinds").await));
+    assert!(stay.contains(&cluster.host_of("kinds").await));
 }
 
 #[tokio::test]
 async fn a_replicated_module_survives_the_crash_of_a_node() {
     let setup = nodes(3).voters(3).with("cluster.prefer_local", "false");
     let (mut cluster, book) = witnessed(setup).await;
-    cluster.apply("[default]\nkind = \"replicated\"\nreplicas = \"every\"").await.unwrap();
+    cluster.try_apply("[default]\nkind = \"replicated\"\nreplicas = \"every\"").await.unwrap();
     for name in ["kinds", "relay"] {
         for node in cluster.names() {
             cluster.wait_until_at(&node, "every node to serve", |view| serves(view, name, 3)).await;
@@ -515,7 +515,7 @@ async fn calls_prefer_a_reachable_replica_in_their_zone() {
     let setup = setup.with_of("n3", "node.labels", &label("b", "yes")).with_of("n4", "node.labels", &label("b", "yes"));
     let (mut cluster, _) = witnessed(setup).await;
     let placement = "[module.kinds]\nkind = \"replicated\"\nreplicas = \"every\"\nrequire = { hosts = \"yes\" }";
-    cluster.apply(placement).await.unwrap();
+    cluster.try_apply(placement).await.unwrap();
     cluster.wait_until_at("n1", "three nodes to serve", |view| serves(view, "kinds", 3)).await;
     for _ in 0..100 {
         assert_eq!(answered_by(&cluster, "n1").await.unwrap(), "n2");
@@ -567,9 +567,9 @@ async fn take_over_waits_for_the_lease_of_a_crashed_node() {
     let mut victims = cluster.names();
     victims.retain(|name| *name != leader);
     let victim = victims.remove(0);
-    if cluster.home("kinds").await != victim {
+    if cluster.host_of("kinds").await != victim {
         cluster.move_module("kinds", &victim).await;
-        cluster.home("kinds").await;
+        cluster.host_of("kinds").await;
     }
     let handle: KindsHandle = cluster.handle(&victims[0]);
     handle.unary(ask("before")).await.unwrap();
@@ -587,9 +587,9 @@ async fn modules_survive_the_crash_of_the_leader() {
     let setup = nodes(3).voters(3).with("cluster.lease", "2s").with("cluster.call_wait", "20s");
     let (mut cluster, book) = witnessed(setup).await;
     let leader = cluster.view_at("n1").await.leader;
-    if cluster.home("kinds").await != leader {
+    if cluster.host_of("kinds").await != leader {
         cluster.move_module("kinds", &leader).await;
-        cluster.home("kinds").await;
+        cluster.host_of("kinds").await;
     }
     let other = cluster.names().into_iter().find(|name| *name != leader).unwrap();
     let handle: KindsHandle = cluster.handle(&other);
@@ -605,7 +605,7 @@ async fn modules_survive_the_crash_of_the_leader() {
 #[tokio::test]
 async fn restarted_node_regains_modules_before_its_lease_ends() {
     let (mut cluster, book) = witnessed(nodes(2).with("cluster.lease", "60s").with("cluster.call_wait", "20s")).await;
-    cluster.apply("[module.kinds]\npin = { node = \"n2\", reason = \"a test\" }").await.unwrap();
+    cluster.try_apply("[module.kinds]\npin = { node = \"n2\", reason = \"a test\" }").await.unwrap();
     let there = |view: &admin::Cluster| match settled(view, "kinds")? {
         (host, epoch) if host == "n2" => Ok(epoch),
         other => Err(format!("{other:?}")),
@@ -628,7 +628,7 @@ async fn restarted_node_regains_modules_before_its_lease_ends() {
 #[tokio::test]
 async fn single_node_cluster_keeps_placement_after_restart() {
     let (mut cluster, _) = witnessed(nodes(1).with("cluster.lease", "60s")).await;
-    cluster.apply("[module.kinds]\npin = { node = \"n1\", reason = \"a test\" }").await.unwrap();
+    cluster.try_apply("[module.kinds]\npin = { node = \"n1\", reason = \"a test\" }").await.unwrap();
     let before = cluster.view_at("n1").await;
     cluster.kill("n1");
     cluster.restart("n1").await;
@@ -642,7 +642,7 @@ async fn single_node_cluster_keeps_placement_after_restart() {
 #[ignore = "slow"]
 async fn older_node_of_same_name_yields_before_newer_serves() {
     let (cluster, book) = witnessed(nodes(2).with("cluster.call_wait", "20s")).await;
-    cluster.apply("[module.kinds]\npin = { node = \"n2\", reason = \"a test\" }").await.unwrap();
+    cluster.try_apply("[module.kinds]\npin = { node = \"n2\", reason = \"a test\" }").await.unwrap();
     let pinned = |view: &admin::Cluster| match settled(view, "kinds")? {
         (host, _) if host == "n2" => Ok(()),
         other => Err(format!("{other:?}")),
@@ -689,7 +689,7 @@ async fn slow_resizing_a_cluster_to_five_and_three_loses_nothing() {
     let mut change = async |cluster: &TestCluster| {
         version += 1;
         let text = format!("[module.kinds]\npin = {{ node = \"n1\", reason = \"change {version}\" }}");
-        assert_eq!(cluster.apply(&text).await.unwrap().placement, version, "no change is lost");
+        assert_eq!(cluster.try_apply(&text).await.unwrap().placement, version, "no change is lost");
     };
     change(&cluster).await;
     for (names, count) in [(["n2", "n3"], 3), (["n4", "n5"], 3)] {

@@ -4,6 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use outpost::{App, BoxError, Handle as _, Module};
 use outpost_proto::keys::metadata as keys;
+use outpost_testkit::within;
 use outpost_tests::{
     cluster::{Setup, TestCluster, nodes},
     deliveries::{
@@ -12,7 +13,6 @@ use outpost_tests::{
     },
     failure,
     proxy::Proxy,
-    wait::within,
 };
 use tokio_stream::StreamExt as _;
 use tonic::{Code, IntoRequest as _, Request, Response, Status, transport};
@@ -21,14 +21,14 @@ use tonic::{Code, IntoRequest as _, Request, Response, Status, transport};
 async fn cluster(setup: Setup) -> (TestCluster, Arc<Ledger>) {
     let ledger = Arc::new(Ledger::default());
     let written = Arc::clone(&ledger);
-    (setup.start(move |node| deliveries::app(node, &written)).await, ledger)
+    (setup.start_each(move |node| deliveries::app(node, &written)).await, ledger)
 }
 
 /// Of one that declares no state.
 async fn stateless(setup: Setup) -> (TestCluster, Arc<Ledger>) {
     let ledger = Arc::new(Ledger::default());
     let written = Arc::clone(&ledger);
-    (setup.start(move |node| deliveries::stateless_app(node, &written)).await, ledger)
+    (setup.start_each(move |node| deliveries::stateless_app(node, &written)).await, ledger)
 }
 
 fn work(text: &str, deed: Deed) -> Work {
@@ -102,7 +102,7 @@ fn ways(cluster: &TestCluster) -> Vec<(String, Way)> {
 #[tokio::test]
 async fn every_method_behaves_the_same_however_it_is_called() {
     let (cluster, ledger) = cluster(nodes(2)).await;
-    let home = cluster.home("deliveries").await;
+    let home = cluster.host_of("deliveries").await;
     for (name, way) in ways(&cluster) {
         for method in METHODS {
             let text = format!("{name}, {method:?}");
@@ -145,7 +145,7 @@ async fn every_method_behaves_the_same_however_it_is_called() {
 #[tokio::test]
 async fn invalid_call_id_is_refused_however_it_is_sent() {
     let (cluster, ledger) = cluster(nodes(2)).await;
-    cluster.home("deliveries").await;
+    cluster.host_of("deliveries").await;
     for (name, way) in ways(&cluster) {
         for method in METHODS {
             let mut twice = with_id(work("never", Deed::Unspecified), "one");
@@ -175,7 +175,7 @@ async fn resume_fields_may_be_optional_and_rust_keywords() {
 #[tokio::test]
 async fn calls_with_the_same_id_run_once_and_get_one_answer() {
     let (cluster, ledger) = cluster(nodes(2)).await;
-    cluster.home("deliveries").await;
+    cluster.host_of("deliveries").await;
     for deed in [Deed::Unspecified, Deed::Fail, Deed::Panic] {
         let text = format!("{deed:?}");
         let mut first = None;
@@ -211,7 +211,7 @@ async fn calls_with_the_same_id_run_once_and_get_one_answer() {
 #[tokio::test]
 async fn second_call_with_the_same_id_waits_for_the_first() {
     let (cluster, ledger) = cluster(nodes(2)).await;
-    cluster.home("deliveries").await;
+    cluster.host_of("deliveries").await;
     let mut calls = tokio::task::JoinSet::new();
     for (_, way) in ways(&cluster) {
         calls.spawn(async move { way.call(Method::Dedupe, with_id(work("held", Deed::Hold), "held")).await });
@@ -239,7 +239,7 @@ async fn oldest_kept_answers_are_dropped_at_the_limit() {
 #[tokio::test]
 async fn a_request_that_is_too_large_is_not_run() {
     let (cluster, ledger) = cluster(nodes(2)).await;
-    cluster.home("deliveries").await;
+    cluster.host_of("deliveries").await;
     for (name, way) in ways(&cluster) {
         let request = Work { payload: vec![0; 5 << 20], ..work("large", Deed::Unspecified) };
         let status = way.call(Method::Dedupe, request.into_request()).await.unwrap_err();
@@ -253,9 +253,9 @@ async fn a_request_that_is_too_large_is_not_run() {
 
 /// Two nodes; what n1, which hosts the module, says to n2 goes through a proxy.
 async fn apart() -> (TestCluster, Arc<Ledger>, Proxy) {
-    let (setup, proxy) = nodes(2).behind_proxy("n1").await;
+    let (setup, proxy) = outpost_tests::cluster::behind_proxy(nodes(2), "n1").await;
     let (cluster, ledger) = cluster(setup).await;
-    assert_eq!(cluster.home("deliveries").await, "n1");
+    assert_eq!(cluster.host_of("deliveries").await, "n1");
     // A handle tells its node what the methods say, before reflection does.
     let _ = cluster.handle::<DeliveriesHandle>("n2");
     (cluster, ledger, proxy)
@@ -350,7 +350,7 @@ async fn request_too_large_to_keep_is_not_retried() {
 #[tokio::test]
 async fn stateless_module_loses_kept_answers_when_it_moves() {
     let (cluster, ledger) = stateless(nodes(2)).await;
-    let home = cluster.home("deliveries").await;
+    let home = cluster.host_of("deliveries").await;
     let other = cluster.node_without("deliveries").await;
     let handle: DeliveriesHandle = cluster.handle(&other);
     for run in [1, 1] {
@@ -367,7 +367,7 @@ async fn stateless_module_loses_kept_answers_when_it_moves() {
 /// How the calls of one method end, on every way, that hold while the module moves, and for longer than that waits.
 async fn cut_off(method: Method) -> (Vec<(String, Result<Done, Status>)>, Arc<Ledger>) {
     let (cluster, ledger) = cluster(nodes(2).with("cluster.seal_timeout", "300ms")).await;
-    let home = cluster.home("deliveries").await;
+    let home = cluster.host_of("deliveries").await;
     let target = cluster.node_without("deliveries").await;
     let mut calls = tokio::task::JoinSet::new();
     for (name, way) in ways(&cluster) {
@@ -468,9 +468,9 @@ async fn with_victim() -> (TestCluster, Arc<Ledger>, String, DeliveriesHandle) {
     let mut others = cluster.names();
     others.retain(|name| *name != leader);
     let victim = others.remove(0);
-    if cluster.home("deliveries").await != victim {
+    if cluster.host_of("deliveries").await != victim {
         cluster.move_module("deliveries", &victim).await;
-        cluster.home("deliveries").await;
+        cluster.host_of("deliveries").await;
     }
     let handle = cluster.handle(&others[0]);
     (cluster, ledger, victim, handle)
@@ -500,7 +500,7 @@ async fn failed_retry_never_claims_the_call_was_not_executed() {
     let setup = nodes(2).with("cluster.lease", "60s").with("cluster.call_wait", "1s");
     let (mut cluster, ledger) = cluster(setup).await;
     cluster.move_module("deliveries", "n2").await;
-    cluster.home("deliveries").await;
+    cluster.host_of("deliveries").await;
     let handle: DeliveriesHandle = cluster.handle("n1");
     let call = handle.idempotent(work("lost", Deed::Hold));
     let crash = async {
@@ -580,8 +580,8 @@ async fn status_returned_by_a_module_is_never_retried() {
     let program = move |node: &str| {
         App::new("relays", "1").with(deliveries::module(node, &ledger)).with(Module::new("relay", relay).stateless())
     };
-    let cluster = nodes(2).start(program).await;
-    cluster.home("relay").await;
+    let cluster = nodes(2).start_each(program).await;
+    cluster.host_of("relay").await;
     for node in cluster.names() {
         let status = cluster.handle::<RelayHandle>(&node).unary(Ask::default()).await.unwrap_err();
         assert_eq!((status.code(), status.message()), (Code::Unavailable, "not today"));

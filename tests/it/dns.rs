@@ -6,11 +6,11 @@ use std::{
     process::Command,
 };
 
+use outpost_testkit::within;
 use outpost_tests::{
     nameserver::{NAME, NameServer},
     processes::{Fleet, START},
     skipped,
-    wait::within,
 };
 use tokio::{net::UdpSocket, task::JoinSet};
 

@@ -7,11 +7,11 @@ use std::{
 };
 
 use outpost_proto::admin::v1::{Cluster, HistoryRequest, ScaleRequest};
+use outpost_testkit::until;
 use outpost_tests::{
     clients::{Call, Load, Service, failures, longest_silence, owners, tell_process, was_not_read},
     processes::{Fleet, START, all_served, module, node, owner, ready_nodes},
     v1::{Ask, Deed, kinds_client::KindsClient},
-    wait::until,
 };
 use tokio::{
     task::JoinSet,
@@ -689,8 +689,7 @@ mod networks {
 
 /// `tests/upgrade.sh` runs this, and names the program of an earlier version in `TEST_OLDER`.
 mod upgrade {
-    use outpost_proto::admin::v1::{ApplyRequest, Document, EventsRequest};
-    use tokio_stream::StreamExt as _;
+    use outpost_proto::admin::v1::{ApplyRequest, Document};
 
     use super::*;
 
@@ -708,44 +707,42 @@ mod upgrade {
         load.finish().await
     }
 
-    async fn apply(fleet: &Fleet, text: &str) -> Result<(), tonic::Status> {
+    async fn apply(fleet: &Fleet, at: usize, text: &str) -> Result<(), tonic::Status> {
         let document = Some(Document { text: text.to_owned(), format: "toml".to_owned(), name: String::new() });
-        fleet.admin(0).apply(ApplyRequest { document, ..ApplyRequest::default() }).await.map(drop)
-    }
-
-    /// Makes calls panic until `kinds` has restarted on a node, which writes notices and a new epoch into the log.
-    async fn restart_kinds(fleet: &Fleet, at: usize) {
-        let mut client = KindsClient::new(fleet.node(at).channel());
-        until("a restart", async || {
-            client.unary(Ask { deed: Deed::Panic.into(), ..Ask::default() }).await.unwrap_err();
-            fleet.node(at).log().contains("the module has restarted").then_some(()).ok_or_else(String::new)
-        })
-        .await;
+        fleet.admin(at).apply(ApplyRequest { document, ..ApplyRequest::default() }).await.map(drop)
     }
 
     #[tokio::test]
     #[ignore = "needs an earlier version"]
     async fn upgrade_and_rollback_fail_no_call() {
-        const BUDGET: &str = "[module.kinds]\nthreads = 1\nconcurrency = 8";
+        const POOL: &str = "[module.kinds]\nkind = 'pool'\nmin = 2\nconcurrency = 8";
+        let outside = outpost_tests::outside::Outside::start();
+        let external = format!("[module.kinds]\nkind = 'external'\naddress = '{}'", outside.url());
         let before = std::env::var("TEST_OLDER").expect("tests/upgrade.sh sets it");
         let mut fleet = Fleet::started(&before, 3, &["cluster.max_rebalancing=0"]).await;
         let mut calls = Vec::new();
-        for index in 0..3 {
-            calls.extend(replace(&mut fleet, index, FLEET).await);
-            restart_kinds(&fleet, index).await;
-            match apply(&fleet, BUDGET).await {
-                Err(status) => assert!(index < 2 && status.message().contains("upgrade the node first"), "{status}"),
-                Ok(()) => assert_eq!(index, 2, "an earlier version runs"),
+        // Up, back, and up again.
+        for program in [FLEET, &before, FLEET] {
+            for index in 0..3 {
+                calls.extend(replace(&mut fleet, index, program).await);
+                if index == 2 {
+                    continue;
+                }
+                let newer = if program == FLEET { 0 } else { 2 };
+                for text in [POOL, &external] {
+                    let status = apply(&fleet, newer, text).await.expect_err("an earlier version runs");
+                    assert!(status.message().contains("upgrade the node first"), "{status}");
+                }
             }
         }
-        until("a notice in the log", async || {
-            let mut events = fleet.admin(0).events(EventsRequest::default()).await.unwrap().into_inner();
-            events.any(|event| event.unwrap().kind == "module-restarted").await.then_some(()).ok_or_else(String::new)
-        })
-        .await;
-        for index in 0..3 {
-            calls.extend(replace(&mut fleet, index, &before).await);
+        let load = load(&fleet, &[0, 1, 2], 10 * SECOND);
+        for (text, kind) in [(POOL, "pool"), (&external, "external"), ("[default]", "exclusive")] {
+            let placed = async || apply(&fleet, 0, text).await.map_err(|status| status.to_string());
+            until("each node to be known as upgraded", placed).await;
+            let is_so = |view: &Cluster| all_served(view) && module(view, "kinds").is_some_and(|it| it.kind == kind);
+            fleet.until(0, kind, START, is_so).await;
         }
+        calls.extend(load.finish().await);
         assert_eq!(failures(&calls), Vec::<String>::new());
         println!("{} calls, 0 failed", calls.len());
         fleet.one_leader_a_term();

@@ -18,6 +18,7 @@ use http::{HeaderMap, Method, StatusCode, header, uri::PathAndQuery};
 use http_body_util::{BodyExt as _, Full};
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use outpost::{App, BoxError, Module, Node, Sources, StartError, Stopped};
+use outpost_testkit::{until, within};
 use outpost_tests::{
     Obedient, Seen, app,
     clients::was_not_read,
@@ -32,7 +33,6 @@ use outpost_tests::{
     v1::{
         Answer, Ask, Deed, KindsHandle, kinds_client::KindsClient, kinds_server::KindsServer, relay_client::RelayClient,
     },
-    wait::{until, within},
 };
 use prost::Message;
 use tokio::{
@@ -734,8 +734,8 @@ async fn internal_module_is_not_served_to_clients() {
 /// The host of an internal module is another node: the ingress is where clients are refused, not the host.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn internal_module_serves_modules_on_other_nodes() {
-    let cluster = outpost_tests::cluster::nodes(2).start(|_| marked(Module::internal)).await;
-    let home = cluster.home("kinds").await;
+    let cluster = outpost_tests::cluster::nodes(2).start(|| marked(Module::internal)).await;
+    let home = cluster.host_of("kinds").await;
     let other = cluster.names().into_iter().find(|name| *name != home).unwrap();
     cluster.move_module("relay", &other).await;
     for name in cluster.names() {

@@ -7,7 +7,8 @@ use http::Response;
 use http_body_util::{BodyExt as _, Full};
 use hyper_util::rt::TokioIo;
 use outpost::{App, Sources};
-use outpost_tests::{Obedient, cluster::nodes, library, wait::within};
+use outpost_testkit::within;
+use outpost_tests::{Obedient, cluster::nodes, library};
 use serde_json::{Value, json};
 
 const JSON: (&str, &str) = ("content-type", "application/json");
@@ -45,7 +46,7 @@ fn error(response: &Response<String>) -> String {
 
 #[tokio::test]
 async fn each_node_serves_json_wherever_the_module_is() {
-    let cluster = nodes(2).start(|_| library::app(Obedient::default())).await;
+    let cluster = nodes(2).start(|| library::app(Obedient::default())).await;
     for at in cluster.names().iter().map(|node| cluster.node(node).ingress_address()) {
         let answer = send(at, UNARY, &[JSON, ("echo-a", "1")], r#"{"text":"hi","count":2}"#).await;
         assert_eq!(

@@ -33,15 +33,15 @@ async fn alone() -> Node {
 
 /// Sees to it that a node hosts a module.
 async fn put(cluster: &TestCluster, module: &str, node: &str) {
-    if cluster.home(module).await != node {
+    if cluster.host_of(module).await != node {
         cluster.move_module(module, node).await;
-        cluster.home(module).await;
+        cluster.host_of(module).await;
     }
 }
 
 /// Nodes, of which `n1` hosts `kinds` and `n2` `relay`.
 async fn apart() -> TestCluster {
-    let cluster = nodes(2).with("metrics.listen", "127.0.0.1:0").start(|_| app(Obedient::default())).await;
+    let cluster = nodes(2).with("metrics.listen", "127.0.0.1:0").start(|| app(Obedient::default())).await;
     put(&cluster, "kinds", "n1").await;
     put(&cluster, "relay", "n2").await;
     cluster
@@ -69,16 +69,17 @@ async fn exposed_metrics_match_their_documentation() {
         store::app::<Whole>(node)
             .with(Module::new("kinds", stalls).stateless())
             .with(Module::new("relay", relay).stateless())
+            .with(Module::external::<outpost_tests::v1::EverywhereHandle>("outside"))
     };
-    let cluster = nodes(2)
-        .secured(&authority)
+    let cluster = cluster::secured_nodes(2, &authority)
+        .with("external.outside.address", "http://127.0.0.1:1")
         .with("metrics.listen", "127.0.0.1:0")
         .with("supervision.stall", "50ms")
         .with_of("n1", "ingress.tls.certificate", files.certificate.to_str().unwrap())
         .with_of("n1", "ingress.tls.key", files.key.to_str().unwrap())
-        .start(program)
+        .start_each(program)
         .await;
-    let home = cluster.home("store").await;
+    let home = cluster.host_of("store").await;
     cluster.handle::<store::v1::StoreHandle>(&home).fill(FillRequest { bytes: 1 << 20 }).await.unwrap();
     cluster.move_module("store", &cluster.node_without("store").await).await;
     put(&cluster, "kinds", "n1").await;
@@ -87,7 +88,9 @@ async fn exposed_metrics_match_their_documentation() {
     client.unary(ask(Deed::Fail)).await.unwrap_err();
     cluster.handle::<KindsHandle>("n1").unary(ask(Deed::Fail)).await.unwrap_err();
 
-    let target = cluster.home("store").await;
+    cluster.apply("[module.relay]\nkind = 'pool'").await;
+    until(cluster.node("n1"), "outpost_pool_demand", &[], |_| true).await;
+    let target = cluster.host_of("store").await;
     until(cluster.node(&target), "outpost_module_state_taken_bytes", &[("module", "store")], |bytes| {
         bytes >= f64::from(1 << 20)
     })
@@ -102,7 +105,7 @@ async fn exposed_metrics_match_their_documentation() {
 
     // Nothing that a caller has said, and nothing that has no bound.
     for page in [&n1, &n2] {
-        assert_eq!(page.labels("module"), ["kinds", "relay", "store"].into());
+        assert_eq!(page.labels("module"), ["kinds", "outside", "relay", "store"].into());
         assert!(page.labels("peer").is_subset(&["n1", "n2"].into()));
     }
     let soon = |page: &Scrape, whose: &str| {
@@ -166,7 +169,7 @@ async fn metrics_are_served_before_the_node_has_joined() {
     let waiting = waiting.set("cluster.initial_voters", "[\"node-1\", \"node-2\", \"node-3\"]");
     tokio::select! {
         started = app(Obedient::default()).start(&waiting) => panic!("it has no cluster: {started:?}"),
-        () = outpost_tests::wait::until("an answer", async || match get(at, "/metrics", "*/*").await {
+        () = outpost_testkit::until("an answer", async || match get(at, "/metrics", "*/*").await {
             Ok((_, page)) if page.contains("outpost_build_info{application=\"kinds\",version=\"1.0.0\"") => {
                 assert!(page.contains("\noutpost_joined 0\n"), "{page}");
                 Ok(())
@@ -350,8 +353,7 @@ async fn policy_refusals_are_counted_also_in_audit_mode() {
 
 #[tokio::test]
 async fn metrics_show_leader_voters_and_live_nodes() {
-    let mut cluster =
-        nodes(3).voters(3).with("metrics.listen", "127.0.0.1:0").start(|_| app(Obedient::default())).await;
+    let mut cluster = nodes(3).voters(3).with("metrics.listen", "127.0.0.1:0").start(|| app(Obedient::default())).await;
     let view = cluster.view_at("n1").await;
     for name in cluster.names() {
         let node = cluster.node(&name);
@@ -376,7 +378,7 @@ async fn metrics_show_leader_voters_and_live_nodes() {
         until(node, "outpost_cluster_nodes", &[("state", "dead")], |dead| dead == 1.0).await;
         until(node, "outpost_placement_voters", &[("state", "unreachable")], |unreachable| unreachable == 1.0).await;
     }
-    outpost_tests::wait::until("one leader", async || {
+    outpost_testkit::until("one leader", async || {
         let mut leaders = 0.0;
         for name in &left {
             leaders += scrape(cluster.node(name)).await.sum("outpost_placement_leader", &[]);
@@ -388,8 +390,8 @@ async fn metrics_show_leader_voters_and_live_nodes() {
 
 #[tokio::test]
 async fn move_is_counted_once_and_instance_metric_follows() {
-    let cluster = nodes(2).with("metrics.listen", "127.0.0.1:0").start(store::app::<Whole>).await;
-    let (from, to) = (cluster.home("store").await, cluster.node_without("store").await);
+    let cluster = nodes(2).with("metrics.listen", "127.0.0.1:0").start_each(store::app::<Whole>).await;
+    let (from, to) = (cluster.host_of("store").await, cluster.node_without("store").await);
     let changes = async |change: &str| {
         let mut changes = 0.0;
         for name in cluster.names() {
@@ -405,14 +407,14 @@ async fn move_is_counted_once_and_instance_metric_follows() {
     until(cluster.node(&to), "outpost_module_epoch", &[("module", "store")], |now| now == epoch as f64).await;
     until(cluster.node(&from), "outpost_move_pause_duration_seconds_count", &[], |pauses| pauses == 1.0).await;
     // A page may be a second old.
-    outpost_tests::wait::until("the instance to be gone", async || {
+    outpost_testkit::until("the instance to be gone", async || {
         let there = scrape(cluster.node(&from)).await.get("outpost_module_instance", &serving);
         there.map_or(Ok(()), |there| Err(format!("{there}")))
     })
     .await;
     assert_eq!(scrape(cluster.node(&to)).await.sum("outpost_move_pause_duration_seconds_count", &[]), 0.0);
     for (change, expected) in [("move_begun", 1.0), ("handed_over", before + 1.0), ("moved", before + 1.0)] {
-        outpost_tests::wait::until(change, async || match changes(change).await {
+        outpost_testkit::until(change, async || match changes(change).await {
             count if count == expected => Ok(()),
             count => Err(format!("{count}, not {expected}")),
         })
@@ -431,12 +433,14 @@ async fn move_is_counted_once_and_instance_metric_follows() {
 #[ignore = "slow"]
 async fn expiry_metric_follows_a_replaced_certificate() {
     let authority = Arc::new(Authority::new());
-    let cluster =
-        nodes(1).secured(&authority).with("metrics.listen", "127.0.0.1:0").start(|_| app(Obedient::default())).await;
+    let cluster = cluster::secured_nodes(1, &authority)
+        .with("metrics.listen", "127.0.0.1:0")
+        .start(|| app(Obedient::default()))
+        .await;
     let (node, expiry) = (cluster.node("n1"), "outpost_certificate_expiry_timestamp_seconds");
     let before = scrape(node).await.get(expiry, &[]).unwrap();
     let (certificate, key) = authority.issue(&outpost_tests::authority::node("n1"), Kind::Lasting);
-    let folder = cluster.trust_of("n1");
+    let folder = cluster::trust_of(&cluster, "n1");
     outpost_tests::authority::replace(&folder.join("n1.pem"), &certificate);
     outpost_tests::authority::replace(&folder.join("n1.key"), &key);
     until(node, expiry, &[], |now| now > before + 8.0 * 86400.0).await;

@@ -160,13 +160,13 @@ impl Fixture {
             Layout::HandleToOwnThreads => on_own_threads(kinds.clone()),
             _ => app(kinds.clone()),
         };
-        let cluster = nodes(if layout.is_apart() { 2 } else { 1 }).start(move |_| change(program())).await;
+        let cluster = nodes(if layout.is_apart() { 2 } else { 1 }).start(move || change(program())).await;
         let node = if layout.is_apart() { cluster.node("n2") } else { cluster.node("n1") };
         if layout == Layout::HandleToOtherNode {
             cluster.move_module("relay", "n2").await;
-            cluster.home("relay").await;
+            cluster.host_of("relay").await;
         }
-        assert_eq!(cluster.home("kinds").await, "n1");
+        assert_eq!(cluster.host_of("kinds").await, "n1");
         let socket = || {
             let address = format!("http://{}", node.ingress_address());
             transport::Endpoint::try_from(address).unwrap().connect_lazy()

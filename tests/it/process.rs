@@ -7,10 +7,10 @@ use std::{
     sync::{Arc, Mutex},
 };
 
+use outpost_testkit::{until, within};
 use outpost_tests::{
     frames::PREFACE,
     v1::{Answer, Ask, Deed, kinds_client::KindsClient},
-    wait::{until, within},
 };
 use tokio::{
     io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader},

@@ -15,6 +15,7 @@ use std::{
 use futures_util::future::join_all;
 use outpost::{App, Module};
 use outpost_proto::admin::v1::{ClusterModule, DrainRequest, SplitRequest, TopRequest, TopResponse};
+use outpost_testkit::{until, within};
 use outpost_tests::{
     cluster::{Setup, TestCluster, module, nodes},
     keyed::{
@@ -22,7 +23,6 @@ use outpost_tests::{
         v1::{CounterHandle, Step},
     },
     linear::{Deed, MOST, Operation, is_linearizable},
-    wait::{until, within},
 };
 use tokio::{sync::watch, task::JoinSet, time::Instant};
 use tonic::{Code, Status};
@@ -43,7 +43,7 @@ fn balanced(count: usize) -> Setup {
 async fn start(setup: Setup, tune: Tune, register: fn(Module) -> Module) -> (TestCluster, CounterHandle, Arc<Rig>) {
     let rig = Arc::new(Rig::default());
     let shared = Arc::clone(&rig);
-    let cluster = setup.start(move |_| app(register(counter(&shared, tune)))).await;
+    let cluster = setup.start(move || app(register(counter(&shared, tune)))).await;
     at_rest(&cluster, "counter", |_| true).await;
     let handle = cluster.handle("n1");
     (cluster, handle, rig)
@@ -177,7 +177,7 @@ async fn thousands_of_keys_are_linearizable_through_moves_splits_and_a_crash() {
     let load = Load::on(&cluster, &["n1", "n2"], 2000);
     for (shard, node) in [("counter/0", "n2"), ("counter", "n3"), ("counter/1", "n1"), ("counter/2", "n2")] {
         load.more(2000).await;
-        cluster.gather(shard, node).await;
+        cluster.move_module(shard, node).await;
     }
     split(&cluster, "counter/3", 3).await.unwrap();
     load.more(500).await;

@@ -18,6 +18,7 @@ use outpost::{
     config::{ConfigError, Span},
     services,
 };
+use outpost_testkit::{until, within};
 use outpost_tests::{
     Obedient, app, ports, relay,
     scrape::probe,
@@ -28,7 +29,6 @@ use outpost_tests::{
         relay_client::RelayClient,
         relay_server::{Relay, RelayServer},
     },
-    wait::{until, within},
 };
 use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;

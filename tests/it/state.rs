@@ -11,6 +11,7 @@ use std::{
 
 use outpost::{App, BoxError, Module};
 use outpost_proto::admin::v1::{self as admin, AbortMoveRequest, CordonRequest, DrainRequest, EventsRequest};
+use outpost_testkit::{until, within};
 use outpost_tests::{
     clients::was_not_read,
     cluster::{TestCluster, connection, module, nodes, settled},
@@ -27,7 +28,6 @@ use outpost_tests::{
         everywhere_server::{Everywhere, EverywhereServer},
         relay_server::{Relay, RelayServer},
     },
-    wait::{until, within},
 };
 use tokio::{
     sync::Notify,
@@ -155,8 +155,8 @@ impl Written {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn moves_lose_no_acknowledged_write_and_fail_no_call() {
-    let cluster = nodes(3).start(store::app::<Whole>).await;
-    cluster.home("store").await;
+    let cluster = nodes(3).start_each(store::app::<Whole>).await;
+    cluster.host_of("store").await;
     let writers = Writers::start(&cluster, &cluster.names());
     for round in 0..9 {
         writers.more(50).await;
@@ -170,8 +170,8 @@ async fn moves_lose_no_acknowledged_write_and_fail_no_call() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn pre_copied_state_moves_without_loss() {
-    let cluster = nodes(2).start(store::app::<PreCopied>).await;
-    let home = cluster.home("store").await;
+    let cluster = nodes(2).start_each(store::app::<PreCopied>).await;
+    let home = cluster.host_of("store").await;
     let handle: StoreHandle = cluster.handle(&home);
     handle.fill(FillRequest { bytes: 16 << 20 }).await.unwrap();
     let writers = Writers::start(&cluster, &cluster.names());
@@ -194,8 +194,8 @@ async fn state_is_kept_while_no_node_can_serve_it() {
         let needs = Arc::clone(&needs);
         App::new("store", "1.0.0").with(store::needy::<Whole>(node, move || needs.load(Ordering::SeqCst)))
     };
-    let cluster = nodes(2).start(app).await;
-    let home = cluster.home("store").await;
+    let cluster = nodes(2).start_each(app).await;
+    let home = cluster.host_of("store").await;
     let other = if home == "n1" { "n2" } else { "n1" };
     let handle: StoreHandle = cluster.handle(&home);
     handle.append(AppendRequest { id: "one".to_owned(), take_ms: 0 }).await.unwrap();
@@ -208,7 +208,7 @@ async fn state_is_kept_while_no_node_can_serve_it() {
     };
     cluster.wait_until("the state to come back to a node that may not serve it", rests).await;
     there.store(true, Ordering::SeqCst);
-    assert_eq!(cluster.home("store").await, home);
+    assert_eq!(cluster.host_of("store").await, home);
     assert_eq!(handle.list(ListRequest {}).await.unwrap().into_inner().ids, ["one"]);
 }
 
@@ -223,8 +223,8 @@ async fn drain_moves_module_elsewhere_when_a_target_refuses() {
         let there = move || !drains.load(Ordering::SeqCst) || *first.get_or_init(|| me.clone()) != me;
         App::new("store", "1.0.0").with(store::needy::<Whole>(node, there))
     };
-    let cluster = nodes(3).start(app).await;
-    let home = cluster.home("store").await;
+    let cluster = nodes(3).start_each(app).await;
+    let home = cluster.host_of("store").await;
     let handle: StoreHandle = cluster.handle(&home);
     handle.append(AppendRequest { id: "one".to_owned(), take_ms: 0 }).await.unwrap();
 
@@ -243,8 +243,8 @@ async fn drain_moves_module_elsewhere_when_a_target_refuses() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn stream_ends_at_a_move_and_resumes_at_the_new_node() {
-    let cluster = nodes(2).with("cluster.stream_grace", "100ms").start(store::app::<Whole>).await;
-    cluster.home("store").await;
+    let cluster = nodes(2).with("cluster.stream_grace", "100ms").start_each(store::app::<Whole>).await;
+    cluster.host_of("store").await;
     let mut client = StoreClient::new(cluster.client("n2"));
     let append = |id: &str| AppendRequest { id: id.to_owned(), take_ms: 0 };
     client.append(append("one")).await.unwrap();
@@ -278,8 +278,8 @@ async fn stream_ends_at_a_move_and_resumes_at_the_new_node() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn endless_call_is_cut_off_by_move_with_unknown_outcome() {
-    let cluster = nodes(2).with("cluster.seal_timeout", "200ms").start(store::app::<Whole>).await;
-    cluster.home("store").await;
+    let cluster = nodes(2).with("cluster.seal_timeout", "200ms").start_each(store::app::<Whole>).await;
+    cluster.host_of("store").await;
     let handles: Vec<StoreHandle> = vec![cluster.handle("n1"), cluster.handle("n2")];
     let mut calls = JoinSet::new();
     for (number, handle) in handles.into_iter().enumerate() {
@@ -351,7 +351,7 @@ async fn moving_module_admits_calls_its_running_call_awaits() {
             .with(Module::new("inner", inner).stateless())
     };
     let patient = nodes(2).with("cluster.seal_timeout", "15s").with("cluster.handover_timeout", "20s");
-    let cluster = patient.start(app).await;
+    let cluster = patient.start_each(app).await;
     cluster.move_module("inner", "n2").await;
     let request = EventsRequest { after: 0, follow: true };
     let mut events = cluster.any_admin().events(request).await.unwrap().into_inner();
@@ -380,8 +380,8 @@ async fn moving_module_admits_calls_its_running_call_awaits() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn drained_node_gives_up_all_modules_and_no_call_fails() {
-    let cluster = nodes(3).voters(3).start(store::app::<Whole>).await;
-    let home = cluster.home("store").await;
+    let cluster = nodes(3).voters(3).start_each(store::app::<Whole>).await;
+    let home = cluster.host_of("store").await;
     let writers = Writers::start(&cluster, &cluster.names());
     writers.more(50).await;
     let request = DrainRequest { node: home.clone(), by: "tester".into(), why: "a new disk".into(), lose_state: false };
@@ -414,8 +414,8 @@ async fn drained_node_gives_up_all_modules_and_no_call_fails() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn rolling_restart_fails_no_call() {
-    let mut cluster = nodes(3).voters(3).start(store::app::<PreCopied>).await;
-    cluster.home("store").await;
+    let mut cluster = nodes(3).voters(3).start_each(store::app::<PreCopied>).await;
+    cluster.host_of("store").await;
     let ready = |cluster: &TestCluster, but: &str| -> Vec<SocketAddr> {
         let names = cluster.names().into_iter().filter(|name| name != but);
         names.map(|name| cluster.node(&name).ingress_address()).collect()
@@ -438,7 +438,7 @@ async fn rolling_restart_fails_no_call() {
         writers.more(50).await;
         cluster.restart(going).await;
         assert_eq!(cluster.view_at(going).await.voters.len(), 3, "{going} votes as soon as it is ready");
-        cluster.home("store").await;
+        cluster.host_of("store").await;
         service.leads_to(ready(&cluster, ""));
         written.push(writers.stop().await);
     }
@@ -451,8 +451,8 @@ async fn rolling_restart_fails_no_call() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn source_serves_on_when_the_target_of_a_move_dies() {
-    let mut cluster = nodes(3).voters(3).start(store::app::<Whole>).await;
-    let home = cluster.home("store").await;
+    let mut cluster = nodes(3).voters(3).start_each(store::app::<Whole>).await;
+    let home = cluster.host_of("store").await;
     let handle: StoreHandle = cluster.handle(&home);
     handle.fill(FillRequest { bytes: 256 << 20 }).await.unwrap();
     let others: Vec<String> = cluster.names().into_iter().filter(|name| *name != home).collect();
@@ -484,9 +484,9 @@ async fn operator_can_abort_a_move() {
     let cluster = nodes(2)
         .with("cluster.seal_timeout", "20s")
         .with("cluster.handover_timeout", "25s")
-        .start(store::app::<Whole>)
+        .start_each(store::app::<Whole>)
         .await;
-    cluster.home("store").await;
+    cluster.host_of("store").await;
     let abort = AbortMoveRequest { module: "store".into(), ..AbortMoveRequest::default() };
     let status = cluster.any_admin().abort_move(abort.clone()).await.unwrap_err();
     assert_eq!(status.code(), Code::FailedPrecondition, "{status:?}");
@@ -534,8 +534,8 @@ async fn taken_over(handle: &StoreHandle, from: &str) -> ListResponse {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn ephemeral_module_restarts_empty_after_a_crash() {
-    let mut cluster = quick().start(store::app::<Whole>).await;
-    let home = cluster.home("store").await;
+    let mut cluster = quick().start_each(store::app::<Whole>).await;
+    let home = cluster.host_of("store").await;
     let other = cluster.node_without("store").await;
     let handle: StoreHandle = cluster.handle(&other);
     handle.append(AppendRequest { id: "one".into(), take_ms: 0 }).await.unwrap();
@@ -553,8 +553,8 @@ async fn crash_loses_only_changes_after_the_last_checkpoint() {
         let store = store::store::<Whole>(node).checkpointed(Duration::from_millis(50));
         outpost::App::new("store", "1.0.0").with(store)
     };
-    let mut cluster = quick().with("checkpoints.url", &url).start(app).await;
-    let home = cluster.home("store").await;
+    let mut cluster = quick().with("checkpoints.url", &url).start_each(app).await;
+    let home = cluster.host_of("store").await;
     let other = cluster.node_without("store").await;
     let handle: StoreHandle = cluster.handle(&other);
     handle.append(AppendRequest { id: "one".into(), take_ms: 0 }).await.unwrap();

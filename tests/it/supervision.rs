@@ -17,6 +17,7 @@ use std::{
 
 use outpost::{App, BoxError, Context, Json, Module, Restart, State};
 use outpost_proto::admin::v1::{ExplainRequest, SupervisedModule, TreeRequest};
+use outpost_testkit::{until, within};
 use outpost_tests::{
     Obedient,
     cluster::{Setup, TestCluster, nodes},
@@ -26,7 +27,6 @@ use outpost_tests::{
         relay_client::RelayClient,
         relay_server::{Relay, RelayServer},
     },
-    wait::{until, within},
 };
 use tokio::sync::{Semaphore, watch};
 use tonic::{Code, Request, Response, Status};
@@ -161,7 +161,7 @@ impl Ward {
                 .with(register(Module::new("patient", patient)))
                 .with(Module::new("neighbour", neighbour).stateless())
         };
-        Self { cluster: setup.with("health.listen", "127.0.0.1:0").start(app).await, script }
+        Self { cluster: setup.with("health.listen", "127.0.0.1:0").start_each(app).await, script }
     }
 
     fn call(&self, node: &str, text: &str) -> impl Future<Output = Result<Answer, Status>> + use<> {

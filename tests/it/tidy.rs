@@ -129,7 +129,7 @@ fn every_setting_is_documented_with_its_default() {
 /// A block that begins with the name of a file is from there, paragraph by paragraph.
 #[test]
 fn code_quoted_in_docs_exists_in_the_sources() {
-    for (path, count) in [("docs/state.md", 3), ("docs/testing.md", 4), ("docs/shards.md", 1), ("docs/entities.md", 3)]
+    for (path, count) in [("docs/state.md", 3), ("docs/testing.md", 5), ("docs/shards.md", 1), ("docs/entities.md", 3)]
     {
         let page = read(path);
         let quotes: Vec<&str> = page.split("```rust,ignore\n// ").skip(1).collect();

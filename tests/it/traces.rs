@@ -16,14 +16,12 @@ use outpost_tests::{
     scrape::{get, scrape},
     v1::{Ask, Deed, KindsHandle, RelayHandle, kinds_client::KindsClient, relay_client::RelayClient},
 };
-use shop::v1::{CartHandle, PlaceOrderRequest, checkout_client::CheckoutClient};
+use shop::v1::{Address, Card, CartAddRequest, CartHandle, PlaceOrderRequest, checkout_client::CheckoutClient};
 use tonic::{
     Code, Request, Status,
     transport::{Identity, Server, ServerTlsConfig},
 };
 use tracing_subscriber::{layer::SubscriberExt as _, util::SubscriberInitExt as _};
-
-use crate::examples::{address, card, mugs};
 
 pub(crate) const TRACE: &str = "000102030405060708090a0b0c0d0e0f";
 pub(crate) const PARENT: &str = "00000000000000aa";
@@ -55,19 +53,26 @@ pub(crate) async fn stop(mut cluster: TestCluster) {
 async fn an_order_is_one_trace_through_three_nodes() {
     let _subscriber = tracing_subscriber::registry().with(Trace::layer()).set_default();
     let collector = Collector::start(Server::builder()).await;
-    let cluster = exporting(3, &collector, "parentbased_always_on").start(|_| shop::app()).await;
+    let cluster = exporting(3, &collector, "parentbased_always_on").start(shop::app).await;
     cluster.move_module("checkout", "n2").await;
     let epoch = cluster.move_module("payment", "n3").await;
     for module in ["catalog", "pricing"] {
         cluster.wait_until_at("n2", "replicas", |view| outpost_tests::cluster::serves(view, module, 3)).await;
     }
-    assert_eq!([cluster.home("checkout").await, cluster.home("payment").await], ["n2", "n3"]);
-    cluster.handle::<CartHandle>("n1").add(mugs(1)).await.unwrap();
+    assert_eq!([cluster.host_of("checkout").await, cluster.host_of("payment").await], ["n2", "n3"]);
+    let mug = CartAddRequest { user_id: "ada".into(), product_id: "mug".into(), quantity: 1 };
+    cluster.handle::<CartHandle>("n1").add(mug).await.unwrap();
     let order = PlaceOrderRequest {
         user_id: "ada".into(),
         currency_code: "EUR".into(),
-        address: address(),
-        card: card(),
+        address: Some(Address {
+            recipient: "Ada".into(),
+            street: "Invalidenstr. 1".into(),
+            city: "Berlin".into(),
+            postcode: "10115".into(),
+            country_code: "DE".into(),
+        }),
+        card: Some(Card { number: "4111 1111 1111 1111".into(), expiry_month: 12, expiry_year: 2099 }),
         idempotency_key: None,
     };
     CheckoutClient::new(cluster.client("n1")).place_order(traced(order, "01")).await.unwrap();
@@ -100,7 +105,7 @@ async fn trace_leaves_the_program_as_the_edge_has_decided() {
         request.metadata_mut().insert("echo-trace", seen);
         Ok(request)
     };
-    let outside = nodes(1).start(move |_| app(Obedient::default()).layer(echo)).await;
+    let outside = nodes(1).start(move || app(Obedient::default()).layer(echo)).await;
     for (variable, sampler, sent, passed, spans) in [
         (("OTEL_SDK_DISABLED", "TRUE"), "always_on", "03", "03", ""),
         (("OTEL_TRACES_EXPORTER", "none"), "always_on", "01", "01", ""),
@@ -111,7 +116,7 @@ async fn trace_leaves_the_program_as_the_edge_has_decided() {
         let (collector, kinds) = (Collector::start(Server::builder()).await, KindsHandle::over(outside.client("n1")));
         let factory = move || relay(kinds.clone());
         let setup = exporting(1, &collector, sampler).with(variable.0, variable.1);
-        let cluster = setup.start(move |_| App::new("front", "1").module("relay", factory.clone())).await;
+        let cluster = setup.start(move || App::new("front", "1").module("relay", factory.clone())).await;
         let answer = RelayClient::new(cluster.client("n1")).unary(traced(Ask::default(), sent)).await.unwrap();
         stop(cluster).await;
         assert_eq!(collector.tree(PARENT, &["kind", "outpost.route"]), spans, "{variable:?}");
@@ -135,7 +140,7 @@ async fn spans_go_by_tls_and_exemplars_lead_to_them() -> Result<(), BoxError> {
         )
         .with("OTEL_SERVICE_NAME", "wins")
         .with("OTEL_RESOURCE_ATTRIBUTES", "service.name=loses,team=a%20b");
-    let cluster = cluster.start(|_| app(Obedient::default())).await;
+    let cluster = cluster.start(|| app(Obedient::default())).await;
     for deed in [Deed::Refuse, Deed::Panic] {
         KindsClient::new(cluster.client("n1")).unary(Ask { deed: deed.into(), ..Ask::default() }).await.unwrap_err();
     }
@@ -167,7 +172,7 @@ async fn wrong_variable_stops_the_start_and_is_named() {
 
 #[tokio::test]
 async fn errors_of_direct_calls_are_exact_and_strangers_add_no_series() {
-    let cluster = nodes(1).with("metrics.listen", "127.0.0.1:0").start(|_| app(Obedient::default())).await;
+    let cluster = nodes(1).with("metrics.listen", "127.0.0.1:0").start(|| app(Obedient::default())).await;
     let relay: RelayHandle = cluster.handle("n1");
     for deed in [Deed::Unspecified, Deed::Refuse].repeat(500) {
         let _ = relay.unary(Ask { deed: deed.into(), ..Ask::default() }).await;
@@ -192,7 +197,7 @@ async fn kept_answer_is_behind_the_layers() {
     let layer = |mut request: Request<()>| {
         request.metadata_mut().remove("pass").map(|_| request).ok_or(Status::unauthenticated(""))
     };
-    let cluster = nodes(1).start(move |node| deliveries::app(node, &Arc::default()).layer(layer)).await;
+    let cluster = nodes(1).start_each(move |node| deliveries::app(node, &Arc::default()).layer(layer)).await;
     let adding = |key: &'static str| {
         move |mut request: Request<()>| {
             request.metadata_mut().insert(key, 1.into());

@@ -16,12 +16,12 @@ use outpost_proto::{
         handoff_client::HandoffClient, link_client::LinkClient, placement_client::PlacementClient, transfer_request,
     },
 };
+use outpost_testkit::{until, within};
 use outpost_tests::{
     authority::{Authority, Kind, connection, gossip_key, gossip_keys, nameless, node, operator, replace, wall},
-    cluster::{self, TestCluster, nodes},
+    cluster::{self, TestCluster},
     load::Load,
     v1::{Ask, kinds_client::KindsClient},
-    wait::{until, within},
     witness::{self, Book},
 };
 use prost::Message as _;
@@ -36,7 +36,7 @@ use tonic::{Code, Request, Status, transport::Channel};
 async fn secured(count: usize, authority: &Arc<Authority>) -> (TestCluster, Arc<Book>) {
     let book = Arc::new(Book::default());
     let written = Arc::clone(&book);
-    let cluster = nodes(count).secured(authority).start(move |node| witness::app(node, &written)).await;
+    let cluster = cluster::secured_nodes(count, authority).start_each(move |node| witness::app(node, &written)).await;
     (cluster, book)
 }
 
@@ -70,7 +70,7 @@ async fn cluster_with_certificates_serves_and_moves_modules() {
     let (cluster, book) = secured(3, &authority).await;
     let load = Load::start(&cluster, &cluster.names());
     load.more(200).await;
-    let home = cluster.home("kinds").await;
+    let home = cluster.host_of("kinds").await;
     let target = cluster.names().into_iter().find(|name| *name != home).unwrap();
     cluster.move_module("kinds", &target).await;
     load.more(200).await;
@@ -216,7 +216,7 @@ async fn admin_api_refuses_callers_without_operator_certificate() {
 async fn node_with_unusable_credentials_does_not_start() {
     let authority = Arc::new(Authority::new());
     let (mut cluster, _) = secured(1, &authority).await;
-    let folder = cluster.trust_of("n2");
+    let folder = cluster::trust_of(&cluster, "n2");
     fs::create_dir_all(&folder).unwrap();
     let file = |name: &str, content: &str| replace(&folder.join(name), content);
     let good = authority.issue(&node("n2"), Kind::Good);
@@ -259,7 +259,7 @@ async fn node_with_unusable_credentials_does_not_start() {
 async fn gossip_sealed_with_an_unknown_key_is_ignored() {
     let authority = Arc::new(Authority::new());
     let (mut cluster, book) = secured(1, &authority).await;
-    let folder = cluster.trust_of("n2");
+    let folder = cluster::trust_of(&cluster, "n2");
     fs::create_dir_all(&folder).unwrap();
     let (certificate, key) = authority.issue(&node("n2"), Kind::Good);
     replace(&folder.join("n2.pem"), &certificate);
@@ -323,7 +323,7 @@ async fn keys_and_certificates_rotate_without_failed_calls() {
 
     for keys in [&[7, 8][..], &[8, 7], &[8]] {
         for name in &names {
-            replace(&cluster.trust_of(name).join("gossip.keys"), &gossip_keys(keys));
+            replace(&cluster::trust_of(&cluster, name).join("gossip.keys"), &gossip_keys(keys));
         }
         everywhere("every node to have the new keys", &|view| sees_keys(view, keys, 3)).await;
         everywhere("all nodes to be seen", &|view| all_ready(view, 3)).await;
@@ -333,12 +333,12 @@ async fn keys_and_certificates_rotate_without_failed_calls() {
     let next = Authority::new();
     let both = format!("{}{}", authority.pem(), next.pem());
     for name in &names {
-        replace(&cluster.trust_of(name).join("authorities.pem"), &both);
+        replace(&cluster::trust_of(&cluster, name).join("authorities.pem"), &both);
     }
     // A node tells when it has taken up the next file, and it takes up all of them together.
     let expires = |view: &Cluster| view.nodes.iter().map(|node| node.certificate_expires_ms).collect::<Vec<_>>();
     for name in &names {
-        let folder = cluster.trust_of(name);
+        let folder = cluster::trust_of(&cluster, name);
         let before = expires(&cluster.view_at(name).await);
         // Two files can't change at one moment: what does not fit together is not put in force.
         let (certificate, key) = next.issue(&node(name), Kind::Good);
@@ -352,7 +352,7 @@ async fn keys_and_certificates_rotate_without_failed_calls() {
         load.more(50).await;
     }
     for name in &names {
-        replace(&cluster.trust_of(name).join("authorities.pem"), next.pem());
+        replace(&cluster::trust_of(&cluster, name).join("authorities.pem"), next.pem());
     }
     let at = cluster.node("n1").cluster_address();
     until("the old authority to be believed no more", async || {
@@ -363,7 +363,7 @@ async fn keys_and_certificates_rotate_without_failed_calls() {
     })
     .await;
     // New connections are made with what is in force now.
-    let home = cluster.home("kinds").await;
+    let home = cluster.host_of("kinds").await;
     let target = names.iter().find(|name| **name != home).unwrap();
     cluster.move_module("kinds", target).await;
     load.more(100).await;
@@ -379,9 +379,9 @@ async fn revoked_node_is_shut_out_and_the_others_go_on() {
     let authority = Arc::new(Authority::new());
     let lists = authority.write("revocations.pem", &authority.revocations(&[]));
     let book = Arc::new(Book::default());
-    let setup = nodes(3).secured(&authority).with("trust.revocations", lists.to_str().unwrap());
-    let cluster = setup.start(move |node| witness::app(node, &book)).await;
-    let homes = [cluster.home("kinds").await, cluster.home("relay").await];
+    let setup = cluster::secured_nodes(3, &authority).with("trust.revocations", lists.to_str().unwrap());
+    let cluster = setup.start_each(move |node| witness::app(node, &book)).await;
+    let homes = [cluster.host_of("kinds").await, cluster.host_of("relay").await];
     let gone = cluster.names().into_iter().find(|name| !homes.contains(name)).unwrap();
     let rest: Vec<String> = cluster.names().into_iter().filter(|name| *name != gone).collect();
     let through_gone = async || KindsClient::new(cluster.client(&gone)).unary(Ask::default()).await;
@@ -392,7 +392,7 @@ async fn revoked_node_is_shut_out_and_the_others_go_on() {
     for operator in [&alice, &bob] {
         described(admin, operator.clone()).await.unwrap();
     }
-    let folder = cluster.trust_of(&gone);
+    let folder = cluster::trust_of(&cluster, &gone);
     let [certificate, key] = ["pem", "key"].map(|end| fs::read(folder.join(format!("{gone}.{end}"))).unwrap());
     let stolen = Credentials::from_pem(&certificate, &key, authority.pem().as_bytes(), wall()).unwrap();
     assert_eq!(hello(connection(at, &stolen)).await.unwrap(), *other);
@@ -432,7 +432,7 @@ async fn revoked_node_is_shut_out_and_the_others_go_on() {
 async fn unusable_trust_files_are_reported_and_not_applied() {
     let authority = Arc::new(Authority::new());
     let (cluster, _) = secured(1, &authority).await;
-    let folder = cluster.trust_of("n1");
+    let folder = cluster::trust_of(&cluster, "n1");
     replace(&folder.join("n1.pem"), &authority.issue(&node("n1"), Kind::Expired).0);
     let told = |view: &Cluster| {
         let told = view.problems.iter().any(|problem| problem.contains("`n1`") && problem.contains("n1.pem"));
@@ -466,8 +466,8 @@ async fn operators_are_limited_to_their_scope() {
     };
     let operators = authority.write("operators.toml", &file("read"));
     let book = Arc::new(Book::default());
-    let setup = nodes(2).secured(&authority).with("admin.operators", operators.to_str().unwrap());
-    let cluster = setup.start(move |node| witness::app(node, &book)).await;
+    let setup = cluster::secured_nodes(2, &authority).with("admin.operators", operators.to_str().unwrap());
+    let cluster = setup.start_each(move |node| witness::app(node, &book)).await;
     let at = cluster.node("n1").admin_address().unwrap();
     let client = |name: &str| AdminClient::new(connection(at, &authority.credentials(&operator(name))));
     let is_forbidden = |answer: Result<(), Status>, part: &str| match answer {
@@ -489,7 +489,7 @@ async fn operators_are_limited_to_their_scope() {
     is_forbidden(viewer.r#move(move_of("kinds")).await.map(drop), "needs `operate`");
 
     let mut deploy = client("deploy");
-    cluster.home("kinds").await;
+    cluster.host_of("kinds").await;
     let moved = deploy.r#move(move_of("kinds")).await;
     assert!(moved.is_ok(), "{moved:?}");
     is_forbidden(deploy.r#move(move_of("relay")).await.map(drop), "may not change module `relay`, only kinds");
@@ -574,8 +574,8 @@ async fn operators_may_show_a_token_in_place_of_a_certificate() {
     );
     let operators = authority.write("operators.toml", &file);
     let book = Arc::new(Book::default());
-    let setup = nodes(2).secured(&authority).with("admin.operators", operators.to_str().unwrap());
-    let cluster = setup.start(move |node| witness::app(node, &book)).await;
+    let setup = cluster::secured_nodes(2, &authority).with("admin.operators", operators.to_str().unwrap());
+    let cluster = setup.start_each(move |node| witness::app(node, &book)).await;
     let at = |node: &str| cluster.node(node).admin_address().unwrap();
     let client = |node: &str| AdminClient::new(nameless(at(node), &authority));
 

@@ -59,10 +59,10 @@ async fn upgraded(setup: Setup) -> (TestCluster, Arc<AtomicBool>) {
                 .with(Module::new("relay", relay).stateless()),
         }
     };
-    (setup.start(app).await, changed)
+    (setup.start_each(app).await, changed)
 }
 
-async fn why(cluster: &TestCluster, module: &str) -> String {
+pub(crate) async fn why(cluster: &TestCluster, module: &str) -> String {
     let request = ExplainRequest { module: module.to_owned() };
     format!("{:?}", cluster.any_admin().explain(request).await.unwrap().into_inner())
 }
@@ -95,7 +95,7 @@ async fn incompatible_node_gets_module_after_old_nodes_leave() {
     assert!(why(&cluster, "kinds").await.contains("does not fit"));
     cluster.move_module("relay", "n2").await;
     cluster.stop("n1").await;
-    assert_eq!(cluster.home("kinds").await, "n2");
+    assert_eq!(cluster.host_of("kinds").await, "n2");
 }
 
 #[tokio::test]

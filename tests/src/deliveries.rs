@@ -88,7 +88,7 @@ impl Ledger {
     }
 }
 
-struct Worker {
+pub(crate) struct Worker {
     node: String,
     ledger: Arc<Ledger>,
 }
@@ -165,11 +165,12 @@ impl Deliveries for Worker {
 #[must_use]
 pub fn module(node: &str, ledger: &Arc<Ledger>) -> Module {
     let (node, ledger) = (node.to_owned(), Arc::clone(ledger));
-    Module::new("deliveries", move || {
-        let worker = Worker { node: node.clone(), ledger: Arc::clone(&ledger) };
-        async move { Ok::<_, BoxError>(DeliveriesServer::new(worker)) }
-    })
-    .stateless()
+    Module::new("deliveries", move || std::future::ready(Ok::<_, BoxError>(server(&node, &ledger)))).stateless()
+}
+
+/// Returns the service for one node.
+pub(crate) fn server(node: &str, ledger: &Arc<Ledger>) -> DeliveriesServer<Worker> {
+    DeliveriesServer::new(Worker { node: node.to_owned(), ledger: Arc::clone(ledger) })
 }
 
 /// Returns an application with this module, without state.

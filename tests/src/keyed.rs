@@ -53,7 +53,9 @@ impl Latch {
 
     /// Waits until so many have come to the latch.
     pub async fn reached(&self, count: usize) {
-        drop(crate::wait::within("arrivals at a latch", self.arrivals.subscribe().wait_for(|it| *it >= count)).await);
+        drop(
+            outpost_testkit::within("arrivals at a latch", self.arrivals.subscribe().wait_for(|it| *it >= count)).await,
+        );
     }
 
     async fn pass(&self) {

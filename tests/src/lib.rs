@@ -17,6 +17,7 @@ pub mod measure;
 pub mod nameserver;
 #[cfg(target_os = "linux")]
 pub mod network;
+pub mod outside;
 pub mod parts;
 pub mod ports;
 pub mod processes;
@@ -26,7 +27,6 @@ pub mod service;
 pub mod store;
 pub mod tally;
 pub mod tokens;
-pub mod wait;
 pub mod witness;
 
 use std::{

@@ -17,8 +17,8 @@ use tonic::{Response, Status};
 use crate::{
     cluster::TestCluster,
     v1::{Answer, Ask, KindsHandle, RelayHandle, kinds_client::KindsClient, relay_client::RelayClient},
-    wait::{until, within},
 };
+use outpost_testkit::{until, within};
 
 /// The pause between two calls of a caller.
 const PAUSE: Duration = Duration::from_millis(1);

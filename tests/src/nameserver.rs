@@ -4,13 +4,16 @@
 use std::{
     collections::BTreeSet,
     io,
-    net::{IpAddr, Ipv4Addr},
+    net::{IpAddr, Ipv4Addr, SocketAddr},
     time::Duration,
 };
 
 use hickory_proto::{
     op::{Message, ResponseCode},
-    rr::{Name, RData, Record, RecordType, rdata::SOA},
+    rr::{
+        Name, RData, Record, RecordType,
+        rdata::{SOA, SRV},
+    },
 };
 use rand::seq::SliceRandom as _;
 use tokio::{
@@ -30,7 +33,8 @@ const PLAIN_UDP: usize = 512;
 /// A running DNS server. Dropping this value ends it.
 #[derive(Debug)]
 pub struct NameServer {
-    address: Ipv4Addr,
+    /// The address of the server.
+    pub address: SocketAddr,
     zone: watch::Sender<Zone>,
     _tasks: JoinSet<()>,
 }
@@ -38,6 +42,8 @@ pub struct NameServer {
 #[derive(Debug, Default)]
 struct Zone {
     pods: BTreeSet<IpAddr>,
+    /// The port in the SRV record `_grpc._tcp` of the name.
+    service: Option<u16>,
     /// The number of answers that the name does not exist.
     unknown: usize,
     /// The number of queries over TCP.
@@ -51,9 +57,20 @@ impl NameServer {
     /// The system's error, for example if the process may not use port 53.
     pub async fn start() -> io::Result<Self> {
         let [.., high, low] = std::process::id().to_be_bytes();
-        let address = Ipv4Addr::new(127, 53, high, low);
-        let udp = UdpSocket::bind((address, 53)).await?;
-        let tcp = TcpListener::bind((address, 53)).await?;
+        Self::at((Ipv4Addr::new(127, 53, high, low), 53).into()).await
+    }
+
+    /// Starts the server for a client that is told its address.
+    ///
+    /// # Panics
+    /// Without a free port.
+    pub async fn on_free_port() -> Self {
+        Self::at(crate::ports::reserve()).await.expect("the port is reserved")
+    }
+
+    async fn at(address: SocketAddr) -> io::Result<Self> {
+        let udp = UdpSocket::bind(address).await?;
+        let tcp = TcpListener::bind(address).await?;
         let zone = watch::Sender::default();
         let mut tasks = JoinSet::new();
         tasks.spawn(serve_udp(udp, zone.clone()));
@@ -65,12 +82,17 @@ impl NameServer {
     #[must_use]
     pub fn resolv_conf(&self) -> String {
         let search = "shop.svc.cluster.local svc.cluster.local cluster.local";
-        format!("nameserver {}\nsearch {search}\noptions ndots:5 timeout:1 attempts:1\n", self.address)
+        format!("nameserver {}\nsearch {search}\noptions ndots:5 timeout:1 attempts:1\n", self.address.ip())
     }
 
     /// Sets the pods.
     pub fn publish(&self, pods: impl IntoIterator<Item = IpAddr>) {
         self.zone.send_modify(|zone| zone.pods = pods.into_iter().collect());
+    }
+
+    /// Adds an SRV record `_grpc._tcp` whose target is the name.
+    pub fn publish_service(&self, port: u16) {
+        self.zone.send_modify(|zone| zone.service = Some(port));
     }
 
     /// Waits until a client has got the answer that the name does not exist.
@@ -148,7 +170,11 @@ fn answer(zone: &watch::Sender<Zone>, question: &[u8]) -> Option<(Message, usize
         (IpAddr::V6(pod), RecordType::AAAA) => Some(RData::AAAA(pod.into())),
         _ => None,
     });
-    if known {
+    let service = zone.borrow().service.filter(|_| name == format!("_grpc._tcp.{NAME}."));
+    if let Some(port) = service {
+        let record = SRV::new(0, 0, port, Name::from_ascii(format!("{NAME}.")).expect("a name"));
+        answer.add_answer(Record::from_rdata(query.name().clone(), TTL, RData::SRV(record)));
+    } else if known {
         answer.add_answers(records.map(|data| Record::from_rdata(query.name().clone(), TTL, data)));
     } else {
         answer.metadata.response_code = ResponseCode::NXDomain;

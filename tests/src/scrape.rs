@@ -14,8 +14,6 @@ use tokio::{
     time::timeout,
 };
 
-use crate::wait;
-
 /// The parsed answer to `GET /metrics`.
 #[derive(Debug)]
 pub struct Scrape {
@@ -74,7 +72,7 @@ pub async fn probe(at: SocketAddr, path: &str) -> std::io::Result<(u16, String)>
 /// # Panics
 /// When the metric does not get such a value in time.
 pub async fn until(node: &Node, name: &str, labels: &[(&str, &str)], wanted: impl Fn(f64) -> bool) {
-    wait::until(name, async || match scrape(node).await.get(name, labels) {
+    outpost_testkit::until(name, async || match scrape(node).await.get(name, labels) {
         Some(value) if wanted(value) => Ok(()),
         other => Err(format!("{labels:?}: {other:?}")),
     })

@@ -15,6 +15,7 @@ Examples:
   outpost move checkout --to node-2                    again after Ctrl-C, it follows the same move
   outpost move checkout --to node-2 --no-wait
   outpost move cart/17 --to node-2                     one shard
+  outpost move payment --to external --address https://pay.example
   outpost move checkout --wait                         follows the one under way, whoever began it
   outpost move checkout --id 101 -o json               follows this one, and no other
   outpost move checkout --abort --why 'node-2 is slow' it stays where it is
@@ -26,9 +27,12 @@ Examples:
 pub(crate) struct MoveArgs {
     /// The module, or one of its shards. A sharded module moves with all of its shards.
     pub(crate) module: String,
-    /// The node that it goes to. Without it, --wait or --id follows a move that is under way.
+    /// The node that it goes to, or `external` for a service outside the program. Without it, --wait or --id follows a move that is under way.
     #[arg(long, value_name = "NODE")]
     pub(crate) to: Option<String>,
+    /// The address for `--to external`: `https://HOST:PORT`, `http://HOST:PORT`, `dns:HOST:PORT` or `srv:NAME`. The placement keeps it.
+    #[arg(long, requires = "to", value_parser = |text: &str| text.parse::<outpost_proto::external::Address>().map(|_| text.to_owned()))]
+    pub(crate) address: Option<String>,
     /// Gives the move up that is under way, if it is not decided yet.
     #[arg(long, conflicts_with_all = ["to", "lose_state", "check_index"])]
     pub(crate) abort: bool,

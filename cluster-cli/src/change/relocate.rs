@@ -13,6 +13,7 @@
 mod report;
 
 use outpost_proto::admin::v1::{AbortMoveRequest, Changed, ClusterModule, ModuleHost, MoveRequest, Movement};
+use outpost_proto::external::TARGET;
 use tokio::time::Instant;
 
 use self::report::{Course, Ended};
@@ -26,7 +27,7 @@ use crate::{
     names,
     output::Output,
     text::time,
-    wait::{Ending, Goal, Outcome, Wait, ending, faults, host_names},
+    wait::{Ending, Goal, Outcome, Wait, ending, faults, host_names, is_switching},
 };
 
 pub(crate) async fn run(args: &MoveArgs, out: &mut Output) -> Result<(), CliError> {
@@ -34,6 +35,20 @@ pub(crate) async fn run(args: &MoveArgs, out: &mut Output) -> Result<(), CliErro
     let module = names::module(&operation.before, &args.module)?.clone();
     match &args.to {
         Some(to) => begin(args, to, operation, module, out).await,
+        None if is_switching(&module) && args.abort => {
+            let (name, stays) =
+                (&module.name, if module.kind == TARGET { TARGET.to_owned() } else { host_names(&module) });
+            Err(CliError::Failed(format!(
+                "the move of {name} to {} is a change of the placement; `outpost move {name} --to {stays}` or `outpost rollback` \
+                 gives it up",
+                module.moving_to
+            )))
+        }
+        None if is_switching(&module) => {
+            let changed =
+                Changed { index: operation.before.index, placement: operation.before.placement, changed: false };
+            follow_external(args, operation, &module, &module.moving_to, changed, out).await
+        }
         None if args.abort => abort(args, operation, &module, out).await,
         None => attach(args, operation, module, out).await,
     }
@@ -46,7 +61,13 @@ async fn begin(
     before: ClusterModule,
     out: &mut Output,
 ) -> Result<(), CliError> {
-    names::node(&operation.before, to)?;
+    let leaves = to == TARGET && (args.address.is_some() || names::node(&operation.before, to).is_err());
+    if !leaves {
+        if args.address.is_some() {
+            return Err(CliError::Refusal(format!("--address is for `--to external`, and not for `--to {to}`")));
+        }
+        names::node(&operation.before, to)?;
+    }
     let stays = host_names(&before);
     let lose_state = args.lose_state
         || (before.state_class == FIXED
@@ -61,11 +82,15 @@ async fn begin(
         node: to.to_owned(),
         check_index: args.check_index,
         lose_state,
+        address: args.address.clone().unwrap_or_default(),
         by: by(&args.change),
         why: args.reason.why.clone(),
     };
     let asked = operation.admin.ask("the request to move", operation.admin.client().r#move(request)).await;
     let changed = asked.map_err(|error| with_remedy(error, &before))?;
+    if leaves || before.kind == TARGET || is_switching(&before) {
+        return follow_external(args, operation, &before, to, changed, out).await;
+    }
     if !before.shards.is_empty() {
         return follow_shards(args, operation, to, changed, out).await;
     }
@@ -90,6 +115,42 @@ async fn begin(
             follow(args, operation, course, format!("move {} was under way", changed.index), out).await
         }
     }
+}
+
+/// Follows a move out of the program, or back in.
+async fn follow_external(
+    args: &MoveArgs,
+    operation: Operation,
+    before: &ClusterModule,
+    to: &str,
+    changed: Changed,
+    out: &mut Output,
+) -> Result<(), CliError> {
+    let (module, output, began) = (&before.name, args.change.output, Instant::now());
+    let course = Course::new(before, &host_names(before), to, changed);
+    if !changed.changed && !is_switching(before) {
+        return course.is_there(output, before.epoch, out).await;
+    }
+    let Some(limit) = args.wait.limit() else { return course.is_under_way(output, out).await };
+    let wait = Wait {
+        what: format!("the move of {module} to {to}"),
+        goal: Goal::Switched { module: module.clone() },
+        index: changed.index,
+        opening: None,
+        goes_on: format!("it goes on: `outpost why {module}` tells what it waits for"),
+    };
+    let cluster = match operation.wait(&wait, began, limit).await? {
+        Outcome::Done { cluster, .. } => cluster,
+        Outcome::Failed(why) => return course.has_failed(output, "failed", &why, out).await,
+    };
+    let now = names::module(&cluster, module)?;
+    if (now.kind == TARGET) != (to == TARGET) {
+        return course.has_failed(output, "failed", "somebody has changed the placement meanwhile", out).await;
+    }
+    let course = Course::new(before, &host_names(before), &host_names(now), changed);
+    course
+        .has_moved(output, Ended { epoch: now.epoch, elapsed: Some(began.elapsed()), movement: None, moved: None }, out)
+        .await
 }
 
 /// Follows the moves of all shards of a module.

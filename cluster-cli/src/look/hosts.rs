@@ -39,8 +39,15 @@ pub(crate) async fn run(args: &WhereArgs, out: &mut Output) -> Result<(), CliErr
     }
     let is_for_people = io::stdout().is_terminal() && !module.hosts.is_empty();
     let text = if is_for_people { detailed(&cluster, module) } else { names_only(module) };
+    if text.is_empty() && !module.address.is_empty() {
+        return out.print_told(&format!("{}\n", module.address)).await;
+    }
     if text.is_empty() {
-        let why = if module.problems.is_empty() { state(module) } else { module.problems.join("; ") };
+        let why = match (&*module.problems, &*module.kind) {
+            ([], "pool") => "the pool is idle".to_owned(),
+            ([], _) => state(module),
+            (problems, _) => problems.join("; "),
+        };
         return Err(CliError::NoHost { module: module.name.clone(), why });
     }
     out.print_told(&text).await

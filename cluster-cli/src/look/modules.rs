@@ -43,7 +43,7 @@ fn text(modules: &[ClusterModule]) -> String {
 pub(super) fn kind(module: &ClusterModule) -> String {
     let count = match (module.kind.as_str(), module.replicas) {
         ("replicated", 0) => " every".to_owned(),
-        ("replicated", count) => format!(" {count}"),
+        ("replicated" | "pool", count) => format!(" {count}"),
         ("sharded", _) => format!(" {}", module.shards.len()),
         ("shard", _) => format!(" {}", module.range),
         _ => String::new(),
@@ -69,7 +69,8 @@ fn hosts(module: &ClusterModule) -> String {
         (state, 0) => format!("{} ({state})", host.node),
         (_, shards) => format!("{} ({shards})", host.node),
     });
-    dash(&hosts.collect::<Vec<String>>().join(", "))
+    let address = Some(module.address.clone()).filter(|address| !address.is_empty());
+    dash(&address.into_iter().chain(hosts).collect::<Vec<String>>().join(", "))
 }
 
 fn remarks(module: &ClusterModule) -> Vec<String> {

@@ -12,7 +12,7 @@ use crate::{
     error::CliError,
     output::{self, Output},
     text::{bytes, dash, table, time},
-    wait::{phase, views},
+    wait::{host_names, is_switching, phase, views},
 };
 
 pub(crate) async fn run(args: &MovesArgs, out: &mut Output) -> Result<(), CliError> {
@@ -54,8 +54,16 @@ fn show(output: DataOutput, cluster: &Cluster) -> String {
     }
 }
 
-fn moves(cluster: &Cluster) -> impl Iterator<Item = (&str, &Movement)> {
-    cluster.placed().filter_map(|module| Some((module.name.as_str(), module.movement.as_ref()?)))
+fn moves(cluster: &Cluster) -> impl Iterator<Item = (&str, Movement)> {
+    cluster.placed().filter_map(|module| {
+        let switch = || Movement {
+            from: host_names(module),
+            to: module.moving_to.clone(),
+            phase: "switching".to_owned(),
+            ..Movement::default()
+        };
+        Some((module.name.as_str(), module.movement.clone().or_else(|| is_switching(module).then(switch))?))
+    })
 }
 
 fn json(cluster: &Cluster) -> Value {
@@ -68,7 +76,7 @@ fn json(cluster: &Cluster) -> Value {
 }
 
 fn text(cluster: &Cluster) -> String {
-    let rows = moves(cluster).map(|(module, it)| {
+    let rows = moves(cluster).map(|(module, ref it)| {
         [
             module.to_owned(),
             it.id.to_string(),

@@ -46,7 +46,8 @@ fn wide<'a>(nodes: impl Iterator<Item = &'a ClusterNode>) -> String {
         "GENERATION",
     ];
     let rows = nodes.map(|node| {
-        let [name, state, role, version, ingress, _, labels, calls] = columns(node);
+        let [name, state, role, version, ingress, _, _, calls] = columns(node);
+        let labels = labels(node, true);
         let disk = if node.persistent { "yes" } else { "no" }.to_owned();
         let (cluster, admin) = (dash(&node.address), dash(&node.admin));
         let (connections, generation) = (node.connections.to_string(), node.generation.to_string());
@@ -56,9 +57,15 @@ fn wide<'a>(nodes: impl Iterator<Item = &'a ClusterNode>) -> String {
     table(HEADER, rows)
 }
 
-fn columns(node: &ClusterNode) -> [String; 8] {
-    let mut labels: Vec<String> = node.labels.iter().map(|(key, value)| format!("{key}={value}")).collect();
+/// Lists the labels of a node: `all` of them, or without the hardware that each machine has.
+fn labels(node: &ClusterNode, all: bool) -> String {
+    let shown = node.labels.iter().filter(|(key, value)| all || !outpost_proto::keys::labels::is_usual(key, value));
+    let mut labels: Vec<String> = shown.map(|(key, value)| format!("{key}={value}")).collect();
     labels.sort();
+    list(&labels)
+}
+
+fn columns(node: &ClusterNode) -> [String; 8] {
     let tls = if node.tls { ", TLS" } else { "" };
     [
         node.name.clone(),
@@ -67,7 +74,7 @@ fn columns(node: &ClusterNode) -> [String; 8] {
         dash(&node.version),
         dash(&format!("{}{tls}", node.ingress)),
         node.modules.len().to_string(),
-        list(&labels),
+        labels(node, false),
         node.calls_in_flight.to_string(),
     ]
 }

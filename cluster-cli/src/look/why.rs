@@ -57,6 +57,7 @@ fn text(explained: &ExplainResponse) -> String {
             (true, true) => "host",
             (true, false) => "host, but may not be",
             (false, true) => "could be",
+            (false, false) if module.kind == "external" => "-",
             (false, false) => "can't be",
         };
         [node.node.clone(), verdict.to_owned(), node.reason.clone()]

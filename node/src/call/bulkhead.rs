@@ -12,10 +12,7 @@ pub(crate) mod executor;
 pub(crate) mod limiter;
 pub(crate) mod shedding;
 
-use std::{
-    sync::{Arc, atomic::Ordering::Relaxed},
-    task::Context,
-};
+use std::{sync::Arc, task::Context};
 
 use tokio::time::Instant;
 
@@ -66,7 +63,7 @@ impl Bulkhead {
             biased;
             permit = limiter.acquire(context.deadline, size) => {
                 if let Some(since) = since {
-                    slot.facts().counts.queued_us.fetch_add(since.elapsed().as_micros() as u64, Relaxed);
+                    slot.facts().counts.queued(since);
                 }
                 let permit = permit.map_err(|exceeded| slot.over_budget(exceeded))?;
                 Ok(gate.pass(context.call_path, origin).map(|pass| pass.with(permit.used(unary))))

@@ -206,6 +206,11 @@ impl Counts {
         self.ingress.codes.count(code);
     }
 
+    /// Counts the time that a call has waited for room in the budget.
+    pub(crate) fn queued(&self, since: Instant) {
+        self.queued_us.fetch_add(since.elapsed().as_micros() as u64, Ordering::Relaxed);
+    }
+
     fn begin(&self) {
         self.begun[shard()].0.fetch_add(1, Ordering::Relaxed);
     }

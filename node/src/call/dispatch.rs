@@ -4,6 +4,8 @@
 //! Call::answer ─▶ once, or again while the answer is lost and the method allows it
 //!     └─▶ find: waits until the module is somewhere
 //!             ├─▶ here: execution, inside the module's gate
+//!             ├─▶ outside the program: external
+//!             ├─▶ in a pool: pooled waits for a seat, and goes on here or on that node
 //!             └─▶ on other nodes: balance chooses a host, attempt sends the call, remote_answer judges the answer
 //! ```
 //! The body of the answer is a `response::CallBody`, which ends with the call.
@@ -11,29 +13,27 @@
 pub(crate) mod attempt;
 pub(crate) mod balance;
 pub(crate) mod execution;
+pub(crate) mod external;
+pub(crate) mod pooled;
 pub(crate) mod remote_answer;
 pub(crate) mod response;
 
 use std::{sync::Arc, time::Duration};
 
 use futures_util::future::BoxFuture;
-use outpost_proto::{
-    id::{Epoch, NodeId},
-    options::MethodDelivery,
-    text::with_causes,
-    v1::Delivery,
-};
+use http_body_util::BodyExt as _;
+use outpost_proto::{id::NodeId, options::MethodDelivery, text::with_causes, v1::Delivery};
 use tokio::time::Instant;
 use tonic::Status;
 use tower::ServiceExt as _;
 
 use super::{
-    Address, Applicant, Arrival, CallContext, CallError, Crossing, Dedupe, Executor, Held, Link, Local, Locality,
-    Origin, Pass, Refusal, Reply, Request, Response, Slot, Target, Waiting, Went,
+    Address, Applicant, Arrival, CallContext, CallError, Crossing, Dedupe, Executor, Held, Local, Locality, Origin,
+    Pass, Refusal, Reply, Request, Responder, Response, Slot, Target, Waiting, Went,
     context::deadline,
+    direct_answer::as_from_wire,
     link::headers,
     retry::{self, delivery},
-    route::as_from_wire,
     shard::fan_out,
 };
 use crate::{BoxError, machine::probes};
@@ -59,10 +59,21 @@ pub(crate) struct Answer {
     pub(crate) response: Response,
     /// The call's place at the gate, if the module is here. Held until the body of the response ends.
     pub(crate) pass: Option<Pass>,
-    /// The node that answered, if that is another one, and the epoch that the call was served at.
-    pub(crate) from: Option<(Arc<Link>, Option<Epoch>)>,
+    /// The process that answered, if that is another one.
+    pub(crate) from: Option<Responder>,
     /// The slot that answered, if the call's own slot was split meanwhile.
     pub(crate) shard: Option<Arc<Slot>>,
+}
+
+impl Answer {
+    /// Keeps a value until the body of the response is dropped.
+    fn holding(self, held: impl Send + 'static) -> Self {
+        let hold = move |frame| {
+            let _held = &held;
+            frame
+        };
+        Self { response: self.response.map(|body| tonic::body::Body::new(body.map_frame(hold))), ..self }
+    }
 }
 
 /// The pause before the hosts of a module are tried again. A host that can't be reached may be about to be replaced.
@@ -137,7 +148,10 @@ impl Call<'_> {
                     return ended;
                 }
                 (retry::Ended::MayHaveRun, _) => {
-                    let replicated = matches!(&**self.slot.target(), Target::Hosts(hosts) if hosts.replicated);
+                    let replicated = match &**self.slot.target() {
+                        Target::Hosts(hosts) => hosts.replicated,
+                        other => matches!(other, Target::Pool(_) | Target::External(_)),
+                    };
                     let found = !replicated && self.slot.answers_travel();
                     tries.again(self.method.delivery, found, &self.slot.budget)
                 }
@@ -155,13 +169,10 @@ impl Call<'_> {
     /// Waits for all of a unary answer from another node, up to the size that is worth remembering. An answer that breaks off
     /// later is lost like one that never came.
     async fn whole(&self, answer: Answer) -> Result<Answer, Status> {
-        let Some((link, epoch)) = answer.from.as_ref().filter(|_| self.method.unary) else { return Ok(answer) };
+        let Some(from) = answer.from.as_ref().filter(|_| self.method.unary) else { return Ok(answer) };
         match retry::arrived(answer.response).await {
             Ok(response) => Ok(Answer { response, ..answer }),
-            Err(error) => {
-                let (module, node) = (self.slot.module().clone(), link.node.clone());
-                Err(CallError::Broken { module, node, epoch: *epoch, error }.into())
-            }
+            Err(error) => Err(from.broken(self.slot, error).into()),
         }
     }
 
@@ -177,10 +188,11 @@ impl Call<'_> {
             let changed = slot.changed();
             let target = slot.target();
             let starts = matches!(&**target, Target::Starting);
+            let is_external = matches!(&**target, Target::External(_));
             let own = match &**target {
                 Target::Local(local) => Some(local),
                 // The node that sent the call has chosen among the hosts.
-                Target::Hosts(hosts) if self.arrival.hops > 0 => hosts.here.as_ref(),
+                other if self.arrival.hops > 0 => other.here(),
                 _ => None,
             };
             if let Some(local) = own
@@ -207,6 +219,24 @@ impl Call<'_> {
                     return Err(CallError::NotHere { module: slot.module().clone(), epoch: slot.epoch() }.into());
                 }
                 Target::Hosts(_) => "this node has yet to hear where it is".clone_into(&mut search.why),
+                Target::External(external) => {
+                    let external = external.clone();
+                    drop(target);
+                    if let Some(answer) = self.try_external(&external, &mut sending, &mut search).await? {
+                        return Ok(answer);
+                    }
+                }
+                Target::Pool(pooled) if self.arrival.hops == 0 => {
+                    let pool = Arc::clone(&pooled.pool);
+                    drop((target, waiting.take()));
+                    match Box::pin(self.try_pool(&pool, &mut sending)).await? {
+                        Some(answer) => return Ok(answer),
+                        None => continue,
+                    }
+                }
+                Target::Pool(_) => {
+                    return Err(CallError::NotHere { module: slot.module().clone(), epoch: slot.epoch() }.into());
+                }
                 Target::Nowhere(why) => why.as_ref().clone_into(&mut search.why),
                 Target::Starting => "it has yet to start".clone_into(&mut search.why),
                 Target::Split => {
@@ -226,6 +256,7 @@ impl Call<'_> {
                 None => waiting.insert(slot.wait(self.context)?),
             };
             let pause = match self.arrival.hops {
+                _ if is_external => Some(RETRY_PAUSE),
                 0 => (!search.nodes.is_empty()).then_some(RETRY_PAUSE),
                 _ => Some(CATCH_UP),
             };
@@ -301,7 +332,7 @@ impl Call<'_> {
                         return Ok(Some(Answer {
                             response,
                             pass: None,
-                            from: Some((Arc::clone(link), told.epoch)),
+                            from: Some(Responder::Node(Arc::clone(link), told.epoch)),
                             shard: None,
                         }));
                     }

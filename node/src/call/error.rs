@@ -70,6 +70,12 @@ pub(crate) enum CallError {
     Fenced { module: ModuleName, node: NodeId, epoch: Epoch },
     #[error("lost the connection to node `{node}`, which serves module `{module}`, before the call finished: {error}")]
     Broken { module: ModuleName, node: NodeId, epoch: Option<Epoch>, error: String },
+    #[error("lost the connection to {server}, which serves module `{module}`, before the call finished: {error}")]
+    ExternalBroken { module: ModuleName, server: std::net::SocketAddr, error: String },
+    #[error("module `{module}` is external at {address}, which leads back to this cluster; give it another address")]
+    Loop { module: ModuleName, address: String },
+    #[error("pool `{module}` has no free host (hosts: {hosts}), and {exceeded}; see `outpost why {module}`")]
+    PoolFull { module: ModuleName, hosts: usize, exceeded: Exceeded },
     #[error("`outpost-call-id` is not one value of 1 to {most} printable ASCII characters")]
     BadCallId { most: usize },
     #[error("the call's headers have {size} bytes; this node takes {most} (`ingress.max_header_list_size`)")]
@@ -128,7 +134,9 @@ impl CallError {
             Self::Nowhere { .. } => (Code::Unavailable, NO, "nowhere"),
             Self::NotHere { .. } | Self::OtherCluster => (Code::Unavailable, NO, "not-here"),
             Self::NodeStops { .. } => (Code::Unavailable, MAYBE, "node-stops"),
-            Self::Broken { .. } => (Code::Unavailable, MAYBE, "broken"),
+            Self::Loop { .. } => (Code::FailedPrecondition, NO, "loop"),
+            Self::PoolFull { .. } => (Code::ResourceExhausted, NO, "pool-full"),
+            Self::Broken { .. } | Self::ExternalBroken { .. } => (Code::Unavailable, MAYBE, "broken"),
             Self::Cut { .. } | Self::Moved { .. } => (Code::Unavailable, MAYBE, "moved"),
             Self::LeaseLost { .. } => (Code::Unavailable, MAYBE, "lease-lost"),
             Self::Fenced { .. } => (Code::Unavailable, MAYBE, "fenced"),

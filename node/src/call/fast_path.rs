@@ -35,6 +35,7 @@ use super::{
     Account, Arrival, CallContext, CallError, CallFuture, CallPath, Carried, Choice, Held, Hosts, Link, Locality,
     Lookup, Observed, Origin, Pass, Reply, Slot, Target, Told, Unanswered, Went, Written,
     context::deadline,
+    direct_answer::{as_from_wire, without_reserved},
     dispatch::{
         execution, remote_answer,
         response::{answered_elsewhere, answered_here},
@@ -43,7 +44,6 @@ use super::{
         frame::{self, PREFIX},
         headers,
     },
-    route::{as_from_wire, without_reserved},
     slot,
 };
 use crate::machine::probes;

@@ -16,7 +16,7 @@ use tonic::{Code, Status, body::Body};
 
 use super::{
     Account, Address, Answer, Arrival, Call, CallBody, CallContext, CallError, Held, InFlight, Lookup, Observation,
-    Observed, Origin, PassedOn, Request, Response, Slot, Source, Target, Went,
+    Observed, Origin, PassedOn, Request, Responder, Response, Slot, Source, Target, Went,
     context::deadline,
     counters::code_in,
     fast_path,
@@ -249,9 +249,12 @@ impl IncomingCall {
         let passing = fast_path::pass_on(&self.slot, context, &hosts, method, went, &mut self.request);
         Ok(match deadline::within(deadline, pin!(passing)).await? {
             PassedOn::Answered(fields, message) => Forwarded::Message(fields, message),
-            PassedOn::Other(link, told, response) => {
-                Forwarded::Other(Answer { response, pass: None, from: Some((link, told.epoch)), shard: None })
-            }
+            PassedOn::Other(link, told, response) => Forwarded::Other(Answer {
+                response,
+                pass: None,
+                from: Some(Responder::Node(link, told.epoch)),
+                shard: None,
+            }),
             PassedOn::NotRun => Forwarded::NotRun,
         })
     }

@@ -34,7 +34,10 @@ use http::{
     uri::{self, Authority, PathAndQuery},
 };
 use http_body_util::Full;
-use hyper::{body::Incoming, client::conn::http2};
+use hyper::{
+    body::Incoming,
+    client::conn::{TrySendError, http2},
+};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use outpost_proto::{
     cluster::v1::{CarriedAnswer, CarryResponse},
@@ -152,6 +155,31 @@ pub(crate) enum Unanswered {
     NotRun(String),
     /// The request may have run.
     Broken(String),
+}
+
+impl Unanswered {
+    pub(crate) fn reason(self) -> String {
+        let (Self::NotSent(_, why) | Self::NotRun(why) | Self::Broken(why)) = self;
+        why
+    }
+}
+
+impl From<Unanswered> for tonic::Status {
+    fn from(unanswered: Unanswered) -> Self {
+        Self::unavailable(unanswered.reason())
+    }
+}
+
+impl From<TrySendError<slot::Request>> for Unanswered {
+    fn from(mut error: TrySendError<slot::Request>) -> Self {
+        let (unsent, error) = (error.take_message(), error.into_error());
+        let text = outpost_proto::text::with_causes(&error);
+        match unsent {
+            Some(request) => Self::NotSent(Box::new(request), text),
+            None if was_not_run(&error) || probes::is_broken(Rule::NoSecondAttempt) => Self::NotRun(text),
+            None => Self::Broken(text),
+        }
+    }
 }
 
 impl Link {
@@ -308,14 +336,22 @@ impl Link {
             }
             Ok(response) => Ok(response),
             // The call itself has run, so a failed fetch must not report it as not run.
-            Err(Unanswered::NotSent(_, why) | Unanswered::NotRun(why) | Unanswered::Broken(why)) => {
-                Err(Unanswered::Broken(why))
-            }
+            Err(unanswered) => Err(Unanswered::Broken(unanswered.reason())),
         }
     }
 
     /// Sends a request on a stream of its own.
-    async fn stream(&self, mut request: slot::Request, way: Arrival) -> Result<slot::Response, Unanswered> {
+    async fn stream(&self, request: slot::Request, way: Arrival) -> Result<slot::Response, Unanswered> {
+        let began = Instant::now();
+        self.exchange(request, way).await.inspect(|_| self.observe(began.elapsed()))
+    }
+
+    /// Sends a request whose duration says nothing about the node, on a stream of its own.
+    pub(crate) async fn exchange(
+        &self,
+        mut request: slot::Request,
+        way: Arrival,
+    ) -> Result<slot::Response, Unanswered> {
         let path = request.uri().path_and_query().cloned().unwrap_or_else(|| PathAndQuery::from_static("/"));
         address(&mut request, &self.authority, path);
         headers::write_arrival(request.headers_mut(), way);
@@ -323,24 +359,7 @@ impl Link {
             Ok(sender) => sender,
             Err(error) => return Err(Unanswered::NotSent(Box::new(request), error)),
         };
-        let began = Instant::now();
-        match sender.try_send_request(request).await {
-            Ok(response) => {
-                self.observe(began.elapsed());
-                Ok(response.map(Body::new))
-            }
-            Err(mut error) => {
-                let unsent = error.take_message();
-                let error = error.into_error();
-                let text = outpost_proto::text::with_causes(&error);
-                match unsent {
-                    Some(request) => Err(Unanswered::NotSent(Box::new(request), text)),
-                    None if probes::is_broken(Rule::NoSecondAttempt) => Err(Unanswered::NotRun(text)),
-                    None if was_not_run(&error) => Err(Unanswered::NotRun(text)),
-                    None => Err(Unanswered::Broken(text)),
-                }
-            }
-        }
+        Ok(sender.try_send_request(request).await?.map(Body::new))
     }
 
     /// Updates the latency. A slow answer counts at once, a fast one only by an eighth: otherwise many callers, one after

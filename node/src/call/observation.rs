@@ -24,7 +24,7 @@ use tonic::{Code, Request, Status, metadata::MetadataMap};
 
 use super::{
     BaggageId, CallContext, CallError, CallInfo, Held, Interceptors, Locality, Origin, Series, Slot, Target, Trace,
-    panic_text, route::as_from_wire,
+    direct_answer::as_from_wire, panic_text,
 };
 
 #[derive(Debug)]
@@ -220,7 +220,8 @@ impl Observation {
         let waited = place.as_ref().map_or_else(|| self.began.elapsed(), |place| place.waited);
         span.set_attribute(KeyValue::new("outpost.wait_us", waited.as_micros() as i64));
         if let Some(Place { locality, shard, epoch, .. }) = place {
-            text("outpost.route", locality.as_str());
+            let is_external = *locality == Locality::Remote && matches!(&**self.slot.target(), Target::External(_));
+            text("outpost.route", if is_external { "external" } else { locality.as_str() });
             span.set_attributes(epoch.map(|epoch| KeyValue::new("outpost.epoch", epoch.0.cast_signed())));
             span.set_attributes(shard.is_shard().then(|| KeyValue::new("outpost.shard", shard.to_string())));
         }

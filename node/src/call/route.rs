@@ -16,32 +16,32 @@ use std::{
 
 use arc_swap::Guard;
 use futures_util::future::BoxFuture;
-use http::{HeaderMap, uri::PathAndQuery};
-use outpost_proto::{id::ModuleName, keys::metadata as keys, shard::AsKey};
+use http::uri::PathAndQuery;
+use outpost_proto::{id::ModuleName, shard::AsKey};
 use prost::Message;
 use tokio::time::{Instant, Sleep};
 use tonic::{
-    Code, Request, Response, Status,
-    body::Body,
-    client::Grpc,
-    codec::Codec,
-    codegen::tokio_stream::Stream,
-    metadata::{KeyRef, MetadataMap},
+    Code, Request, Response, Status, body::Body, client::Grpc, codec::Codec, codegen::tokio_stream::Stream,
+    metadata::MetadataMap,
 };
 
 use super::{
     Account, CallContext, CallError, CutWaits, Direct, Ended, Gate, Interceptors, LocalStream, Observation, Origin,
-    Pass, Refusal, Remote, Slot, Source, Streaming, Target, Trace, context::deadline, context::panics, fast_path,
-    figures::sample, gate::Inside, incoming, key_field, link::headers, retry::delivery, slot, stream::request_stream,
+    Pass, Refusal, Remote, Slot, Source, Streaming, Target, Trace,
+    context::deadline,
+    context::panics,
+    direct_answer::{BoxStream, CallFuture, as_from_wire, without_reserved},
+    fast_path,
+    figures::sample,
+    gate::Inside,
+    incoming, key_field,
+    link::headers,
+    retry::delivery,
+    slot,
+    stream::request_stream,
     trace::TRACEPARENT,
 };
 use crate::{BoxError, machine::probes, security::CallingModule};
-
-/// The future of a call on a service's local trait: the very one that tonic's trait boxes.
-pub type CallFuture<'a, T> = Pin<Box<dyn Future<Output = Result<Response<T>, Status>> + Send + 'a>>;
-
-/// A response stream of a service in this process.
-pub type BoxStream<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
 
 /// A method of a service's local trait.
 pub(crate) type Method<L, Req, Res> = for<'a> fn(&'a L, Req) -> CallFuture<'a, Res>;
@@ -625,44 +625,10 @@ impl<T> fmt::Debug for DirectCall<'_, T> {
     }
 }
 
-/// Removes the metadata keys that belong to gRPC or to nodes. On a wire, neither callers nor modules can set them.
-pub(crate) fn without_reserved(metadata: &mut MetadataMap, strip: impl FnOnce(&mut HeaderMap)) {
-    for key in ["te", "content-type", "grpc-status", "grpc-message", "grpc-message-type"] {
-        metadata.remove(key);
-    }
-    // The keys of nodes are reserved too.
-    let ours = |key: KeyRef<'_>| match key {
-        KeyRef::Ascii(key) => key.as_str().starts_with(keys::PREFIX),
-        KeyRef::Binary(key) => key.as_str().starts_with(keys::PREFIX),
-    };
-    if metadata.keys().any(ours) {
-        let mut headers = std::mem::take(metadata).into_headers();
-        strip(&mut headers);
-        *metadata = MetadataMap::from_headers(headers);
-    }
-}
-
 pub(crate) fn write_deadline(deadline: Instant, metadata: &mut MetadataMap) {
     let mut headers = std::mem::take(metadata).into_headers();
     deadline::write(deadline, &mut headers);
     *metadata = MetadataMap::from_headers(headers);
-}
-
-/// Returns a status as it would arrive over a wire: without the error that caused it, and never with code OK.
-#[cold]
-pub(crate) fn as_from_wire(status: Status) -> Status {
-    if status.code() == Code::Ok {
-        return CallError::ErrorWithoutCode.into();
-    }
-    if status.source().is_none() && status.metadata().is_empty() {
-        return status;
-    }
-    let details = bytes::Bytes::copy_from_slice(status.details());
-    let mut headers = status.metadata().clone().into_headers();
-    // A node's report on a call that the module made does not apply to this call.
-    headers::strip(&mut headers);
-    let metadata = MetadataMap::from_headers(headers);
-    Status::with_details_and_metadata(status.code(), status.message(), details, metadata)
 }
 
 /// Turns CANCELLED into DEADLINE_EXCEEDED where a deadline has passed: tonic's channel enforces the deadline too, and

@@ -28,8 +28,8 @@ use tower::{ServiceExt as _, util::BoxCloneSyncService};
 
 use super::{
     Budget, Bulkhead, CallContext, CallError, CallPath, Carries, Counts, Dedupe, Deliveries, Edge, Exceeded, Executor,
-    Figures, Gate, Hosts, HotKeys, Interceptors, Limiter, Locality, Origin, Outgoing, Pass, Patience, Queue, Queued,
-    Router, Series, Shard, Shedding, Site, Source, StartupWaits, Tracer,
+    External, Figures, Gate, Hosts, HotKeys, Interceptors, Limiter, Locality, Origin, Outgoing, Pass, Patience, Pooled,
+    Queue, Queued, Router, Series, Shard, Shedding, Site, Source, StartupWaits, Tracer,
 };
 use crate::{
     BoxError,
@@ -158,6 +158,10 @@ pub(crate) enum Target {
     Local(Local),
     /// The service is on other nodes.
     Hosts(Arc<Hosts>),
+    /// Each call waits for a host with room.
+    Pool(Arc<Pooled>),
+    /// The service is outside the program.
+    External(Opaque<External>),
     /// The service is behind a transport that the program gave to [`Handle::over`](crate::Handle::over).
     Remote(Remote),
     /// The service is on no node now, for this reason. Calls wait for a while.
@@ -174,6 +178,7 @@ impl Target {
         match self {
             Self::Local(local) => Some(local),
             Self::Hosts(hosts) => hosts.here.as_ref(),
+            Self::Pool(pooled) => pooled.hosts.here.as_ref(),
             _ => None,
         }
     }
@@ -198,6 +203,10 @@ debug_fields!(Local { direct });
 impl Local {
     pub(crate) fn new(direct: Option<Direct>, wire: Box<dyn GrpcService>) -> Self {
         Self { direct, wire: wire.into(), gate: Arc::default(), kept: None, bulkhead: None }
+    }
+
+    pub(crate) fn without_direct(self) -> Self {
+        Self { direct: None, ..self }
     }
 
     /// Puts the service behind a bulkhead, if its module has a limiter or threads.
@@ -607,6 +616,8 @@ impl fmt::Debug for Slot {
             Target::Starting => "starting",
             Target::Nowhere(_) => "nowhere",
             Target::Hosts(_) => "placed",
+            Target::Pool(_) => "pool",
+            Target::External(_) => "external",
             Target::Local(_) => "local",
             Target::Remote(_) => "remote",
             Target::Stopped => "stopped",

@@ -14,7 +14,7 @@ use std::{
 use tokio::time::{Instant, Sleep};
 use tonic::{Code, Status, codegen::tokio_stream::Stream};
 
-use super::{BoxStream, CallContext, CallError, Observation, Pass, Slot, context::panics, route::as_from_wire};
+use super::{BoxStream, CallContext, CallError, Observation, Pass, Slot, context::panics, direct_answer::as_from_wire};
 use request_stream::Ongoing;
 use resume::{Again, Resume};
 

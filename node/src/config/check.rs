@@ -11,8 +11,21 @@ impl Settings {
     pub(super) fn faults(&self) -> Vec<(&'static str, String)> {
         let mut faults = Vec::new();
         let mut fault = |key, problem: &str| faults.push((key, problem.to_owned()));
-        let Self { node, cluster, supervision, trust, ingress, callers, admin, health: _, metrics, checkpoints, log } =
-            self;
+        let Self {
+            external: _,
+            pools: _,
+            node,
+            cluster,
+            supervision,
+            trust,
+            ingress,
+            callers,
+            admin,
+            health: _,
+            metrics,
+            checkpoints,
+            log,
+        } = self;
         for (key, span) in [
             ("node.start_timeout", node.start_timeout),
             ("cluster.move_timeout", cluster.move_timeout),

@@ -427,6 +427,12 @@ pub(crate) fn heard(log: &Log, state: &State) -> LeaseView {
     LeaseView {
         renewing: leases.live(now).cloned().collect(),
         ended: incarnations(state).filter(|incarnation| leases.expired(now, incarnation)).collect(),
+        applied_by_leased: state
+            .incarnations()
+            .filter(|it| !leases.expired(now, it))
+            .map(|it| leases.applied(&it))
+            .min()
+            .unwrap_or_default(),
         // Silent nodes count, too: they may still serve calls of replicated modules, and nobody knows what they have
         // applied.
         applied_by_all: state.incarnations().map(|incarnation| leases.applied(&incarnation)).min().unwrap_or_default(),

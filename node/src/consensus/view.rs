@@ -7,8 +7,9 @@ use outpost_proto::id::{Incarnation, ModuleName, NodeId, Timestamp};
 use crate::{
     membership::{Instance, Lifecycle, Member, Members},
     placement::{
-        AssignmentChange, Command, Facts, Hosting, Limits, Observed, Proposal, ShardLoad, Spec, Standing, State,
-        Versions, scheduler,
+        Assignment, AssignmentChange, Command, Facts, Hosting, Limits, Observed, Proposal, ShardLoad, Spec, Standing,
+        State, Versions,
+        scheduler::{self, Reports},
     },
 };
 
@@ -25,6 +26,8 @@ pub(crate) struct LeaseView {
     pub(crate) ended: BTreeSet<Incarnation>,
     /// The index that every node has applied, as far as the leader knows.
     pub(crate) applied_by_all: u64,
+    /// The index that every node has applied whose lease has not ended.
+    pub(crate) applied_by_leased: u64,
 }
 
 /// Returns the owner of each exclusive module, and the source of each handover.
@@ -93,7 +96,49 @@ pub(crate) fn facts<'a>(
         let load = loads.entry(shard.clone()).or_default();
         *load = [*load, ShardLoad { calls, kibibytes }].into_iter().sum();
     }
-    Facts { loads, ..Facts::new(state, spec, now, &observed, ended, heard.applied_by_all, limits) }
+    let reports = Reports { applied_by_leased: heard.applied_by_leased, ..reports(state, spec, members, &observed) };
+    Facts { loads, reports, ..Facts::new(state, spec, now, &observed, ended, heard.applied_by_all, limits) }
+}
+
+/// Returns the number of hosts that a pool wants: the most that any node has seen it need.
+pub(crate) fn hosts_wanted(members: &Members, pool: &ModuleName) -> u16 {
+    members
+        .values()
+        .filter(|member| member.alive)
+        .filter_map(|member| Some(member.pools.get(pool)?.wanted))
+        .max()
+        .unwrap_or_default()
+}
+
+fn reports(state: &State, spec: &Spec, members: &Members, observed: &BTreeMap<NodeId, Observed>) -> Reports {
+    let mut reports = Reports::default();
+    for (module, _) in spec.pools() {
+        let busy =
+            members.iter().filter(|(_, member)| member.alive && member.pools.get(module).is_some_and(|load| load.busy));
+        reports.busy.insert(module.clone(), busy.map(|(node, _)| node.clone()).collect());
+        reports.wanted.insert(module.clone(), hosts_wanted(members, module));
+    }
+    let current = |module| state.assignments.get(module)?.external.as_ref().map(|outside| &outside.address);
+    for (module, address) in spec.externals().filter(|(module, address)| current(*module) != Some(*address)) {
+        let callers = state.nodes.iter().filter(|(node, record)| {
+            !record.left && observed[*node].standing != Standing::Silent && record.modules.contains_key(module)
+        });
+        for (node, _) in callers {
+            let reach = members
+                .get(node)
+                .and_then(|member| member.externals.as_ref()?.get(module))
+                .filter(|it| it.address == *address);
+            if !reach.is_some_and(|reach| reach.is_ready) {
+                let problem = reach.and_then(|reach| reach.problem.as_deref()).unwrap_or("it is connecting");
+                reports
+                    .unreached
+                    .entry(module.clone())
+                    .or_default()
+                    .push(format!("{node} can't use {address} yet: {problem}"));
+            }
+        }
+    }
+    reports
 }
 
 /// Returns the standing of a node. Gossip is only a hint: a node that renews its lease is there, and a node that has not
@@ -113,12 +158,12 @@ fn standing(incarnation: &Incarnation, member: Option<&Member>, heard: &LeaseVie
     }
 }
 
-/// The present and the future hosts of a module.
+/// The present and the future places of a module: nodes, or an address.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Foreseen {
     pub(crate) module: ModuleName,
-    pub(crate) from: Vec<NodeId>,
-    pub(crate) to: Vec<NodeId>,
+    pub(crate) from: Vec<String>,
+    pub(crate) to: Vec<String>,
     pub(crate) reason: String,
 }
 
@@ -133,11 +178,19 @@ pub(crate) fn foresee(
     limits: Limits,
 ) -> (Vec<Foreseen>, scheduler::Plan) {
     let mut future = state.clone();
+    let command = Command::SetSpec { expect: state.spec().0, spec: spec.clone(), why: String::new() };
+    // The state refuses only a spec of another version.
+    let _ = future.apply(state.index + 1, &Proposal::new(Timestamp(0), String::new(), command));
+    let plan_for = |future: &State| {
+        let heard = LeaseView { applied_by_all: future.index, ..LeaseView::default() };
+        let mut facts = facts(future, spec, members, &heard, versions, now, limits);
+        // Nodes connect only to the addresses in force. A new address is taken to work.
+        facts.reports.unreached.retain(|module, _| state.spec().1.external(module) == spec.external(module));
+        scheduler::plan(&facts)
+    };
     let mut reasons: BTreeMap<ModuleName, String> = BTreeMap::new();
     for _ in 0..MAX_ROUNDS {
-        let index = future.index;
-        let heard = LeaseView { applied_by_all: index, ..LeaseView::default() };
-        let plan = scheduler::plan(&facts(&future, spec, members, &heard, versions, now, limits));
+        let plan = plan_for(&future);
         if plan.changes.is_empty() {
             break;
         }
@@ -146,18 +199,14 @@ pub(crate) fn foresee(
             play(&mut future, planned.module, planned.change);
         }
     }
-    let heard = LeaseView { applied_by_all: future.index, ..LeaseView::default() };
-    let rest = scheduler::plan(&facts(&future, spec, members, &heard, versions, now, limits));
+    let rest = plan_for(&future);
     let mut foreseen = Vec::new();
     for module in state.assignments.keys().chain(future.assignments.keys()).collect::<BTreeSet<_>>() {
-        let hosts = |state: &State| -> Vec<NodeId> {
-            state
-                .assignments
-                .get(module)
-                .map(|assignment| assignment.hosts().into_iter().cloned().collect())
-                .unwrap_or_default()
+        let places = |state: &State| match state.assignments.get(module) {
+            Some(Assignment { external: Some(outside), .. }) => vec![outside.address.clone()],
+            other => other.iter().flat_map(|assignment| assignment.hosts()).map(ToString::to_string).collect(),
         };
-        let (from, to) = (hosts(state), hosts(&future));
+        let (from, to) = (places(state), places(&future));
         if from != to {
             let reason = reasons.remove(module).unwrap_or_default();
             foreseen.push(Foreseen { module: module.clone(), from, to, reason });

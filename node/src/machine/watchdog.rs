@@ -8,7 +8,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use super::{clock, lease::LeaseEnd};
+use super::{clock, lease_end::LeaseEnd};
 
 /// The interval between two checks.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);

@@ -79,6 +79,10 @@ pub(crate) fn encode(member: &Member) -> Result<Words, TooLarge> {
     if let Some(digests) = &member.keys {
         words.extend(object(keys::KEYS, digests.iter())?);
     }
+    if let Some(externals) = &member.externals {
+        words.extend(object(keys::EXTERNALS, externals.iter())?);
+        words.extend(object(keys::POOLS, member.pools.iter())?);
+    }
     for (key, value) in &words {
         if value.len() > VALUE_MAX {
             return Err(TooLarge::Value { what: format!("`{key}`"), bytes: value.len() });
@@ -214,6 +218,10 @@ pub(crate) fn decode<'a>(
             key if part(key, keys::KEYS) => {
                 member.keys.get_or_insert_default().extend(read_json::<BTreeMap<_, _>>(key, value)?)
             }
+            key if part(key, keys::EXTERNALS) => {
+                member.externals.get_or_insert_default().extend(read_json::<BTreeMap<_, _>>(key, value)?)
+            }
+            key if part(key, keys::POOLS) => member.pools.extend(read_json::<BTreeMap<_, _>>(key, value)?),
             key if part(key, keys::SHARD_LOADS) => member.shard_loads.extend(read_json::<BTreeMap<_, _>>(key, value)?),
             key if part(key, keys::TROUBLES) => member.troubles.extend(read_json::<BTreeMap<_, _>>(key, value)?),
             key if part(key, keys::HOSTING) => member.hosting.extend(read_json::<BTreeMap<_, _>>(key, value)?),

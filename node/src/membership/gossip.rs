@@ -41,10 +41,10 @@ use tracing::{debug, error, info, warn};
 use super::{
     Hosted, Lifecycle, Load, Member, Members,
     core::{self, Malformed, TooLarge},
-    seeds::Seeds,
+    discovery::Seeds,
 };
 use crate::{
-    machine::UdpTransport,
+    machine::{Switch, Switched, UdpTransport},
     security::{GossipKeys, Shown},
 };
 
@@ -82,6 +82,7 @@ pub(crate) struct Options {
     pub(crate) remembered: Vec<SocketAddr>,
     /// The keys that encrypt gossip; `None` for plain gossip.
     pub(crate) seal: Option<GossipKeys>,
+    pub(crate) switch: Option<Arc<dyn Switch>>,
     /// The length of a gossip round.
     pub(crate) interval: Duration,
     /// The number of usual intervals without a sign of life after which a node is dead.
@@ -150,7 +151,7 @@ impl Membership {
     /// # Errors
     /// An address that can't be used, or a description that is larger than gossip can carry.
     pub(crate) async fn start(options: Options) -> Result<Self, GossipError> {
-        let Options { node, cluster, listen, seeds, remembered, seal, interval, phi, own } = options;
+        let Options { node, cluster, listen, seeds, remembered, seal, switch, interval, phi, own } = options;
         if own.address.port() == 0 || own.address.ip().is_unspecified() {
             return Err(GossipError::Advertise { advertise: own.address });
         }
@@ -179,6 +180,10 @@ impl Membership {
         let transport: Box<dyn Transport> = match seal {
             Some(seal) => sealing(seal, &config),
             None => Box::new(UdpTransport),
+        };
+        let transport = match switch {
+            Some(switch) => Box::new(Switched(transport, switch)),
+            None => transport,
         };
         let chitchat = spawn_chitchat(config, words, &*transport)
             .await
@@ -301,6 +306,16 @@ impl Membership {
     /// Reports the calls a second and the KiB of this node's shards.
     pub(crate) fn set_shard_loads(&self, loads: BTreeMap<ModuleName, (u32, u32)>) {
         self.inner.own.send_if_modified(|own| std::mem::replace(&mut own.shard_loads, loads) != own.shard_loads);
+    }
+
+    /// Reports how this node reaches external modules.
+    pub(crate) fn set_externals(&self, externals: BTreeMap<ModuleName, super::Reach>) -> Result<(), TooLarge> {
+        self.change(|own| own.externals = Some(externals))
+    }
+
+    /// Reports the part that this node has in each pool.
+    pub(crate) fn set_pools(&self, pools: BTreeMap<ModuleName, super::PoolLoad>) -> Result<(), TooLarge> {
+        self.change(|own| own.pools = pools)
     }
 
     /// Reports which cluster this node belongs to.

@@ -24,6 +24,8 @@ pub(crate) enum Destination {
         /// The instance in this process takes its share of the calls.
         and_here: bool,
     },
+    /// A service outside the program, at this address.
+    External(String),
     /// No place, for this reason.
     Nowhere(String),
 }
@@ -200,13 +202,13 @@ mod tests {
     fn owned_by(name: &str) -> Assignment {
         let owner = Incarnation { node: node(name), generation: 1 };
         let hosting = Hosting::Exclusive { owner, since: Epoch(3), active: true, moving: None, from: None };
-        Assignment { version: 1, epoch: Epoch(3), fence: Epoch(0), hosting, chosen: false, lost: None }
+        Assignment { external: None, version: 1, epoch: Epoch(3), fence: Epoch(0), hosting, chosen: false, lost: None }
     }
 
     fn replicated(names: &[&str]) -> Assignment {
         let hosts: BTreeSet<NodeId> = names.iter().map(|name| node(name)).collect();
         let hosting = Hosting::Replicated { hosts };
-        Assignment { version: 1, epoch: Epoch(3), fence: Epoch(0), hosting, chosen: false, lost: None }
+        Assignment { external: None, version: 1, epoch: Epoch(3), fence: Epoch(0), hosting, chosen: false, lost: None }
     }
 
     fn go(assignment: &Assignment, own: Own, members: &Members, hint: Option<(u64, &str)>) -> Destination {

@@ -4,12 +4,12 @@ mod handover;
 mod instance;
 mod proposals;
 mod restart;
+mod routes;
 mod split;
 
 use std::{
     any::Any,
     collections::{BTreeMap, HashMap},
-    net::SocketAddr,
     panic::{self, AssertUnwindSafe},
     sync::{
         Arc, Mutex, OnceLock,
@@ -33,13 +33,13 @@ use tokio_util::task::TaskTracker;
 use super::{
     checkpoint::Checkpoints,
     core::{Command, Core, Event, InstanceId, Released, Tick},
-    destination::{Destination, Own, Preference, destination},
+    destination::Preference,
     transfer::{Installed, Offers},
 };
 pub(crate) use crate::{
     call::{
-        Bounds, Channel, Declared, Dedupe, Durations, Gate, Hosts, Links, Sealing, Shard, Slot, StartupWaits, Table,
-        Target, panic_text,
+        Bounds, Channel, Declared, Dedupe, Durations, Externals, Gate, Links, Sealing, Shard, Slot, StartupWaits,
+        Table, Target, Upstream, panic_text,
     },
     consensus::Log,
     machine::{LeaseEnd, clock},
@@ -50,6 +50,7 @@ pub(crate) use crate::{
     supervision::Supervisor,
 };
 use instance::{Instance, Opened, Running, finish_calls};
+use routes::Route;
 
 /// The interval at which the core looks at the time.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
@@ -104,6 +105,7 @@ pub(crate) struct Deps {
     /// The modules that move away from this node, as their targets ask for them.
     pub(crate) offers: Arc<Offers>,
     pub(crate) checkpoints: Checkpoints,
+    pub(crate) externals: Arc<Externals>,
     pub(crate) table: Arc<Table>,
     pub(crate) waits: Arc<StartupWaits>,
     /// Notified when another node reports where a module is, and when a module fails.
@@ -138,6 +140,8 @@ pub(crate) struct Driver {
     pauses: Arc<Durations>,
     /// The route that each module's slots were last set to.
     routes: BTreeMap<ModuleName, Route>,
+    /// The external addresses that this node reports on.
+    upstreams: BTreeMap<ModuleName, Arc<Upstream>>,
     jobs: JoinSet<Done>,
     /// The changes of shards that wait for the answer to the last batch.
     batch: Vec<LogCommand>,
@@ -184,14 +188,6 @@ impl Closed {
     }
 }
 
-/// A destination, with everything that makes one target differ from another.
-#[derive(Debug, PartialEq, Eq)]
-struct Route {
-    destination: Destination,
-    instance: Option<InstanceId>,
-    addresses: Vec<SocketAddr>,
-}
-
 /// A job that ended.
 enum Done {
     Started { module: ModuleName, id: InstanceId, built: Result<(Running, Vec<Built>), StartError> },
@@ -224,6 +220,7 @@ impl Driver {
             closed: BTreeMap::new(),
             pauses: Arc::default(),
             routes: BTreeMap::new(),
+            upstreams: BTreeMap::new(),
             jobs: JoinSet::new(),
             batch: Vec::new(),
             batches: TaskTracker::new(),
@@ -571,6 +568,7 @@ impl Driver {
         for module in self.modules.keys().cloned().collect::<Vec<_>>() {
             self.route(&module, &state, &members);
         }
+        self.watch_externals(&state);
         // Gossip remembers nodes that have left.
         let there = |member: &Member| member.alive || member.lifecycle != Lifecycle::Leaving;
         self.links.keep(|node| members.get(node).is_some_and(there));
@@ -598,68 +596,6 @@ impl Driver {
         });
         if changed && let Err(error) = self.deps.membership.set_hosting(hosting) {
             tracing::warn!(%error, "can't publish by gossip which modules this node hosts");
-        }
-    }
-
-    /// Sets the slots of a module or a shard, if its destination has changed.
-    fn route(&mut self, module: &ModuleName, state: &State, members: &Members) {
-        let Some(runnable) = self.modules.get(module) else { return };
-        let (own, instance) = match self.core.instance_of(module) {
-            None => (Own::Nothing, None),
-            Some((id, own)) => (own, Some(id).filter(|id| self.instances.contains_key(id))),
-        };
-        let (me, hint) = (&self.deps.me, runnable.shard.hint());
-        let assignment = state.assignments.get(module);
-        if let Some(assignment) = assignment {
-            runnable.shard.is_at(assignment.epoch);
-            runnable.shard.fence_off(assignment.fence);
-        }
-        let find = |own| destination(module, assignment, own, me, members, hint.as_ref(), &self.deps.prefer);
-        let destination =
-            match instance.filter(|_| own == Own::Instance).and_then(|id| self.instances[&id].down.as_ref()) {
-                None => find(own),
-                Some(_) => match find(Own::Failed) {
-                    other @ Destination::Elsewhere { replicated: true, .. } => other,
-                    _ => Destination::Nowhere("it has failed, and restarts; see `outpost tree`".to_owned()),
-                },
-            };
-        let addresses = match &destination {
-            Destination::Elsewhere { hosts, .. } => {
-                hosts.iter().filter_map(|host| members.get(host)).map(|member| member.address).collect()
-            }
-            _ => Vec::new(),
-        };
-        let route = Route { destination, instance, addresses };
-        if self.routes.get(module) == Some(&route) {
-            return;
-        }
-        tracing::debug!(%module, destination = ?route.destination, "calls go elsewhere now");
-        for slot in &runnable.slots {
-            slot.set(self.target(slot, &runnable.supervisor, &route, members));
-        }
-        self.routes.insert(module.clone(), route);
-    }
-
-    fn target(&self, slot: &Slot, supervisor: &Supervisor, route: &Route, members: &Members) -> Target {
-        let local = || {
-            let instance = self.instances.get(&route.instance?)?;
-            let (_, local) = instance.services.iter().find(|(service, _)| *service == slot.service())?;
-            let terms = supervisor.terms().borrow().clone();
-            Some(local.clone().within(terms.limiter, terms.executor))
-        };
-        match &route.destination {
-            Destination::Here => local().map_or(Target::Starting, Target::Local),
-            Destination::Starting => Target::Starting,
-            Destination::Nowhere(why) => Target::Nowhere(why.as_str().into()),
-            Destination::Elsewhere { epoch, replicated, hosts, near, and_here } => {
-                let here = if *and_here { local() } else { None };
-                let links: Vec<_> =
-                    hosts.iter().filter_map(|host| Some(self.links.to(host, members.get(host)?.address))).collect();
-                if links.is_empty() && here.is_none() {
-                    return Target::Nowhere("the address of its node is not known yet".into());
-                }
-                Target::Hosts(Arc::new(Hosts::new(*epoch, *replicated, (links, *near), here, rand::random())))
-            }
         }
     }
 

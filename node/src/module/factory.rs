@@ -209,11 +209,11 @@ where
 }
 
 /// Several services of one module, joined by [`services`]. They may share state.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub struct Services<A, B>(A, B);
 
 /// The end of a list of services.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub struct Nothing;
 
 impl ServiceSet for Nothing {

@@ -3,7 +3,10 @@
 use std::sync::Arc;
 
 use super::Node;
-use crate::call::{Interceptor, Interceptors};
+use crate::{
+    call::{Interceptor, Interceptors},
+    machine::Switch,
+};
 pub(crate) use crate::{
     config::{Loaded, Sources},
     module::{Declared, Factory, Module, Program, StartError},
@@ -28,13 +31,20 @@ pub struct App {
     pub(crate) version: String,
     pub(crate) modules: Vec<Module>,
     pub(crate) layers: Interceptors,
+    pub(crate) switch: Option<Arc<dyn Switch>>,
 }
 
 impl App {
     /// Makes an application without modules. Operators see the version, which is usually `env!("CARGO_PKG_VERSION")`.
     #[must_use]
     pub fn new(name: &str, version: &str) -> Self {
-        Self { name: name.to_owned(), version: version.to_owned(), modules: Vec::new(), layers: Vec::new() }
+        Self {
+            name: name.to_owned(),
+            version: version.to_owned(),
+            modules: Vec::new(),
+            layers: Vec::new(),
+            switch: None,
+        }
     }
 
     /// Adds a module: see [`Module::new`].

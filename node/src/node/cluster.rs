@@ -31,7 +31,7 @@ pub(crate) use crate::{
         Leader, Leadership, Log, Lost, known_addresses, lease_renewal, log,
         log::autopilot::{odd, usual_voters},
     },
-    machine::{LeaseEnd, Runtimes, TcpListener, clock, disk, watchdog},
+    machine::{LeaseEnd, Runtimes, TcpListener, clock, disk, hardware, watchdog},
     membership::{Identity, Lifecycle, Load, Member, Members, Membership, Options, Seeds, identity, own_address},
     migration::{Offers, Source},
     module::StartError,
@@ -39,7 +39,7 @@ pub(crate) use crate::{
         Command, CommandRejected, Declared, Interface, Limits, Node as Record, Proposal, State, StateClass, Versions,
     },
     security::{Acceptor, Follows, GossipKeys, NodeTls, Shown},
-    server::{Facts, Front, MuxServer, Server, View, reports},
+    server::{Facts, Front, MuxServer, Server, View, reports, seats},
 };
 
 /// The time after which gossip knows which of the other nodes run.
@@ -231,6 +231,7 @@ impl Cluster {
             persistent: identity.persistent,
             labels: node.labels.clone(),
             budgets: true,
+            externals: Some(BTreeMap::new()),
             keys: Some(
                 declared
                     .iter()
@@ -247,6 +248,7 @@ impl Cluster {
             seeds,
             remembered: remembered.values().copied().collect(),
             seal: seal.clone(),
+            switch: trust.switch.clone(),
             interval: cluster.gossip_interval.get(),
             phi: cluster.gossip_phi,
             own,
@@ -262,11 +264,11 @@ impl Cluster {
             persistent: identity.persistent,
             epochs_above: Epoch(cluster.epochs_above),
             lease_ms: u64::try_from(cluster.lease.get().as_millis()).unwrap_or(u64::MAX),
-            labels: node.labels.clone(),
+            labels: hardware::labels().into_iter().chain(node.labels.clone()).collect(),
             application: application.to_owned(),
             version: version.to_owned(),
             version_since: 0,
-            modules: declared,
+            modules: declared.into(),
             cordoned: false,
             draining: false,
             lets_go: false,
@@ -300,6 +302,7 @@ impl Cluster {
             built_in(consensus),
             built_in(placement),
             built_in(handoff),
+            built_in(seats::server(Arc::clone(&facts))),
             built_in(reports::server(facts, log.cluster())),
         ];
         // The node's own services come last, so that no module can replace them.

@@ -25,6 +25,17 @@ pub(crate) struct Assignment {
     /// The last loss of the module's state.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) lost: Option<Loss>,
+    /// The service that gets the module's calls. It gets them until a node serves the module again.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) external: Option<Outside>,
+}
+
+/// The place of a module outside the program.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Outside {
+    pub(crate) address: String,
+    /// The node that an operator has chosen for the module's return.
+    pub(crate) returns_to: Option<NodeId>,
 }
 
 /// A loss of a module's state.
@@ -133,11 +144,13 @@ pub(crate) enum AssignmentChange {
     Activated,
     /// Ends a split: the owner reports that it has closed the gate, and that each new shard has its state.
     Split,
+    /// Sends the module's calls to a service outside the program, and ends its instances. `None` sends them to its hosts again.
+    External(Option<Outside>),
 }
 
 impl AssignmentChange {
     /// The names of the changes in metrics, in the order of [`AssignmentChange::kind`].
-    pub(crate) const KINDS: [&str; 9] = [
+    pub(crate) const KINDS: [&str; 10] = [
         "assigned",
         "replicated",
         "move_begun",
@@ -147,6 +160,7 @@ impl AssignmentChange {
         "moved",
         "activated",
         "split",
+        "external",
     ];
 
     /// Returns the index of this change in [`AssignmentChange::KINDS`].
@@ -161,6 +175,7 @@ impl AssignmentChange {
             Self::Moved { .. } => 6,
             Self::Activated => 7,
             Self::Split => 8,
+            Self::External(_) => 9,
         }
     }
 }
@@ -170,7 +185,7 @@ impl Assignment {
     pub(super) fn unplaced() -> Self {
         let hosting = Hosting::Replicated { hosts: BTreeSet::new() };
         let (epoch, fence) = (Epoch::default(), Epoch::default());
-        Self { version: 0, epoch, fence, hosting, chosen: false, lost: None }
+        Self { version: 0, epoch, fence, hosting, chosen: false, lost: None, external: None }
     }
 
     /// Returns the incarnation that served the module last, or `None` if nobody has served since the owner was assigned.
@@ -241,6 +256,8 @@ impl fmt::Display for AssignmentChange {
             Self::Moved { .. } => f.write_str("moved"),
             Self::Activated => f.write_str("activated"),
             Self::Split => f.write_str("split"),
+            Self::External(Some(outside)) => write!(f, "call {}", outside.address),
+            Self::External(None) => f.write_str("call its hosts"),
         }
     }
 }

@@ -43,6 +43,11 @@ impl Default for RestartLimit {
 }
 
 impl Budget {
+    /// Returns the defaults of a pool. Its calls are heavy, and may have to wait for a machine.
+    pub(crate) fn of_pool() -> Self {
+        Self { concurrency: Some(1), queue_timeout: Some(Duration::from_secs(60)), ..Self::default() }
+    }
+
     pub(crate) fn is_empty(&self) -> bool {
         *self == Self::default()
     }

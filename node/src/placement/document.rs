@@ -7,6 +7,7 @@
 //! Each step reports all its faults at once, with the line, the rule and the remedy.
 
 mod check;
+mod kinds;
 mod read;
 mod render;
 #[cfg(test)]

@@ -16,6 +16,8 @@ mod balance;
 mod exclusive;
 mod explain;
 #[cfg(test)]
+mod kind_tests;
+#[cfg(test)]
 mod properties;
 mod replicated;
 #[cfg(test)]
@@ -27,7 +29,7 @@ mod targets;
 #[cfg(test)]
 mod tests;
 #[cfg(test)]
-mod world;
+pub(crate) mod world;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -41,11 +43,11 @@ use super::{
     assignment::{Assignment, AssignmentChange, Version},
     shards::Shards,
     spec::Spec,
-    state::{Declared, State},
+    state::{Declarations, Declared, State},
 };
 pub(crate) use explain::{Explanation, explain};
 use survey::Survey;
-pub(crate) use survey::{Obstacle, missing_label};
+pub(crate) use survey::{Obstacle, missing_label, satisfies};
 use targets::Targets;
 
 /// The facts that the scheduler decides from.
@@ -66,6 +68,26 @@ pub(crate) struct Facts<'a> {
     /// The index up to which every incarnation that may still serve something has applied the log.
     pub(crate) applied_by_all: u64,
     pub(crate) limits: Limits,
+    pub(crate) reports: Reports,
+}
+
+/// The facts that only external modules and pools depend on.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Reports {
+    /// The reasons why a module can't move to its address yet.
+    pub(crate) unreached: BTreeMap<ModuleName, Vec<String>>,
+    /// The number of hosts that each pool wants.
+    pub(crate) wanted: BTreeMap<ModuleName, u16>,
+    /// The hosts of each pool on which a call runs.
+    pub(crate) busy: BTreeMap<ModuleName, BTreeSet<NodeId>>,
+    /// The index up to which every node whose lease has not ended has applied the log.
+    pub(crate) applied_by_leased: u64,
+}
+
+impl Reports {
+    fn is_busy(&self, module: &ModuleName, node: &NodeId) -> bool {
+        self.busy.get(module).is_some_and(|hosts| hosts.contains(node))
+    }
 }
 
 /// The measured load of a shard.
@@ -107,7 +129,7 @@ pub(crate) struct NodeFacts {
     /// it.
     pub(crate) lets_go: bool,
     /// The modules of the node's program.
-    pub(crate) modules: BTreeSet<ModuleName>,
+    pub(crate) modules: Declarations,
     /// Modules that the node reports as served.
     pub(crate) serves: BTreeSet<ModuleName>,
     /// Modules whose factory failed on the node lately, with the reason. The node serves none of them for now.
@@ -216,7 +238,7 @@ impl<'a> Facts<'a> {
                 cordoned: record.cordoned,
                 standing,
                 lets_go: record.lets_go || seen.is_some_and(|seen| seen.ends),
-                modules: record.modules.keys().cloned().collect(),
+                modules: record.modules.clone(),
                 serves: seen.map(|seen| seen.serves.clone()).unwrap_or_default(),
                 failed: seen.map(|seen| seen.failed.clone()).unwrap_or_default(),
                 avoids: seen.map(|seen| seen.avoids.clone()).unwrap_or_default(),
@@ -238,7 +260,19 @@ impl<'a> Facts<'a> {
         let declared =
             state.declared().into_iter().map(|(module, declared)| (module.clone(), declared.clone())).collect();
         let (assignments, shards, loads) = (&state.assignments, &state.shards, BTreeMap::new());
-        Self { spec, now, nodes, declared, assignments, shards, loads, ended, applied_by_all, limits }
+        Self {
+            spec,
+            now,
+            nodes,
+            declared,
+            assignments,
+            shards,
+            loads,
+            ended,
+            applied_by_all,
+            limits,
+            reports: Reports::default(),
+        }
     }
 
     /// Returns whether an incarnation no longer serves anything, and never will.

@@ -8,7 +8,7 @@ use std::{
 use outpost_proto::id::{ModuleName, NodeId, Timestamp};
 use serde::{Deserialize, Serialize};
 
-use super::{Budget, state::Declared};
+use super::{Budget, PoolSize, state::Declared};
 
 /// The rules of a placement document.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -38,6 +38,14 @@ pub(crate) struct Rules {
     pub(crate) pin: Option<Pin>,
     #[serde(skip_serializing_if = "Budget::is_empty")]
     pub(crate) budget: Budget,
+    /// The address that the module has while it is external.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) address: Option<String>,
+    /// Whether the module may become external although it has state (INV-11).
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) lose_state: bool,
+    #[serde(skip_serializing_if = "PoolSize::is_empty")]
+    pub(crate) pool: PoolSize,
 }
 
 /// A kind as a document asks for it, without the count.
@@ -46,6 +54,8 @@ pub(crate) struct Rules {
 pub(crate) enum KindName {
     Exclusive,
     Replicated,
+    External,
+    Pool,
 }
 
 /// The class of a module's state: what happens to it when the module moves, and when the module's node crashes.
@@ -106,7 +116,7 @@ pub(crate) enum Kind {
 pub(crate) enum Count {
     /// Every node that may host the module.
     Every,
-    /// This number of nodes, at least 1.
+    /// This number of nodes. Only a pool may have none.
     Exactly(u16),
 }
 
@@ -121,7 +131,11 @@ pub(crate) struct Pin {
 /// The rules that hold for a module, with their origins.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Effective {
+    /// The kind of the module while nodes host it. A pool is replicated, on as many hosts as it wants.
     pub(crate) kind: Kind,
+    /// The address, if the module should be external.
+    pub(crate) external: Option<String>,
+    pub(crate) pool: Option<PoolSize>,
     pub(crate) require: BTreeMap<String, String>,
     /// The label over whose values the hosts are spread. Only a replicated module has one.
     pub(crate) spread: Option<String>,
@@ -164,6 +178,31 @@ impl Spec {
         modules.chain([(None, &self.default.budget)]).filter(|(_, budget)| !budget.is_empty()).collect()
     }
 
+    /// Returns the address of a module that should be external.
+    pub(crate) fn external(&self, module: &ModuleName) -> Option<&String> {
+        self.modules.get(module).filter(|rules| rules.kind == Some(KindName::External))?.address.as_ref()
+    }
+
+    pub(crate) fn externals(&self) -> impl Iterator<Item = (&ModuleName, &String)> {
+        self.modules.keys().filter_map(|module| Some((module, self.external(module)?)))
+    }
+
+    pub(crate) fn pool(&self, module: &ModuleName) -> Option<PoolSize> {
+        self.modules.get(module).filter(|rules| rules.kind == Some(KindName::Pool)).map(|rules| rules.pool)
+    }
+
+    pub(crate) fn pools(&self) -> impl Iterator<Item = (&ModuleName, PoolSize)> {
+        self.modules.keys().filter_map(|module| Some((module, self.pool(module)?)))
+    }
+
+    /// Returns whether only a version with external modules and pools reads this spec right.
+    pub(crate) fn needs_external_or_pool(&self) -> bool {
+        self.modules.values().chain([&self.default]).any(|rules| {
+            let compares = rules.require.iter().flatten().any(|(_, wanted)| least(wanted).is_some());
+            rules.address.is_some() || rules.kind == Some(KindName::Pool) || compares
+        })
+    }
+
     /// Returns the rules that hold for a module now.
     pub(crate) fn effective(&self, module: &ModuleName, declared: &Declared, now: Timestamp) -> Effective {
         let none = Rules::default();
@@ -177,15 +216,18 @@ impl Spec {
         };
         let asked = asked.copied().unwrap_or(registered);
         let has_one_owner = declared.state.is_some() || declared.sharding.is_some();
-        let kept_exclusive = has_one_owner && asked == KindName::Replicated;
+        let kept_exclusive = has_one_owner && matches!(asked, KindName::Replicated | KindName::Pool);
         let (count, replicas_from) = pick(own.replicas.as_ref(), default.replicas.as_ref());
         let count = count.copied().unwrap_or(match declared.kind {
             Kind::Replicated(count) => count,
             Kind::Exclusive => Count::Every,
         });
         let kind = match asked {
-            KindName::Replicated if !has_one_owner => Kind::Replicated(count),
-            KindName::Replicated | KindName::Exclusive => Kind::Exclusive,
+            _ if has_one_owner => Kind::Exclusive,
+            KindName::Exclusive => Kind::Exclusive,
+            KindName::Replicated => Kind::Replicated(count),
+            KindName::Pool => Kind::Replicated(Count::Exactly(own.pool.min())),
+            KindName::External => declared.kind,
         };
 
         let (require, require_from) = pick(own.require.as_ref(), default.require.as_ref());
@@ -201,6 +243,9 @@ impl Spec {
         };
         Effective {
             kind,
+            // A later version of the module may have state that the placement does not know of.
+            external: self.external(module).filter(|_| own.lose_state || !has_one_owner).cloned(),
+            pool: self.pool(module).filter(|_| !has_one_owner),
             require: require.cloned().unwrap_or_default(),
             spread: spread.filter(|_| kind != Kind::Exclusive).cloned(),
             with: others(with),
@@ -229,20 +274,38 @@ fn pick<'a, T>(own: Option<&'a T>, default: Option<&'a T>) -> (Option<&'a T>, Or
     }
 }
 
+/// Returns the number that a required label such as `">=16"` asks for.
+pub(crate) fn least(wanted: &str) -> Option<f64> {
+    wanted.strip_prefix(">=")?.trim().parse().ok().filter(|least: &f64| least.is_finite())
+}
+
 impl Effective {
     /// Returns each rule that holds, with its origin: `kind = exclusive (registration)`.
     pub(crate) fn lines(&self) -> Vec<String> {
         let from = &self.origins;
+        if let Some(address) = &self.external {
+            return vec!["kind = external (module)".to_owned(), format!("address = {address} (module)")];
+        }
+
         let mut lines = vec![match (self.kind, from.kept_exclusive) {
             (_, true) => format!(
                 "kind = exclusive (registration: a second host would not see its state; {} asks in vain)",
                 from.kind
             ),
             (Kind::Exclusive, _) => format!("kind = exclusive ({})", from.kind),
+            (Kind::Replicated(_), _) if self.pool.is_some() => format!("kind = pool ({})", from.kind),
             (Kind::Replicated(_), _) => format!("kind = replicated ({})", from.kind),
         }];
         if let Kind::Replicated(count) = self.kind {
-            lines.push(format!("replicas = {count} ({})", from.replicas));
+            lines.push(match self.pool {
+                Some(size) => format!(
+                    "min = {}, max = {}, idle = {}; hosts wanted now: {count}",
+                    size.min(),
+                    size.max(),
+                    humantime::format_duration(size.idle())
+                ),
+                None => format!("replicas = {count} ({})", from.replicas),
+            });
         }
         for (label, value) in &self.require {
             lines.push(format!("require {label} = {value} ({})", from.require));
@@ -288,6 +351,8 @@ impl fmt::Display for KindName {
         f.write_str(match self {
             Self::Exclusive => "exclusive",
             Self::Replicated => "replicated",
+            Self::External => "external",
+            Self::Pool => "pool",
         })
     }
 }
@@ -317,7 +382,7 @@ mod tests {
 
     fn declared(kind: Kind, stateful: bool) -> Declared {
         let state = if stateful { StateClass::Fixed } else { StateClass::None };
-        Declared { kind, state, services: Vec::new(), interface: None, sharding: None }
+        Declared { external: false, kind, state, services: Vec::new(), interface: None, sharding: None }
     }
 
     fn module(name: &str) -> ModuleName {

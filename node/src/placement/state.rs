@@ -20,10 +20,12 @@
 //! be asked, the module is taken over, as from any owner.
 
 mod batch;
+mod external;
 mod split;
 
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
+    sync::Arc,
     time::Duration,
 };
 
@@ -82,6 +84,9 @@ pub(crate) struct State {
     pub(crate) audit: Audit,
 }
 
+/// The modules of a program.
+pub(crate) type Declarations = Arc<BTreeMap<ModuleName, Declared>>;
+
 /// A node that has joined.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Node {
@@ -109,8 +114,8 @@ pub(crate) struct Node {
     /// The index of the entry with which the first node of this version registered.
     #[serde(default)]
     pub(crate) version_since: u64,
-    /// The modules of the node's program.
-    pub(crate) modules: BTreeMap<ModuleName, Declared>,
+    /// The modules of the node's program. Nodes with equal programs share one map, since each entry of the log copies the state.
+    pub(crate) modules: Declarations,
     /// Whether the node gets no new modules.
     #[serde(default)]
     pub(crate) cordoned: bool,
@@ -149,6 +154,9 @@ pub(crate) struct Declared {
     pub(crate) interface: Option<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) sharding: Option<Sharding>,
+    /// Whether the program has no code for the module. An earlier version drops this, so no decision depends on it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) external: bool,
 }
 
 /// An interface that a module has on some nodes.
@@ -367,7 +375,26 @@ impl State {
     pub(crate) fn declared(&self) -> BTreeMap<&ModuleName, &Declared> {
         let mut nodes: Vec<&Node> = self.nodes.values().filter(|node| !node.left).collect();
         nodes.sort_by_key(|node| node.generation);
-        nodes.iter().flat_map(|node| &node.modules).collect()
+        nodes.dedup_by(|a, b| Arc::ptr_eq(&a.modules, &b.modules));
+        nodes.iter().flat_map(|node| &*node.modules).collect()
+    }
+
+    /// Returns the programs of the nodes that have not left. A shared program comes once.
+    pub(crate) fn programs(&self) -> impl Iterator<Item = &Declarations> {
+        let mut seen = BTreeSet::new();
+        let all = self.nodes.values().filter(|node| !node.left).map(|node| &node.modules);
+        all.filter(move |program| seen.insert(Arc::as_ptr(program)))
+    }
+
+    /// Lets nodes with equal programs share one map.
+    fn share_programs(&mut self) {
+        let mut distinct: Vec<Declarations> = Vec::new();
+        for node in self.nodes.values_mut() {
+            match distinct.iter().find(|known| **known == node.modules) {
+                Some(known) => node.modules = Arc::clone(known),
+                None => distinct.push(Arc::clone(&node.modules)),
+            }
+        }
     }
 
     /// Applies the log entry with this index.
@@ -581,6 +608,7 @@ impl State {
         self.begin_epochs_above(index, record.epochs_above);
         self.learn_keys(&record);
         self.nodes.insert(node.clone(), record);
+        self.share_programs();
         self.drop_interfaces();
         Ok(told_of_node("node-joined", node, text))
     }
@@ -620,8 +648,8 @@ impl State {
 
     /// Removes interfaces that no node has any more.
     fn drop_interfaces(&mut self) {
-        let there = self.nodes.values().filter(|node| !node.left).flat_map(|node| node.modules.values());
-        let used: BTreeSet<&String> = there.filter_map(|declared| declared.interface.as_ref()).collect();
+        let there = self.programs().flat_map(|program| program.values());
+        let used: BTreeSet<String> = there.filter_map(|declared| declared.interface.clone()).collect();
         self.interfaces.retain(|digest, _| used.contains(digest));
     }
 
@@ -701,23 +729,33 @@ impl State {
                 let restarts =
                     matches!(&assignment.hosting, Hosting::Exclusive { owner, from: None, .. } if owner == to);
                 let (fence, chosen) = if restarts { (assignment.fence, assignment.chosen) } else { (epoch, false) };
-                let assignment = Assignment { version: index, epoch, fence, hosting, chosen, lost };
+                let external = assignment.external;
+                // A module that returns replaces no owner. Calls of its last one may still finish.
+                let (fence, chosen) =
+                    external.as_ref().map_or((fence, chosen), |it| (assignment.fence, it.returns_to.is_some()));
+                let assignment = Assignment { version: index, epoch, fence, hosting, chosen, lost, external };
                 self.assignments.insert(module.clone(), assignment);
                 return Ok(("assigned", Some(to.node.clone()), text));
             }
             AssignmentChange::Replicate(hosts) => {
-                if hosts.is_empty() {
+                if hosts.is_empty() && self.spec().1.pool(module).is_none() {
                     return Err(phase("it would be on no node"));
                 }
                 if let Some(unknown) = hosts.iter().find(|host| !self.nodes.contains_key(*host)) {
                     return Err(CommandRejected::NoNode(unknown.clone()));
                 }
                 let names: Vec<&str> = hosts.iter().map(NodeId::as_str).collect();
-                let text = format!("{module} is for {} to serve", names.join(", "));
+                let text = format!(
+                    "{module} is for {} to serve",
+                    if names.is_empty() { "no node".to_owned() } else { names.join(", ") }
+                );
                 let (epoch, hosting) =
                     (assignment.epoch.max(above).next(), Hosting::Replicated { hosts: hosts.clone() });
                 self.assignments.insert(module.clone(), Assignment { version: index, epoch, hosting, ..assignment });
                 return Ok(("replicated", None, text));
+            }
+            AssignmentChange::External(outside) => {
+                return self.set_external(proposal, module, assignment, outside.clone()).map_err(phase);
             }
             AssignmentChange::Split => {
                 return self.end_split(index, module, assignment).map_err(|problem| phase(&problem));
@@ -821,7 +859,13 @@ impl State {
                 }
                 ("activated", node, text, Assignment { hosting, lost, ..assignment })
             }
-            (AssignmentChange::Assign(_) | AssignmentChange::Replicate(_) | AssignmentChange::Split, ..) => {
+            (
+                AssignmentChange::Assign(_)
+                | AssignmentChange::Replicate(_)
+                | AssignmentChange::Split
+                | AssignmentChange::External(_),
+                ..,
+            ) => {
                 unreachable!("these are answered above")
             }
         };

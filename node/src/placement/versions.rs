@@ -33,6 +33,9 @@ impl Versions {
         let mut unfit = Unfit::new();
         let known = |interface: &str| state.interfaces.contains_key(interface);
         self.verdicts().retain(|(old, new), _| known(old) && known(new));
+        if state.programs().nth(1).is_none() {
+            return unfit;
+        }
         for (module, nodes) in by_module(state) {
             if nodes.iter().all(|(_, interface)| *interface == nodes[0].1) {
                 continue;
@@ -111,7 +114,7 @@ fn compare(old: &Interface, new: &Interface) -> Result<Option<String>, Unreadabl
 fn by_module(state: &State) -> BTreeMap<&ModuleName, Vec<(&NodeId, &str)>> {
     let mut all: BTreeMap<_, Vec<_>> = BTreeMap::new();
     for (node, record) in state.nodes.iter().filter(|(_, record)| !record.left) {
-        for (module, declared) in &record.modules {
+        for (module, declared) in record.modules.iter() {
             if let Some(interface) = &declared.interface {
                 all.entry(module).or_default().push((node, interface.as_str()));
             }

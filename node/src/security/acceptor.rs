@@ -65,12 +65,12 @@ impl Acceptor {
 
     /// Creates an acceptor for other nodes, or `None` where this node has no certificate.
     pub(crate) fn for_nodes(trust: &NodeTls) -> Option<Self> {
-        trust.0.clone().map(|credentials| Self(Kind::Nodes(credentials)))
+        trust.credentials.clone().map(|credentials| Self(Kind::Nodes(credentials)))
     }
 
     /// Creates an acceptor for operators, or `None` where this node has no certificate.
     pub(crate) fn for_operators(trust: &NodeTls, admission: &OperatorAdmission) -> Option<Self> {
-        trust.0.clone().map(|credentials| Self(Kind::Operators(credentials, admission.clone())))
+        trust.credentials.clone().map(|credentials| Self(Kind::Operators(credentials, admission.clone())))
     }
 
     /// Returns the time, since 1970, at which the certificate for clients expires, if it is known.

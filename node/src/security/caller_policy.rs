@@ -1,6 +1,6 @@
 //! The rules for calls, from the file `callers.policy`: who may call which module. Pure.
 //!
-//! The rules know who a client is, and not where it is: `server/ingress/connection.rs` has its address.
+//! The rules know who a client is, and not where it is: `server/ingress/client_admission.rs` has its address.
 //!
 //! ```toml
 //! [orders]                                   # a module

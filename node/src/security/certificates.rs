@@ -27,7 +27,7 @@ impl Shown {
         /// The most characters of a problem that other nodes see. The node's own log has the rest.
         const MAX_LENGTH: usize = 300;
         let since = |time: Duration| Timestamp(u64::try_from(time.as_millis()).unwrap_or(u64::MAX));
-        let current = trust.0.as_ref().map(|credentials| credentials.current());
+        let current = trust.credentials.as_ref().map(|credentials| credentials.current());
         let problem = followed.iter().find_map(|files| files.fault());
         let half = |seal: &GossipKeys| match seal.plain {
             PlainGossip::Refuse => None,

@@ -19,7 +19,10 @@ use super::{
     files::{File, Follows, FromFiles, warn_if_open},
     tls,
 };
-use crate::{config::Settings, machine::TcpStream};
+use crate::{
+    config::Settings,
+    machine::{Switch, TcpStream},
+};
 
 /// A connection that this node has made, with or without TLS.
 pub(crate) type Stream = Either<TcpStream, ExpiringStream<TlsStream<TcpStream>>>;
@@ -27,7 +30,11 @@ pub(crate) type Stream = Either<TcpStream, ExpiringStream<TlsStream<TcpStream>>>
 /// The credentials that a node shows to the other nodes of its cluster. Without credentials, a node trusts everybody. Cheap
 /// to clone.
 #[derive(Clone, Default)]
-pub(crate) struct NodeTls(pub(crate) Option<Arc<FromFiles<Credentials>>>);
+pub(crate) struct NodeTls {
+    pub(crate) credentials: Option<Arc<FromFiles<Credentials>>>,
+    /// The network of a node that the test kit runs.
+    pub(crate) switch: Option<Arc<dyn Switch>>,
+}
 
 impl fmt::Debug for NodeTls {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -56,17 +63,17 @@ impl NodeTls {
         let (cluster, node) = (cluster.to_owned(), settings.node.name.clone());
         let build = move |files: &[File], contents: &[Vec<u8>]| tls::for_node(files, contents, &cluster, node.as_str());
         let credentials = FromFiles::load(files, build)?.due(3, Credentials::lists_due);
-        Ok(Self(Some(Arc::new(credentials))))
+        Ok(Self { credentials: Some(Arc::new(credentials)), switch: None })
     }
 
     /// Returns the identity in this node's certificate, if there is one.
     pub(crate) fn identity(&self) -> Option<Identity> {
-        self.0.as_ref().map(|credentials| credentials.current().identity.clone())
+        self.credentials.as_ref().map(|credentials| credentials.current().identity.clone())
     }
 
     /// Returns the files, to be followed, if there are any.
     pub(crate) fn follows(&self) -> Option<Arc<dyn Follows>> {
-        self.0.clone().map(|credentials| credentials as Arc<dyn Follows>)
+        self.credentials.clone().map(|credentials| credentials as Arc<dyn Follows>)
     }
 
     /// Connects to a node. Without a name in `node`, any node of the cluster will do. Once a certificate on the connection
@@ -75,10 +82,11 @@ impl NodeTls {
     /// # Errors
     /// An error of the system or of TLS, or another peer than the node that is meant.
     pub(crate) async fn connect(&self, address: SocketAddr, node: Option<&NodeId>) -> io::Result<(Stream, Until)> {
-        let stream = TcpStream::connect(address).await?;
+        let stream =
+            TcpStream::connect(self.switch.as_ref().map_or(Ok(address), |switch| switch.connect(address))?).await?;
         // Otherwise a small request would wait for the next one to fill a packet.
         stream.set_nodelay(true)?;
-        let Some(files) = &self.0 else { return Ok((Either::Left(stream), Until::default())) };
+        let Some(files) = &self.credentials else { return Ok((Either::Left(stream), Until::default())) };
         let (changes, credentials) = (files.changes(), files.current());
         let connector = TlsConnector::from(Arc::clone(&credentials.client));
         let stream = connector.connect(ServerName::IpAddress(address.ip().into()), stream).await.map_err(in_words)?;
@@ -98,7 +106,7 @@ impl NodeTls {
 
     /// Returns a number that grows with each change of this node's certificate, or of the authorities that it trusts.
     pub(crate) fn changes(&self) -> u64 {
-        self.0.as_ref().map_or(0, |credentials| credentials.version())
+        self.credentials.as_ref().map_or(0, |credentials| credentials.version())
     }
 
     /// Returns a connector for tonic's endpoints, which connects as [`connect`](Self::connect) does.

@@ -24,7 +24,7 @@ impl OperatorAdmission {
     /// # Errors
     /// An unusable file. Without certificates, a file in which no operator has a token is unusable too.
     pub(crate) fn load(settings: &AdminSettings, trust: &NodeTls) -> Result<Self, TrustError> {
-        let certificates = trust.0.is_some();
+        let certificates = trust.credentials.is_some();
         let build = move |files: &[File], contents: &[Vec<u8>]| {
             let operators = Operators::parse(&String::from_utf8_lossy(&contents[0]));
             let operators = operators.map_err(|problem| files[0].unusable(problem))?;

@@ -5,6 +5,7 @@
 //! same facts that the leader plans with. The log then accepts the change only if nobody was faster.
 
 pub(crate) mod error;
+mod external;
 pub(crate) mod guard;
 mod render;
 mod shards;
@@ -22,6 +23,7 @@ use outpost_proto::{
         TopResponse, TrafficRequest, TrafficResponse, TreeRequest, TreeResponse, UnpinRequest, WatchRequest,
         admin_server::{Admin, AdminServer},
     },
+    external::TARGET,
     id::{Incarnation, ModuleName, NodeId, Timestamp},
     shard::abbreviate,
 };
@@ -33,8 +35,10 @@ use super::{
     view::{Facts, View},
 };
 use crate::{
+    call::Externals,
     consensus::{LeaseView, ProposeError, view},
     machine::clock,
+    membership::Member,
     placement::{
         Asked, Assignment, AssignmentChange, Command, CommandRejected, Count, Declared, Document, Format, Hosting,
         KindName, Move, Pin, Proposal, Spec, State, StateClass, document, scheduler,
@@ -50,8 +54,8 @@ const NAMED: usize = 20;
 /// Maximum length of a reason and of an operator's name, in bytes: every node keeps both.
 const MAX_TEXT: usize = 1024;
 
-pub(crate) fn server(facts: Arc<Facts>, view: View) -> AdminServer<impl Admin> {
-    AdminServer::new(Operators { facts, view }).max_decoding_message_size(2 * document::MAX_SIZE)
+pub(crate) fn server(facts: Arc<Facts>, view: View, externals: Arc<Externals>) -> AdminServer<impl Admin> {
+    AdminServer::new(Operators { facts, view, externals }).max_decoding_message_size(2 * document::MAX_SIZE)
 }
 
 /// Returns the cluster as operators see it.
@@ -64,6 +68,7 @@ pub(crate) fn seen(view: &View) -> proto::Cluster {
 struct Operators {
     facts: Arc<Facts>,
     view: View,
+    externals: Arc<Externals>,
 }
 
 type Streamed<T> = stream::BoxStream<'static, Result<T, Status>>;
@@ -168,19 +173,28 @@ impl Operators {
         })
     }
 
-    /// Checks whether a document can be put in force now. A new budget must wait until every node can read it.
+    /// Checks whether a document can be put in force now. A new kind of rule must wait until every node can read it.
     fn check(&self, state: &State, document: &Document) -> Result<(), AdminError> {
         let faults = self.with_facts(state, &document.spec, |facts| document::check(document, facts));
         if !faults.is_empty() {
             return Err(AdminError::Faults(faults));
         }
         let (members, known) = (Arc::clone(&self.view.members.borrow()), state.spec().1.budgets());
-        let reads = |node, generation| members.get(node).is_some_and(|it| it.budgets && it.generation >= generation);
-        let older = state.nodes.iter().find(|(node, record)| !record.left && !reads(*node, record.generation));
-        match older.filter(|_| document.spec.budgets().iter().any(|budget| !known.contains(budget))) {
-            Some((node, _)) => Err(AdminError::NoBudgets(node.clone())),
-            None => Ok(()),
+        let all_read = |what, reads: fn(&Member) -> bool| {
+            let reads = |node, generation| members.get(node).is_some_and(|it| reads(it) && it.generation >= generation);
+            let older = state.nodes.iter().find(|(node, record)| !record.left && !reads(*node, record.generation));
+            older.map_or(Ok(()), |(node, _)| Err(AdminError::OlderNode { node: node.clone(), what }))
+        };
+        if document.spec.budgets().iter().any(|budget| !known.contains(budget)) {
+            all_read("a budget", |member| member.budgets)?;
         }
+        // A node that follows a log with a pool or an external module has shown that it reads them.
+        let is_proven =
+            state.specs.iter().any(|it| it.spec.pools().next().is_some() || it.spec.externals().next().is_some());
+        if document.spec.needs_external_or_pool() && !is_proven {
+            all_read("an address, a pool or `>=`", |member| member.externals.is_some())?;
+        }
+        Ok(())
     }
 
     /// Puts a changed spec in force, if it is valid.
@@ -253,6 +267,9 @@ fn told(command: &Command) -> (&'static str, String) {
         Command::SetSpec { expect, why, .. } => ("placement", with(format!("placement version {}", expect + 1), why)),
         Command::Assignment { module, change: AssignmentChange::BeginMove { to, .. }, why, .. } => {
             ("move", with(format!("{module} to {}", to.node), why))
+        }
+        Command::Assignment { module, change: AssignmentChange::External(_), why, .. } => {
+            ("move", with(format!("{module} back into the program"), why))
         }
         Command::Assignment { module, why, .. } => ("abort-move", with(format!("{module} stays"), why)),
         Command::Split(split) => ("split", format!("{} into {} shards", split.module, split.into.count)),
@@ -331,7 +348,15 @@ impl Admin for Operators {
         }
         let leadership = self.view.log.leadership().borrow().clone();
         let cluster = render::cluster(&self.view, &state, &members, &leadership);
-        Ok(Response::new(render::explanation(&module, explained, cluster, &state)))
+        let mut explanation = render::explanation(&module, explained, cluster, &state);
+        if let Some(it) = explanation.module.as_ref().filter(|it| it.kind == TARGET && it.moving_to.is_empty()) {
+            explanation.nodes = external::verdicts(&module, &members);
+            if spec.external(&module).is_none() {
+                explanation.rules =
+                    vec!["kind = external (registration)".to_owned(), format!("address = {} (settings)", it.address)];
+            }
+        }
+        Ok(Response::new(explanation))
     }
 
     async fn tree(&self, _: Request<TreeRequest>) -> Result<Response<TreeResponse>, Status> {
@@ -459,7 +484,10 @@ impl Admin for Operators {
         self.change(check_index, (&asker, by, why), |state, mut spec| {
             let (module, _) = self.module(state, &module)?;
             asker.may_change(&module)?;
-            let rules = spec.modules.entry(module).or_default();
+            let rules = spec.modules.entry(module.clone()).or_default();
+            if matches!(rules.kind, Some(KindName::External | KindName::Pool)) {
+                return Err(AdminError::NoReplicas(module));
+            }
             rules.kind = Some(KindName::Replicated);
             rules.replicas = Some(count);
             Ok(edited("scale", spec))
@@ -505,12 +533,25 @@ impl Admin for Operators {
 
     async fn r#move(&self, request: Request<MoveRequest>) -> Result<Response<Changed>, Status> {
         let asker = asker(&request)?;
-        let MoveRequest { module, node, check_index, lose_state, by, why } = request.into_inner();
+        let request = request.into_inner();
+        let MoveRequest { module, node, check_index, lose_state, by, why, .. } = request.clone();
         let state = self.state();
         let (module, _) = self.shard(&state, &module)?;
         asker.may_change(&module).map_err(AdminError::from)?;
+        if let Some((expected, current)) = check_index.zip(state.assignments.get(&module).map(|it| it.version))
+            && expected != current
+        {
+            return Err(AdminError::ModuleChanged { module, expected, current }.into());
+        }
+        if node == TARGET && (!request.address.is_empty() || self.node(&state, TARGET).is_err()) {
+            return self.move_out(&asker, module, request).await;
+        }
         let node = self.node(&state, &node)?;
-        let problem = |problem: String| AdminError::CannotMove { module: module.clone(), node: node.clone(), problem };
+        if state.spec().1.external(&module).is_some() || self.is_always_external(&module) {
+            return self.move_in(&asker, module, node, request).await;
+        }
+        let problem =
+            |problem: String| AdminError::CannotMove { module: module.clone(), node: node.to_string(), problem };
         if state.shards.is_split(module.as_str()) {
             if check_index.is_some() {
                 return Err(problem("each of its shards has an index of its own; name one shard".to_owned()).into());
@@ -525,14 +566,13 @@ impl Admin for Operators {
         let Some(assignment @ Assignment { version, hosting, .. }) = state.assignments.get(&module) else {
             return Err(problem("it is not placed yet; `outpost why` tells the reason".to_owned()).into());
         };
-        if let Some(expected) = check_index
-            && expected != *version
-        {
-            return Err(AdminError::ModuleChanged { module, expected, current: *version }.into());
-        }
         let Hosting::Exclusive { owner, .. } = hosting else {
-            let text =
-                "several nodes host it at a time; use `outpost scale`, or `outpost apply` with rules for its hosts";
+            let text = match state.spec().1.pool(&module) {
+                Some(_) => "it is a pool; choose its hosts with `require`, by `outpost apply`",
+                None => {
+                    "several nodes host it at a time; use `outpost scale`, or `outpost apply` with rules for its hosts"
+                }
+            };
             return Err(problem(text.to_owned()).into());
         };
         if let Some(moving) = assignment.movement() {

@@ -12,6 +12,7 @@
 //! **Invariant:** a label is a constant, a name from the program, or a node's name. It never comes from a caller,
 //! because callers could then fill the memory of the monitoring.
 
+mod kinds;
 mod methods;
 mod page;
 mod supervision;
@@ -472,6 +473,7 @@ impl Collector for Telemetry {
         match self.joined.get() {
             None => Ok(()),
             Some(joined) => {
+                kinds::write(&mut page, &joined.view)?;
                 joined.placement(&mut page)?;
                 joined.links(&mut page)
             }

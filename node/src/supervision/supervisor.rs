@@ -20,7 +20,7 @@ use super::{
     history::{History, clip, times},
 };
 use crate::{
-    call::{Executor, Limiter, ModuleFacts, Patience, Shard, Site},
+    call::{Executor, Limiter, ModuleFacts, Patience, Pool, Shard, Site},
     machine::{Threads, clock},
     membership::Trouble,
     placement::{Budget, Notice, RestartLimit, Spec, StateClass},
@@ -36,6 +36,7 @@ pub(crate) struct Terms {
     named_tasks: Option<BTreeSet<String>>,
     pub(crate) limiter: Option<Arc<Limiter>>,
     pub(crate) executor: Option<Executor>,
+    pub(crate) pool: Option<Arc<Pool>>,
 }
 
 #[derive(Debug)]
@@ -123,9 +124,16 @@ impl Supervisor {
     pub(crate) fn apply(&self, spec: &Spec) -> bool {
         let own = spec.modules.get(self.module()).map(|rules| rules.budget.clone()).unwrap_or_default();
         let restarts = self.class != StateClass::Fixed || own.restart.or(self.registered.restart).is_some();
-        let budget = own.or(&spec.default.budget).or(&self.registered);
+        let is_pool = spec.pool(self.module()).is_some() && !self.class.is_some();
+        let budget = own.or(&spec.default.budget).or(&self.registered).or(&if is_pool {
+            Budget::of_pool()
+        } else {
+            Budget::default()
+        });
         let before = self.terms.borrow().clone();
-        if (&before.budget, before.restarts, &before.named_tasks) == (&budget, restarts, &own.stopped_tasks) {
+        if (&before.budget, before.restarts, &before.named_tasks) == (&budget, restarts, &own.stopped_tasks)
+            && before.pool.is_some() == is_pool
+        {
             return false;
         }
         let size = |number: u64| usize::try_from(number).unwrap_or(usize::MAX);
@@ -135,6 +143,12 @@ impl Supervisor {
             most: budget.queue.map_or(usual.most, size),
             most_bytes: budget.queue_bytes.map_or(usual.most_bytes, size),
         };
+        let pool = budget.concurrency.filter(|_| is_pool).map(size).map(|concurrency| {
+            let same = before.pool.filter(|pool| (pool.concurrency, pool.patience) == (concurrency, patience));
+            same.unwrap_or_else(|| Pool::new(concurrency, patience))
+        });
+        // A pool's queue is at its callers. A call with a seat waits here only for a cancelled one that still computes.
+        let patience = if is_pool { Patience { wait: patience.wait, ..usual } } else { patience };
         let limiter = budget.concurrency.map(size).map(|concurrency| {
             let same = before.limiter.filter(|limiter| limiter.limits() == (concurrency, patience));
             same.unwrap_or_else(|| Limiter::new(concurrency, patience))
@@ -149,7 +163,7 @@ impl Supervisor {
                 .ok()
                 .map(|threads| Executor::new(threads, Threads::current())),
         };
-        self.terms.send_replace(Terms { budget, restarts, named_tasks: own.stopped_tasks, limiter, executor });
+        self.terms.send_replace(Terms { budget, restarts, named_tasks: own.stopped_tasks, limiter, executor, pool });
         true
     }
 
@@ -372,7 +386,8 @@ impl Supervisor {
             panics: self.facts.panics.load(Ordering::Relaxed),
             budget: terms.budget.values().into_iter().map(|(key, value)| format!("{key} = {value}")).collect(),
             queued_us: self.facts.counts.queued_us.load(Ordering::Relaxed),
-            queued: terms.limiter.map_or(0, |limiter| limiter.waiting() as u64),
+            queued: terms.limiter.map_or(0, |limiter| limiter.waiting() as u64)
+                + terms.pool.map_or(0, |pool| pool.waiting() as u64),
             refused: self.facts.counts.over_budget.load(Ordering::Relaxed),
             shed: self.facts.counts.shed.load(Ordering::Relaxed),
             ..record.history.report()

@@ -44,7 +44,7 @@ async fn move_in_vain(cluster: &TestCluster, book: &Book) -> String {
 #[tokio::test]
 async fn module_stays_when_it_fails_to_start_at_the_target() {
     let book = Arc::new(Book::default());
-    let cluster = nodes(2).start(starts_on_n1(&book, Some("the disk is full"))).await;
+    let cluster = nodes(2).start_each(starts_on_n1(&book, Some("the disk is full"))).await;
     let told = move_in_vain(&cluster, &book).await;
     assert!(told.contains("kinds stays on n1") && told.contains("the disk is full"), "{told}");
 }
@@ -53,7 +53,7 @@ async fn module_stays_when_it_fails_to_start_at_the_target() {
 async fn module_stays_when_its_start_at_the_target_times_out() {
     let book = Arc::new(Book::default());
     let setup = nodes(2).with("cluster.move_timeout", "1s");
-    let cluster = setup.start(starts_on_n1(&book, None)).await;
+    let cluster = setup.start_each(starts_on_n1(&book, None)).await;
     let told = move_in_vain(&cluster, &book).await;
     assert!(told.contains("kinds stays on n1") && told.contains("cluster.move_timeout"), "{told}");
 }

@@ -41,7 +41,7 @@ async fn very_long_error_message_arrives_and_ends_no_other_call() {
             .with(Module::new("relay", wordy).stateless())
             .with(Module::new("kinds", kinds).stateless())
     };
-    let cluster = nodes(2).start(app).await;
+    let cluster = nodes(2).start_each(app).await;
     cluster.move_module("relay", "n2").await;
     cluster.move_module("kinds", "n2").await;
     let mut beside = OpenStream::of(&cluster.handle("n1")).await;
@@ -54,9 +54,9 @@ async fn very_long_error_message_arrives_and_ends_no_other_call() {
 
 #[tokio::test]
 async fn cancelled_streams_with_data_in_flight_end_no_other() {
-    let (setup, proxy) = nodes(2).behind_proxy("n1").await;
-    let cluster = setup.start(|_| app(Obedient::default())).await;
-    assert_eq!(cluster.home("kinds").await, "n1");
+    let (setup, proxy) = outpost_tests::cluster::behind_proxy(nodes(2), "n1").await;
+    let cluster = setup.start(|| app(Obedient::default())).await;
+    assert_eq!(cluster.host_of("kinds").await, "n1");
     let kinds = cluster.handle("n2");
     let mut beside = OpenStream::of(&kinds).await;
     // Far more than HTTP/2 remembers for what may still arrive of them.
@@ -80,8 +80,8 @@ async fn cancelled_streams_with_data_in_flight_end_no_other() {
 /// The call is over for the module, and for the count of calls, when most of its answer has yet to leave the node.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn stopping_node_finishes_sending_its_answers() {
-    let (setup, proxy) = nodes(2).behind_proxy("n2").await;
-    let mut cluster = setup.start(|_| app(Obedient::default())).await;
+    let (setup, proxy) = outpost_tests::cluster::behind_proxy(nodes(2), "n2").await;
+    let mut cluster = setup.start(|| app(Obedient::default())).await;
     cluster.move_module("kinds", "n2").await;
     let kinds: KindsHandle = cluster.handle("n1");
     let call = kinds.unary(Ask { payload: vec![1; 3 << 20], ..ask("") });
@@ -96,8 +96,8 @@ async fn stopping_node_finishes_sending_its_answers() {
 
 #[tokio::test]
 async fn client_stream_limit_does_not_apply_between_nodes() {
-    let cluster = nodes(2).with("ingress.max_concurrent_streams", "10").start(|_| app(Obedient::default())).await;
-    cluster.home("kinds").await;
+    let cluster = nodes(2).with("ingress.max_concurrent_streams", "10").start(|| app(Obedient::default())).await;
+    cluster.host_of("kinds").await;
     let kinds = cluster.handle(&cluster.node_without("kinds").await);
     let mut open = Vec::new();
     for _ in 0..100 {

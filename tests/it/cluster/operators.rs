@@ -7,15 +7,15 @@ async fn invalid_placement_changes_nothing_and_names_its_faults() {
     let (cluster, _) = witnessed(nodes(2)).await;
     let before = cluster.view_at("n1").await.placement;
     let wrong = "[module.kinds]\nkind = \"exclusive\"\n[module.kind]\nreplicas = 0\n";
-    let status = cluster.apply(wrong).await.unwrap_err();
+    let status = cluster.try_apply(wrong).await.unwrap_err();
     assert_eq!(status.code(), Code::InvalidArgument);
     assert!(status.message().contains("test.toml:4: module.kind.replicas: "), "{}", status.message());
-    let status = cluster.apply("[module.kinds]\npin = { node = \"n9\", reason = \"r\" }").await.unwrap_err();
+    let status = cluster.try_apply("[module.kinds]\npin = { node = \"n9\", reason = \"r\" }").await.unwrap_err();
     assert!(
         status.message().contains("test.toml:2: module.kinds.pin") && status.message().contains("n9"),
         "{status:?}"
     );
-    let status = cluster.apply("[module.kind]\nkind = \"exclusive\"").await.unwrap_err();
+    let status = cluster.try_apply("[module.kind]\nkind = \"exclusive\"").await.unwrap_err();
     assert!(status.message().contains("test.toml:1: module.kind") && status.message().contains("kinds"), "{status:?}");
     let plan = Document { text: wrong.to_owned(), format: "toml".to_owned(), name: String::new() };
     let status = cluster.any_admin().plan(PlanRequest { document: Some(plan) }).await.unwrap_err();
@@ -57,17 +57,17 @@ async fn module_is_scaled_out_and_in_and_rolled_back() {
         cluster.any_admin().scale(request).await.unwrap().into_inner().placement
     };
     assert_eq!(scale(2).await, 1);
-    cluster.serving("kinds", 2).await;
+    cluster.hosts_of("kinds", 2).await;
     assert_eq!(scale(0).await, 2);
-    assert_eq!(cluster.serving("kinds", 3).await, cluster.names());
+    assert_eq!(cluster.hosts_of("kinds", 3).await, cluster.names());
     assert_eq!(scale(1).await, 3);
-    cluster.serving("kinds", 1).await;
+    cluster.hosts_of("kinds", 1).await;
     let back = RollbackRequest { version: 2, ..RollbackRequest::default() };
     assert_eq!(cluster.any_admin().rollback(back).await.unwrap().into_inner().placement, 4);
-    cluster.serving("kinds", 3).await;
+    cluster.hosts_of("kinds", 3).await;
     let exclusive = RollbackRequest { version: 0, ..RollbackRequest::default() };
     cluster.any_admin().rollback(exclusive).await.unwrap();
-    cluster.home("kinds").await;
+    cluster.host_of("kinds").await;
     load.more(100).await;
     assert_once(&load.stop().await, &book);
     let history = cluster.any_admin().history(HistoryRequest {}).await.unwrap().into_inner().versions;
@@ -93,11 +93,10 @@ async fn pin_holds_a_module_until_expiry_or_unpin() {
         }
     };
     cluster.wait_until("the pin to hold", on("n2")).await;
-    let moved =
-        outpost_tests::wait::until("the pin to expire", async || match cluster.begin_move("kinds", "n3").await {
-            Err(status) if status.message().contains("unpin") => Err(status.message().to_owned()),
-            moved => Ok(moved),
-        });
+    let moved = outpost_testkit::until("the pin to expire", async || match cluster.begin_move("kinds", "n3").await {
+        Err(status) if status.message().contains("unpin") => Err(status.message().to_owned()),
+        moved => Ok(moved),
+    });
     moved.await.unwrap();
     cluster.wait_until("the move", on("n3")).await;
     cluster.any_admin().pin(PinRequest { reason: "a test".into(), ..pin }).await.unwrap();
@@ -119,8 +118,8 @@ async fn a_cordoned_node_gets_nothing_new() {
     assert!(!cordon(true).await, "it was so already");
     let status = cluster.begin_move("kinds", "n3").await.unwrap_err();
     assert!(status.message().contains("cordoned"), "{status:?}");
-    cluster.apply("[module.kinds]\nkind = \"replicated\"\nreplicas = \"every\"").await.unwrap();
-    assert_eq!(cluster.serving("kinds", 2).await, ["n1", "n2"]);
+    cluster.try_apply("[module.kinds]\nkind = \"replicated\"\nreplicas = \"every\"").await.unwrap();
+    assert_eq!(cluster.hosts_of("kinds", 2).await, ["n1", "n2"]);
     cordon(false).await;
-    assert_eq!(cluster.serving("kinds", 3).await, cluster.names());
+    assert_eq!(cluster.hosts_of("kinds", 3).await, cluster.names());
 }

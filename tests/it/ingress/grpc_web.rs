@@ -26,8 +26,8 @@ async fn a_browser_calls_by_grpc_web() {
 /// Its trailers are a part of the body: whoever passes on or keeps an answer must not say how long that is.
 #[tokio::test]
 async fn grpc_web_reaches_remote_and_deduplicating_modules() {
-    let cluster = nodes(2).start(|_| app(Obedient::default())).await;
-    cluster.home("kinds").await;
+    let cluster = nodes(2).start(|| app(Obedient::default())).await;
+    cluster.host_of("kinds").await;
     let versions = [http::Version::HTTP_11, http::Version::HTTP_2];
     for (node, version) in cluster.names().iter().flat_map(|node| versions.map(|version| (node, version))) {
         for bytes in [0, 40_000] {

@@ -8,7 +8,8 @@ use std::{
 use futures_util::StreamExt as _;
 use outpost::{CallInfo, Handle as _, Interceptor, Trace};
 use outpost_proto::admin::v1::TrafficRequest;
-use outpost_tests::{Marker, collector::Collector, v1::Deed, wait::until};
+use outpost_testkit::until;
+use outpost_tests::{Marker, collector::Collector, v1::Deed};
 use tonic::{Code, IntoRequest as _, Request, Status, transport::Server};
 
 use super::{Fixture, Kinds, Layout, ask, asks};

@@ -42,7 +42,7 @@ async fn circle_is_refused_at_once_over_nodes_and_threads() {
     let (cluster, counters, _) = start(balanced(2), patient, |it| it.shards(2)).await;
     at_rest(&cluster, "counter", |it| shares(it) == [1, 1]).await;
     for budget in ["", "[module.counter]\nthreads = 1"] {
-        cluster.apply(budget).await.unwrap();
+        cluster.try_apply(budget).await.unwrap();
         for other in ["bob", "eve", "ian", "joe", "kim", "lee"] {
             let circle = format!(r#"keyed.v1.Counter "ada" -> keyed.v1.Counter "{other}" -> keyed.v1.Counter "ada""#);
             let step = calling("ada", calling(other, add("ada", 1)));
@@ -179,7 +179,7 @@ async fn stuck_writer_holds_up_no_move_and_a_durable_version_saves_what_it_gets(
     let shared = Arc::clone(&rig);
     let program =
         move |node: &str| app(if node == "n1" { counter(&shared, STORED) } else { counter(&shared, STORED).durable() });
-    let cluster = nodes(2).voters(1).with("cluster.seal_timeout", "100ms").start(program).await;
+    let cluster = nodes(2).voters(1).with("cluster.seal_timeout", "100ms").start_each(program).await;
     let counters: CounterHandle = cluster.handle("n2");
     counters.add(add("ada", 7)).await.unwrap();
     assert_eq!(rig.stored("ada"), None);

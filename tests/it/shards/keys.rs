@@ -21,7 +21,7 @@ fn guest(id: i64, luggage: usize) -> Guest {
 }
 
 async fn two_nodes() -> (TestCluster, ClusterModule) {
-    let cluster = balanced(2).start(|_| app(visits().shards(4))).await;
+    let cluster = balanced(2).start(|| app(visits().shards(4))).await;
     let placed = at_rest(&cluster, "visits", |it| shares(it) == [2, 2]).await;
     (cluster, placed)
 }
@@ -75,14 +75,14 @@ async fn any_stays_on_the_node_and_each_hears_all_shards_once() {
         refused(list(3).await, Code::DataLoss, "a page is missing");
     }
     at_rest(&cluster, "visits", |it| shares(it).iter().sum::<usize>() == 6).await;
-    cluster.gather("visits", "n1").await;
+    cluster.move_module("visits", "n1").await;
     handle.ping(Owner::default()).await.unwrap();
 }
 
 #[tokio::test]
 async fn bad_key_is_refused_with_its_field() {
     let program = |_: &str| app(visits().shards(2)).with(counter(&Arc::default(), IN_MEMORY).shards(2));
-    let cluster = balanced(1).with("ingress.max_message_size", "64KiB").start(program).await;
+    let cluster = balanced(1).with("ingress.max_message_size", "64KiB").start_each(program).await;
     let (mut client, invalid) = (VisitsClient::new(cluster.client("n1")), Code::InvalidArgument);
     refused(cluster.handle::<VisitsHandle>("n1").visit(Guest::default()).await, invalid, "`owner.id` is missing");
     refused(client.visit(Guest::default()).await, invalid, "`owner.id` is missing");
@@ -109,7 +109,7 @@ async fn registration_shards_a_service_and_other_keys_are_refused() {
             _ => with_keys(plain).shards(9),
         })
     };
-    let mut cluster = balanced(1).start(program).await;
+    let mut cluster = balanced(1).start_each(program).await;
     cluster.add("n2").await;
     at_rest(&cluster, "store", |it| shares(it) == [2, 2]).await;
     for (before, node) in (0..).zip(["n1", "n2"]) {

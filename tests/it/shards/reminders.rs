@@ -27,10 +27,10 @@ async fn reminders_follow_moves_and_splits_and_take_effect_once() {
     for key in 0..60 {
         counters.add(later(&key.to_string(), key * 10, 0)).await.unwrap();
     }
-    cluster.gather("counter", "n2").await;
+    cluster.move_module("counter", "n2").await;
     split(&cluster, "counter", 3).await.unwrap();
     at_rest(&cluster, "counter", |it| it.shards.len() == 3).await;
-    cluster.gather("counter", "n1").await;
+    cluster.move_module("counter", "n1").await;
     let left = &listed(&cluster, |list| list.total == 1).await.reminders[0];
     assert_eq!([&left.key, &left.name, &left.method], ["ada", "later", "/keyed.v1.Counter/AddOnce"]);
     for key in 0..60 {

@@ -19,7 +19,7 @@ async fn whole_module_and_its_shard_split_under_load() {
         load.more(300).await;
         assert_eq!(split(&cluster, parent, into).await.unwrap()[0], first);
         at_rest(&cluster, first, |_| true).await;
-        cluster.gather(first, "n2").await;
+        cluster.move_module(first, "n2").await;
     }
     assert_eq!(load.check(&counters).await, 0);
     assert_eq!((once().await, value(&counters, "ada").await), (0, 5), "kept answers follow their keys");

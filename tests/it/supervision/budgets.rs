@@ -21,7 +21,7 @@ async fn each_part_of_a_budget_refuses_by_its_name_on_every_path() {
         [("queue = 0", "`queue = 0`"), ("queue_timeout = \"10ms\"", "\"10ms\"`"), ("queue_bytes = 8", "= 8`")]
     {
         let ward = Ward::start(nodes(2), |it| it.concurrency(1), |_| {}).await;
-        ward.apply(&format!("[module.patient]\n{rule}")).await.unwrap();
+        ward.try_apply(&format!("[module.patient]\n{rule}")).await.unwrap();
         ward.tree_shows("n1", |it| it.budget == ["concurrency = 1", rule]).await;
         let running = JoinSet::from_iter([ward.call("n1", "wait")]);
         ward.script_shows(|it| it.held.load(SeqCst) == 1).await;
@@ -75,7 +75,7 @@ async fn placement_gives_and_takes_threads_without_a_restart() {
     };
     let ward = Ward::start(nodes(2), |it| it, begin).await;
     for (threads, name) in [(1, "patient".to_owned()), (0, thread())] {
-        ward.apply(&format!("[module.patient]\nthreads = {threads}")).await.unwrap();
+        ward.try_apply(&format!("[module.patient]\nthreads = {threads}")).await.unwrap();
         ward.script_shows(|it| it.notes().last() == Some(&name)).await;
         for node in ["n1", "n2"] {
             assert_eq!(ward.call(node, "").await.unwrap().text, name);

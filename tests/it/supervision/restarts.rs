@@ -17,7 +17,7 @@ async fn restarts_keep_the_state_raise_the_epoch_and_fail_no_call() {
     let ward = Ward::start(nodes(2), |it| it, begin).await;
     let document =
         "[module.patient]\nrestart = { max = 0, within = \"100ms\" }\npin = { node = \"n1\", reason = \"test\" }";
-    ward.apply(document).await.unwrap();
+    ward.try_apply(document).await.unwrap();
     ward.tree_shows("n1", |it| !it.budget.is_empty()).await;
     let calls = async |node| {
         let mut calls = 0;
@@ -101,7 +101,7 @@ fn cannot_restart_on_n1(it: &Patient) {
 #[tokio::test]
 async fn module_that_cannot_restart_makes_its_node_unready_until_it_may_move_with_its_state() {
     let ward = Ward::start(nodes(2), |it| it.restart(0, 100 * MS), cannot_restart_on_n1).await;
-    ward.apply("[module.patient]\npin = { node = \"n1\", reason = \"test\" }").await.unwrap();
+    ward.try_apply("[module.patient]\npin = { node = \"n1\", reason = \"test\" }").await.unwrap();
     ward.call("n1", "").await.unwrap();
     let ready = async |wanted: u16, text: &str| {
         until("readiness", async || match probe(ward.node("n1").health_address().unwrap(), "/readyz").await.unwrap() {
@@ -114,10 +114,10 @@ async fn module_that_cannot_restart_makes_its_node_unready_until_it_may_move_wit
     ready(503, "a module keeps failing").await;
     ward.neighbour_answers().await;
 
-    ward.apply("").await.unwrap();
+    ward.try_apply("").await.unwrap();
     ward.event("move-begun", "n1: the module has failed there").await;
     ready(200, "ok").await;
-    assert_eq!(ward.home("patient").await, "n2");
+    assert_eq!(ward.host_of("patient").await, "n2");
     assert_eq!(ward.call("n1", "").await.unwrap().number, 2);
     ward.tree_shows("n1", |it| it.state == "elsewhere" && it.last_error.ends_with("the disk is full")).await;
 }
@@ -166,11 +166,11 @@ async fn hook_that_runs_again_starts_its_task_once_and_keeps_no_instance_alive()
 #[tokio::test]
 async fn other_hosts_answer_for_a_replica_that_is_down() {
     let ward = Ward::start(nodes(2), |it| it.stateless().on_every_node().restart(0, LONG), cannot_restart_on_n1).await;
-    ward.serving("patient", 2).await;
+    ward.hosts_of("patient", 2).await;
     ward.script.crashes.add_permits(1);
     ward.tree_shows("n1", |it| it.failures_in_a_row > 0).await;
     ward.call("n1", "").await.unwrap();
-    assert_eq!(ward.serving("patient", 1).await, ["n2"]);
+    assert_eq!(ward.hosts_of("patient", 1).await, ["n2"]);
 }
 
 #[tokio::test]
@@ -210,14 +210,14 @@ async fn failed_health_checks_and_repeated_panics_restart_a_module() {
 #[tokio::test]
 async fn module_that_would_lose_its_memory_restarts_only_if_it_asks_for_that() {
     let ward = Ward::start(nodes(1), Module::stateful, Patient::works).await;
-    ward.apply("[default]\nrestart = { max = 0, within = \"10ms\" }").await.unwrap();
+    ward.try_apply("[default]\nrestart = { max = 0, within = \"10ms\" }").await.unwrap();
     ward.tree_shows("n1", |it| !it.budget.is_empty()).await;
     ward.script.crashes.add_permits(2);
     ward.why_says("serves on, since a restart would lose its memory").await;
     ward.tree_shows("n1", |it| states(it) == ["running"] && it.tasks[0].restarts == 2).await;
     assert_eq!(ward.script.starts.load(SeqCst), 1);
 
-    ward.apply("[module.patient]\nrestart = { max = 0, within = \"1s\" }").await.unwrap();
+    ward.try_apply("[module.patient]\nrestart = { max = 0, within = \"1s\" }").await.unwrap();
     ward.tree_shows("n1", |it| it.budget[0].contains("1s")).await;
     ward.script.crashes.add_permits(1);
     ward.event("module-restarted", "what it had in memory is lost").await;

@@ -68,7 +68,7 @@ async fn noisy_module_is_ejected_with_its_state() {
     ward.call("n1", "").await.unwrap();
     ward.event("module-stalled", "task `crunch` has held").await;
     ward.event("move-begun", "supervision.eject").await;
-    assert_eq!((ward.home("patient").await, ward.home("neighbour").await), ("n2".to_owned(), "n1".to_owned()));
+    assert_eq!((ward.host_of("patient").await, ward.host_of("neighbour").await), ("n2".to_owned(), "n1".to_owned()));
     assert_eq!(ward.call("n1", "").await.unwrap().number, 2);
 }
 
@@ -80,7 +80,10 @@ async fn stuck_module_is_fenced_and_taken_over_and_its_node_ends_when_empty() {
         let failure = within("the node's end", ward.node("n1").failed()).await;
         assert!(matches!(&failure, Failure::Stuck(module) if module.as_str() == "patient"), "{failure}");
         ward.event("assigned", "what it had in memory on n1 is lost: it is stuck on n1").await;
-        assert_eq!((ward.home("patient").await, ward.home("neighbour").await), ("n2".to_owned(), "n2".to_owned()));
+        assert_eq!(
+            (ward.host_of("patient").await, ward.host_of("neighbour").await),
+            ("n2".to_owned(), "n2".to_owned())
+        );
         assert!(ward.events("neighbour").await.iter().any(|event| event.0 == "moved"));
         ward.call("n1", "").await.unwrap();
         ward.release();
@@ -91,7 +94,7 @@ async fn stuck_module_is_fenced_and_taken_over_and_its_node_ends_when_empty() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn stuck_module_that_nobody_can_take_is_reported_and_may_recover() {
     let ward = Ward::start(nodes(2).with("supervision.stuck", "1s"), |it| it, |_| {}).await;
-    ward.apply("[module.patient]\npin = { node = \"n1\", reason = \"test\" }").await.unwrap();
+    ward.try_apply("[module.patient]\npin = { node = \"n1\", reason = \"test\" }").await.unwrap();
     let stuck = JoinSet::from_iter([ward.call("n1", "block")]);
     ward.why_says("the node stays up, since no other node could take over").await;
     ward.neighbour_answers().await;

@@ -85,14 +85,14 @@ async fn task_that_an_operator_has_stopped_stays_stopped_through_a_restart() {
     };
     let ward = Ward::start(nodes(1), |it| it.restart(0, LONG), begin).await;
     ward.script_shows(|it| it.notes().len() == 1).await;
-    ward.apply("[module.patient]\nstopped_tasks = [\"ohter\"]").await.unwrap();
+    ward.try_apply("[module.patient]\nstopped_tasks = [\"ohter\"]").await.unwrap();
     ward.why_says("names the unknown task `ohter`; the module's supervised tasks: other").await;
-    ward.apply("[module.patient]\nstopped_tasks = [\"other\"]").await.unwrap();
+    ward.try_apply("[module.patient]\nstopped_tasks = [\"other\"]").await.unwrap();
     ward.why_says("task `other` is stopped").await;
     assert_eq!(ward.script.starts.load(SeqCst), 1, "a stop by hand is no failure");
     ward.script.crashes.add_permits(1);
     ward.tree_shows("n1", |it| it.restarts == 1 && states(it) == ["stopped", "running"]).await;
     assert_eq!(ward.script.notes().len(), 1);
-    ward.apply("").await.unwrap();
+    ward.try_apply("").await.unwrap();
     ward.script_shows(|it| it.notes().len() == 2).await;
 }

@@ -1,4 +1,4 @@
-//! Kubernetes' API server, as far as discovery meets it: objects, lists, watches, and what goes wrong with them.
+//! Kubernetes' API server, as far as discovery and pools meet it: objects, lists, watches, and what goes wrong with them.
 //!
 //! Objects are kept as they are given: nothing is checked, filled in, or done about them. What it promises is the
 //! contract in `tests/kubernetes/tests/kubernetes.rs`, which a real server is held to as well.
@@ -198,9 +198,10 @@ async fn answer(store: &watch::Sender<Store>, request: Request<Incoming>) -> Res
         return failure(StatusCode::UNAUTHORIZED, "Unauthorized", "Unauthorized");
     }
     let path = head.uri.path().trim_end_matches('/');
+    let (path, is_scale) = path.strip_suffix("/scale").map_or((path, false), |path| (path, true));
     let (parent, last) = path.rsplit_once('/').unwrap_or_default();
     let (collection, name) = match last {
-        "namespaces" | "services" | "endpointslices" => (path, None),
+        "namespaces" | "services" | "endpointslices" | "deployments" => (path, None),
         name => (parent, Some(name)),
     };
     let resource = collection.rsplit('/').next().unwrap_or_default();
@@ -242,6 +243,18 @@ async fn answer(store: &watch::Sender<Store>, request: Request<Incoming>) -> Res
                 store.send_modify(|store| gone = store.put(collection, name, None));
             }
             gone.map_or_else(|| missing(name), |object| reply(StatusCode::OK, &object))
+        }
+        (Method::PATCH, Some(name)) if is_scale => {
+            let Some(mut object) = known(name) else { return missing(name) };
+            let patch =
+                body.collect().await.ok().and_then(|body| serde_json::from_slice::<Value>(&body.to_bytes()).ok());
+            let spec = json!({"replicas": patch.unwrap_or_default()["spec"]["replicas"]});
+            object["spec"]["replicas"] = spec["replicas"].clone();
+            store.send_modify(|store| drop(store.put(collection, name, Some(object))));
+            reply(
+                StatusCode::OK,
+                &json!({"kind": "Scale", "apiVersion": "autoscaling/v1", "metadata": {"name": name}, "spec": spec}),
+            )
         }
         (method @ (Method::POST | Method::PUT), name) => {
             let Ok(body) = body.collect().await else {

@@ -7,6 +7,7 @@ use std::{collections::BTreeSet, net::SocketAddr, path::Path};
 
 use futures_util::StreamExt as _;
 use k8s_openapi::api::{
+    apps::v1::Deployment,
     core::v1::{Namespace, Service},
     discovery::v1::EndpointSlice,
 };
@@ -16,11 +17,9 @@ use kube::{
     config::{KubeConfigOptions, Kubeconfig},
 };
 use outpost_kubernetes_tests::{ApiServer, NAMESPACE};
-use outpost_proto::admin::v1::Cluster;
-use outpost_tests::{
-    processes::{Fleet, START, all_served, node, ready_nodes},
-    wait::within,
-};
+use outpost_proto::admin::v1::{ApplyRequest, Cluster, Document};
+use outpost_testkit::{until, within};
+use outpost_tests::processes::{Fleet, START, all_served, node, ready_nodes};
 use serde_json::{Value, json};
 use tokio::{net::UdpSocket, task::JoinSet};
 use tokio_rustls::rustls::crypto::aws_lc_rs;
@@ -374,4 +373,26 @@ async fn newer_pod_of_the_same_name_replaces_the_older() {
         pods.fleet.until(index, reason, START, taken).await;
     }
     pods.fleet.one_leader_a_term();
+}
+
+#[tokio::test]
+async fn deployment_follows_the_hosts_that_a_pool_wants() {
+    let mut pods = Pods::of(1).await;
+    let deployments: Api<Deployment> = Api::default_namespaced(client(pods.server.kubeconfig()).await);
+    let deployment = json!({"metadata": {"name": "gpus"}, "spec": {"replicas": 1, "selector": {}, "template": {}}});
+    deployments.create(&PostParams::default(), &serde_json::from_value(deployment).unwrap()).await.unwrap();
+    pods.fleet.node_mut(0).settings.push("pools.kinds.deployment=gpus".to_owned());
+    pods.fleet.start_all().await;
+    for hosts in [3, 0] {
+        let text = format!("[module.kinds]\nkind = 'pool'\nmin = {hosts}\nidle = '100ms'");
+        let document = Some(Document { text, format: "toml".to_owned(), name: String::new() });
+        pods.fleet.admin(0).apply(ApplyRequest { document, ..ApplyRequest::default() }).await.unwrap();
+        until("the Deployment to follow", async || {
+            match deployments.get("gpus").await.unwrap().spec.unwrap().replicas {
+                Some(replicas) if replicas == hosts => Ok(()),
+                replicas => Err(format!("it has {replicas:?} replicas")),
+            }
+        })
+        .await;
+    }
 }

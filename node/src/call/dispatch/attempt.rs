@@ -103,7 +103,7 @@ impl Attempt<'_> {
 }
 
 /// Prepares a request to leave this process.
-fn prepared(mut request: Request) -> Request {
+pub(crate) fn prepared(mut request: Request) -> Request {
     let headers = request.headers_mut();
     // These headers belong to a connection, not to a call, and HTTP/2 refuses them.
     for name in [header::CONNECTION, header::HOST, header::TRANSFER_ENCODING, header::UPGRADE] {

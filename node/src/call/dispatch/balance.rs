@@ -21,7 +21,7 @@ pub(crate) struct Hosts {
     pub(crate) epoch: Epoch,
     /// Whether any of the hosts will do. If so, no call waits for a host that does not serve.
     pub(crate) replicated: bool,
-    /// The links to other hosts. Never empty.
+    /// The links to other hosts. Only a pool may have none.
     pub(crate) links: Vec<Arc<Link>>,
     /// The number of links to near hosts, which come first. The others are called only if no near host can be.
     near: usize,

@@ -1,9 +1,29 @@
 //! Decides whether the answer of another node counts, and learns from it where the module is.
 
+use std::{net::SocketAddr, sync::Arc};
+
 use http::HeaderMap;
 use outpost_proto::id::Epoch;
 
 use crate::call::{CallError, Link, Slot, link::headers};
+
+/// The other process that answers a call.
+pub(crate) enum Responder {
+    /// A node, and the epoch that the call is served at.
+    Node(Arc<Link>, Option<Epoch>),
+    External(SocketAddr),
+}
+
+impl Responder {
+    /// Returns the error for an answer that breaks off.
+    pub(crate) fn broken(&self, slot: &Slot, error: String) -> CallError {
+        let module = slot.module().clone();
+        match self {
+            Self::Node(link, epoch) => CallError::Broken { module, node: link.node.clone(), epoch: *epoch, error },
+            Self::External(server) => CallError::ExternalBroken { module, server: *server, error },
+        }
+    }
+}
 
 /// The facts that another node has reported with its answer.
 pub(crate) struct Told {

@@ -9,15 +9,14 @@ use std::{
 use bytes::Bytes;
 use http::{HeaderMap, uri::PathAndQuery};
 use http_body::Frame;
-use outpost_proto::id::Epoch;
 use tokio::time::{Instant, Sleep};
 use tonic::{Code, Status, body::Body};
 
 use super::{execution::may_answer, remote_answer::fenced};
 use crate::{
     call::{
-        Account, CallContext, CallError, Held, InFlight, Link, Ongoing, Pass, Response, Slot, Told, context::panics,
-        counters::code_in, link::headers,
+        Account, CallContext, CallError, Held, InFlight, Link, Ongoing, Pass, Responder, Response, Slot, Told,
+        context::panics, counters::code_in, link::headers,
     },
     machine::probes,
 };
@@ -30,8 +29,7 @@ pub(crate) struct CallBody {
     slot: Arc<Slot>,
     path: PathAndQuery,
     context: CallContext,
-    /// The node that the response comes from, if that is another node, and the epoch that the call is served at.
-    pub(crate) from: Option<(Arc<Link>, Option<Epoch>)>,
+    pub(crate) from: Option<Responder>,
     timer: Option<Pin<Box<Sleep>>>,
     begun: bool,
     pub(crate) ongoing: Option<Ongoing>,
@@ -98,7 +96,7 @@ impl CallBody {
     fn passes(&self, message: Option<&Bytes>) {
         let (epoch, from) = match (&self.pass, &self.from) {
             (Some(pass), _) => (pass.epoch(), None),
-            (None, Some((link, Some(epoch)))) => (*epoch, Some(&link.node)),
+            (None, Some(Responder::Node(link, Some(epoch)))) => (*epoch, Some(&link.node)),
             (None, _) => return,
         };
         probes::passes(self.slot.module(), epoch, from, message.map(AsRef::as_ref));
@@ -135,17 +133,13 @@ impl CallBody {
             },
             Ok(Poll::Ready(Some(Err(broken)))) => match &self.from {
                 None => Poll::Ready(Some(Err(broken))),
-                Some((link, epoch)) => {
-                    let (node, epoch) = (link.node.clone(), *epoch);
-                    let error = outpost_proto::text::with_causes(&broken);
-                    self.cut(CallError::Broken { module: self.slot.module().clone(), node, epoch, error })
-                }
+                Some(from) => self.cut(from.broken(&self.slot, outpost_proto::text::with_causes(&broken))),
             },
             Ok(Poll::Ready(Some(Ok(mut frame)))) => {
                 let counts = match (&self.pass, &self.from) {
                     (Some(pass), _) => may_answer(pass, &self.slot),
-                    (None, Some((link, epoch))) => fenced(&self.slot, link, *epoch),
-                    (None, None) => Ok(()),
+                    (None, Some(Responder::Node(link, epoch))) => fenced(&self.slot, link, *epoch),
+                    (None, _) => Ok(()),
                 };
                 if let Err(error) = counts {
                     return self.cut(error);
@@ -153,7 +147,7 @@ impl CallBody {
                 self.passes(frame.data_ref());
                 // A node's report on a call that the module made does not apply to this call: neither here nor in the
                 // headers.
-                if let (None, Some(trailers)) = (&self.from, frame.trailers_mut()) {
+                if let (None | Some(Responder::External(_)), Some(trailers)) = (&self.from, frame.trailers_mut()) {
                     headers::strip(trailers);
                 }
                 Poll::Ready(Some(Ok(frame)))
@@ -207,7 +201,7 @@ pub(crate) fn answered_elsewhere(
 ) -> Response {
     response.map(|body| {
         let mut body = CallBody::new(body, Arc::clone(slot), path, context);
-        body.from = Some((Arc::clone(link), told.epoch));
+        body.from = Some(Responder::Node(Arc::clone(link), told.epoch));
         Body::new(body)
     })
 }

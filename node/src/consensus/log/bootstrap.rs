@@ -18,7 +18,7 @@ use std::{
     sync::{Arc, atomic::Ordering},
 };
 
-use futures_util::future::join_all;
+use futures_util::{FutureExt as _, future::join_all};
 use outpost_proto::{
     cluster::v1::{ElectRequest, HelloRequest, HelloResponse, Voter},
     id::{NodeId, RaftId},
@@ -32,6 +32,7 @@ use super::{
     Shared,
     store::{Elected, Peer, StoreError, hex},
 };
+use crate::membership::Members;
 
 /// Returns the digest that identifies a set of members.
 pub(crate) fn digest(voters: &BTreeMap<NodeId, RaftId>) -> String {
@@ -82,13 +83,16 @@ impl Shared {
 pub(crate) async fn run(shared: Arc<Shared>) {
     let mut told = Instant::now();
     let mut last = String::new();
+    // Nodes that start together find each other within moments.
+    let mut pause = shared.timing.ask / 50;
     while let Err(waits) = attempt(&shared).await {
         if last != waits || told.elapsed() >= shared.timing.ask * 10 {
             info!(status = waits, "no cluster yet");
             (told, last) = (Instant::now(), waits.clone());
         }
         shared.tell(waits);
-        sleep(shared.timing.ask.mul_f64(rand::random_range(0.5..1.0))).await;
+        sleep(pause.mul_f64(rand::random_range(0.5..1.0))).await;
+        pause = (pause * 3 / 2).min(shared.timing.ask);
     }
 }
 
@@ -192,6 +196,9 @@ async fn begin(
         }
     }
     let members: BTreeMap<RaftId, Peer> = voters.iter().map(|(node, id)| (*id, Peer::new(node))).collect();
+    // Raft dials the addresses that gossip knows. Without them, the first election would be in vain.
+    let are_known = |known: &Arc<Members>| addresses.keys().all(|node| known.contains_key(node));
+    let _ = timeout(shared.timing.election_min, shared.peers.watch().wait_for(are_known).map(drop)).await;
     shared.raft.initialize(members).await.map_err(|error| format!("can't begin a cluster: {error}"))?;
     let names: Vec<&str> = voters.keys().map(NodeId::as_str).collect();
     info!(cluster, voters = names.join(", "), "began a cluster");

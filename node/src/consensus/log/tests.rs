@@ -244,7 +244,7 @@ impl Running {
             application: "test".to_owned(),
             version: "1".to_owned(),
             version_since: 0,
-            modules: BTreeMap::new(),
+            modules: BTreeMap::new().into(),
             cordoned: false,
             draining: false,
             lets_go: false,

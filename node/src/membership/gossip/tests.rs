@@ -40,6 +40,7 @@ fn options(name: &str, address: SocketAddr, generation: u64, seeds: &[SocketAddr
         listen: address,
         seeds: Seeds::new(seeds.iter().map(ToString::to_string).collect(), None, vec![address]),
         seal: None,
+        switch: None,
         interval: ROUND,
         phi: PHI,
         own: Member {

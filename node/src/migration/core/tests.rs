@@ -43,8 +43,14 @@ impl World {
             done: Vec::new(),
         };
         for name in ["a", "b"] {
-            let declared =
-                Declared { kind: Kind::Exclusive, state: class, services: Vec::new(), interface: None, sharding: None };
+            let declared = Declared {
+                external: false,
+                kind: Kind::Exclusive,
+                state: class,
+                services: Vec::new(),
+                interface: None,
+                sharding: None,
+            };
             let record = Node {
                 generation: 1,
                 marker: name.to_owned(),
@@ -58,7 +64,7 @@ impl World {
                 application: "shop".to_owned(),
                 version: "1".to_owned(),
                 version_since: 0,
-                modules: BTreeMap::from([(cart(), declared)]),
+                modules: BTreeMap::from([(cart(), declared)]).into(),
                 cordoned: false,
                 draining: false,
                 lets_go: false,

@@ -4,9 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use outpost_proto::id::{ModuleName, NodeId};
 
-use super::{Document, Fault, MAX_FAULTS, in_order, meant};
+use super::{Document, Fault, MAX_FAULTS, in_order, kinds, meant};
 use crate::placement::{
-    scheduler::{Facts, NodeFacts, Obstacle, Standing, missing_label},
+    scheduler::{Facts, NodeFacts, Obstacle, Standing, missing_label, satisfies},
     spec::{Count, Effective, Kind, KindName, Origin, Pin, Rules},
     state::Declared,
 };
@@ -34,7 +34,7 @@ pub(crate) fn check(document: &Document, facts: &Facts<'_>) -> Vec<Fault> {
         .iter()
         .map(|(module, declared)| (module, document.spec.effective(module, declared, facts.now)))
         .collect();
-    for (module, rules) in &effective {
+    for (module, rules) in effective.iter().filter(|(_, rules)| rules.external.is_none() && rules.pool.is_none()) {
         check.effective(module, rules, &effective);
     }
     check.finish()
@@ -119,6 +119,16 @@ impl Check<'_> {
                 }
             }
         }
+        let declared = module.and_then(|module| self.facts.declared.get(module));
+        if declared.is_some() == module.is_some() {
+            kinds::faults(rules, declared)
+                .into_iter()
+                .for_each(|(key, problem)| self.fault(&format!("{section}.{key}"), problem));
+        }
+        // A pool's machines come when it wants them, and an external module needs none.
+        if matches!(rules.kind, Some(KindName::External | KindName::Pool)) {
+            return;
+        }
         for (label, value) in rules.require.iter().flatten() {
             self.label(&format!("{section}.require"), label, Some(value));
         }
@@ -128,7 +138,7 @@ impl Check<'_> {
         if let Some(pin) = &rules.pin {
             self.pin(&format!("{section}.pin"), module, pin);
         }
-        if let Some(declared) = module.and_then(|module| self.facts.declared.get(module)) {
+        if let Some(declared) = declared {
             self.kind(section, rules, declared);
         }
     }
@@ -182,7 +192,7 @@ impl Check<'_> {
                 };
                 format!("no node has a label `{label}`; {remedy}")
             }
-            Some(value) if !values.contains(value) => {
+            Some(value) if !values.iter().any(|has| satisfies(has, value)) => {
                 format!("no node has {label} = \"{value}\"; {}", meant(value, values))
             }
             _ => return,
@@ -201,7 +211,7 @@ impl Check<'_> {
             }
             Some(node) => {
                 if let Some(module) = module.filter(|module| self.facts.declared.contains_key(*module))
-                    && !node.modules.contains(module)
+                    && !node.modules.contains_key(module)
                 {
                     let problem =
                         format!("the program of node `{}` has no module `{module}`; pin it to another", pin.node);
@@ -333,10 +343,9 @@ impl Check<'_> {
 
     fn labels_exist(&self, rules: &Effective) -> bool {
         let there = |(label, value): (&String, &String)| {
-            self.facts
-                .nodes
-                .values()
-                .any(|node| node.standing != Standing::Left && node.labels.get(label) == Some(value))
+            self.facts.nodes.values().any(|node| {
+                node.standing != Standing::Left && node.labels.get(label).is_some_and(|has| satisfies(has, value))
+            })
         };
         rules.require.iter().all(there)
     }
@@ -349,7 +358,7 @@ impl Check<'_> {
             Kind::Replicated(Count::Every) => None,
         };
         for other in &rules.with {
-            let Some(others) = all.get(other) else { continue };
+            let Some(others) = all.get(other).filter(|others| others.external.is_none()) else { continue };
             let (own, theirs) = (hosts(rules.kind), hosts(others.kind));
             if let (Some(own), Some(theirs)) = (own, theirs)
                 && own > theirs
@@ -385,7 +394,7 @@ fn obstacle<'r>(module: &ModuleName, rules: &'r Effective, node: &'r NodeFacts) 
         Standing::Silent => Some(Obstacle::Silent),
         Standing::Left => Some(Obstacle::Left),
     };
-    let program = (!node.modules.contains(module)).then_some(Obstacle::NoSuchModule);
+    let program = (!node.modules.contains_key(module)).then_some(Obstacle::NoSuchModule);
     standing.or(program).or_else(|| missing_label(&rules.require, &node.labels))
 }
 

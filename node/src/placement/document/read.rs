@@ -13,10 +13,10 @@ use super::{
 };
 use crate::placement::{
     RestartLimit,
-    spec::{Count, KindName, Pin, Rules, Spec},
+    spec::{Count, KindName, Pin, Rules, Spec, least},
 };
 
-const RULES: [&str; 14] = [
+const RULES: [&str; 19] = [
     "kind",
     "replicas",
     "require",
@@ -31,6 +31,11 @@ const RULES: [&str; 14] = [
     "threads",
     "restart",
     "stopped_tasks",
+    "address",
+    "lose_state",
+    "min",
+    "max",
+    "idle",
 ];
 /// The largest number of replicas that a document can ask for.
 const MAX_REPLICAS: u16 = 1000;
@@ -156,6 +161,14 @@ impl Reader<'_> {
                 "threads" => rules.budget.threads = self.number(item, &path),
                 "restart" => rules.budget.restart = self.restart(item, &path),
                 "stopped_tasks" => rules.budget.stopped_tasks = self.tasks(item, &path),
+                "address" => rules.address = self.text(item, &path).map(str::to_owned),
+                "lose_state" => match item.value {
+                    Value::Truth(truth) => rules.lose_state = truth,
+                    _ => self.fault(item.line, &path, format!("{} where true or false belongs", item.value.what())),
+                },
+                "min" => rules.pool.min = self.hosts(item, &path),
+                "max" => rules.pool.max = self.hosts(item, &path),
+                "idle" => rules.pool.idle = self.duration(item, &path),
                 _ => self.unknown(item.line, &path, key, &RULES),
             }
         }
@@ -174,15 +187,14 @@ impl Reader<'_> {
         let kind = match self.text(item, path)? {
             "exclusive" => return Some(KindName::Exclusive),
             "replicated" => return Some(KindName::Replicated),
+            "external" => return Some(KindName::External),
+            "pool" => return Some(KindName::Pool),
             kind => kind,
         };
-        let problem = match (kind, alike(kind, ["exclusive", "replicated"])) {
+        let problem = match (kind, alike(kind, ["exclusive", "replicated", "external", "pool"])) {
             ("sharded", _) => "a placement can be rolled back, and a split can't; use `outpost split`".to_owned(),
-            ("external", _) => {
-                format!("`{kind}` is reserved for a later version; use \"exclusive\" or \"replicated\"")
-            }
             (_, Some(meant)) => format!("unknown kind `{}`; did you mean \"{meant}\"?", clip(kind)),
-            _ => format!("unknown kind `{}`; use \"exclusive\" or \"replicated\"", clip(kind)),
+            _ => format!("unknown kind `{}`; use \"exclusive\", \"replicated\", \"external\" or \"pool\"", clip(kind)),
         };
         self.fault(item.line, path, problem);
         None
@@ -209,6 +221,15 @@ impl Reader<'_> {
         count.map(Count::Exactly)
     }
 
+    fn hosts(&mut self, item: &Item, path: &str) -> Option<u16> {
+        let number = self.number(item, path)?;
+        let hosts = u16::try_from(number).ok().filter(|hosts| *hosts <= MAX_REPLICAS);
+        if hosts.is_none() {
+            self.fault(item.line, path, format!("{number} hosts are too many; {MAX_REPLICAS} are the most"));
+        }
+        hosts
+    }
+
     fn require(&mut self, item: &Item, path: &str) -> Option<BTreeMap<String, String>> {
         let entries = self.entries(item, path);
         let mut labels = BTreeMap::new();
@@ -220,6 +241,8 @@ impl Reader<'_> {
                     &path,
                     "that can't be a label's name; use a short one without control characters",
                 );
+            } else if value.is_some_and(|value| value.starts_with(['<', '>', '=']) && least(value).is_none()) {
+                self.fault(item.line, &path, "the only comparison is `>=NUMBER`, such as \">=16\"");
             } else if let Some(value) = value {
                 labels.insert(label.to_owned(), value.to_owned());
             }

@@ -61,6 +61,11 @@ fn values(rules: &Rules) -> Vec<(&'static str, String)> {
     if let Some(kind) = rules.kind {
         values.push(("kind", quoted(&kind.to_string())));
     }
+    values.extend(rules.address.as_deref().map(|address| ("address", quoted(address))));
+    values.extend(rules.lose_state.then(|| ("lose_state", "true".to_owned())));
+    values.extend(rules.pool.min.map(|min| ("min", min.to_string())));
+    values.extend(rules.pool.max.map(|max| ("max", max.to_string())));
+    values.extend(rules.pool.idle.map(|idle| ("idle", quoted(&humantime::format_duration(idle).to_string()))));
     match rules.replicas {
         Some(Count::Exactly(count)) => values.push(("replicas", count.to_string())),
         Some(Count::Every) => values.push(("replicas", quoted("every"))),

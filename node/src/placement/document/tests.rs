@@ -280,7 +280,14 @@ impl Cluster {
                 cordoned: false,
                 standing: Standing::Ready,
                 lets_go: false,
-                modules: modules.iter().map(|name| module(name)).collect(),
+                modules: std::sync::Arc::new(
+                    modules
+                        .iter()
+                        .map(|name| {
+                            (module(name), crate::placement::scheduler::world::declared(Kind::Exclusive, false))
+                        })
+                        .collect(),
+                ),
                 serves: std::collections::BTreeSet::new(),
                 failed: BTreeMap::new(),
                 unfit: std::collections::BTreeMap::new(),
@@ -295,8 +302,14 @@ impl Cluster {
         ];
         let declared = modules.iter().map(|name| {
             let state = if *name == "ledger" { StateClass::Fixed } else { StateClass::None };
-            let declared =
-                Declared { kind: Kind::Exclusive, state, services: Vec::new(), interface: None, sharding: None };
+            let declared = Declared {
+                external: false,
+                kind: Kind::Exclusive,
+                state,
+                services: Vec::new(),
+                interface: None,
+                sharding: None,
+            };
             (module(name), declared)
         });
         Self { nodes: nodes.into(), declared: declared.collect() }
@@ -308,6 +321,7 @@ impl Cluster {
 
     fn faults(&self, document: &Document) -> Vec<String> {
         let facts = Facts {
+            reports: Default::default(),
             spec: &Spec::default(),
             now: Timestamp(1_796_083_200_000),
             nodes: self.nodes.clone(),
@@ -508,6 +522,7 @@ fn faults_of_a_spec_without_a_text_have_no_line() {
     let document = Document::of("the placement", read("[module.carts]").spec);
     let cluster = Cluster::new();
     let facts = Facts {
+        reports: Default::default(),
         spec: &Spec::default(),
         now: Timestamp(0),
         nodes: cluster.nodes.clone(),
@@ -533,6 +548,13 @@ fn text() -> impl Strategy<Value = String> {
     r#"[ -~äß"'\\=.#]{0,8}[!-~ä]"#.prop_map(|text| text)
 }
 
+fn label_value() -> impl Strategy<Value = String> {
+    prop_oneof![
+        text().prop_filter("only `>=NUMBER` compares", |text| !text.starts_with(['<', '>', '='])),
+        ">=[0-9]{1,3}"
+    ]
+}
+
 prop_compose! {
     fn pin()(node in "[a-z0-9]{1,5}", reason in text(), expires in proptest::option::of(0_u64..253_402_300_799_999)) -> Pin {
         Pin { node: NodeId::parse(&node).unwrap(), reason, expires: expires.map(Timestamp) }
@@ -541,16 +563,19 @@ prop_compose! {
 
 prop_compose! {
     fn rules()(
-        kind in proptest::option::of(prop_oneof![Just(KindName::Exclusive), Just(KindName::Replicated)]),
+        kind in proptest::option::of(prop_oneof![Just(KindName::Exclusive), Just(KindName::Replicated), Just(KindName::External), Just(KindName::Pool)]),
         replicas in proptest::option::of(prop_oneof![Just(Count::Every), (1_u16..=1000).prop_map(Count::Exactly)]),
-        require in proptest::option::of(proptest::collection::btree_map(text(), text(), 0..3)),
+        require in proptest::option::of(proptest::collection::btree_map(text(), label_value(), 0..3)),
         spread in proptest::option::of(text()),
         with in proptest::option::of(proptest::collection::btree_set(any_module(), 0..3)),
         apart in proptest::option::of(proptest::collection::btree_set(any_module(), 0..3)),
         pin in proptest::option::of(pin()),
+        (address, lose_state) in (proptest::option::of(text()), any::<bool>()),
+        [min, max, idle] in proptest::array::uniform3(proptest::option::of(1_u16..=1000)),
     ) -> Rules {
         let replicas = replicas.filter(|_| kind != Some(KindName::Exclusive));
-        Rules { kind, replicas, require, spread, with, apart, pin, ..Rules::default() }
+        let pool = crate::placement::PoolSize { min, max, idle: idle.map(|seconds| std::time::Duration::from_secs(seconds.into())) };
+        Rules { kind, replicas, require, spread, with, apart, pin, address, lose_state, pool, ..Rules::default() }
     }
 }
 

@@ -14,6 +14,7 @@ pub(crate) struct Item {
 pub(crate) enum Value {
     Text(String),
     Number(i64),
+    Truth(bool),
     List(Vec<Item>),
     /// A table. From JSON, it has the order of the text, and a key may be there twice.
     Table(Vec<(String, Item)>),
@@ -27,6 +28,7 @@ impl Value {
         match self {
             Self::Text(_) => "text",
             Self::Number(_) => "a number",
+            Self::Truth(_) => "true or false",
             Self::List(_) => "a list",
             Self::Table(_) => "a table",
             Self::Other(what) => what,
@@ -142,7 +144,7 @@ fn value_of(value: &DeValue<'_>, lines: &Lines) -> Value {
         DeValue::Integer(number) => i64::from_str_radix(number.as_str(), number.radix())
             .map_or(Value::Other("a number out of range"), Value::Number),
         DeValue::Float(_) => Value::Other("a number with a fraction"),
-        DeValue::Boolean(_) => Value::Other("true or false"),
+        DeValue::Boolean(truth) => Value::Truth(*truth),
         // A time may be written without quotes.
         DeValue::Datetime(time) => Value::Text(time.to_string()),
         DeValue::Array(items) => {
@@ -204,7 +206,7 @@ impl Scan<'_> {
             })?),
             b'[' => Value::List(self.entries(b']', Self::item)?),
             b'"' => Value::Text(self.string()?),
-            b't' | b'f' => self.word("true or false"),
+            b't' | b'f' => Value::Truth(self.bare() == "true"),
             b'n' => self.word("null"),
             _ => self.number(),
         };

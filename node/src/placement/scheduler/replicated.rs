@@ -96,6 +96,7 @@ fn hosts<'a>(survey: &Survey<'a>, targets: &Targets<'a>, module: &'a ModuleName,
             let then = (
                 !present(node),
                 silent,
+                !survey.facts.reports.is_busy(module, node),
                 survey.is_outdated(node),
                 disturbs.moves,
                 targets.load(node),

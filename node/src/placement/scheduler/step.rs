@@ -6,7 +6,7 @@ use outpost_proto::id::{Incarnation, ModuleName, NodeId};
 
 use super::{NodeFacts, Plan, Planned, Standing, Unmet, survey::Survey, targets::Targets};
 use crate::placement::{
-    assignment::{Assignment, AssignmentChange, Hosting, Move},
+    assignment::{Assignment, AssignmentChange, Hosting, Move, Outside},
     spec::{Count, Kind, StateClass},
 };
 
@@ -18,10 +18,24 @@ pub(crate) fn steps(survey: &Survey<'_>, targets: &Targets<'_>) -> Plan {
     for (module, rules) in &survey.rules {
         let mut step = Step { survey, targets, module, plan: &mut plan };
         match rules.kind {
+            _ if step.has_returned() => step.change(AssignmentChange::External(None), ""),
             Kind::Exclusive => step.exclusive(),
             Kind::Replicated(count) => step.replicated(count),
         }
     }
+    for (module, address) in
+        survey.external.iter().filter_map(|(module, rules)| Some((*module, rules.external.as_ref()?)))
+    {
+        Step { survey, targets, module, plan: &mut plan }.external(address);
+    }
+    plan.misplaced.extend(
+        survey
+            .facts
+            .reports
+            .unreached
+            .iter()
+            .map(|(module, reasons)| Unmet { module: module.clone(), reasons: reasons.clone() }),
+    );
     for (module, _) in survey.sharded.keys().flat_map(|module| survey.facts.shards.of(module.as_str())) {
         Step { survey, targets, module, plan: &mut plan }.exclusive();
     }
@@ -85,6 +99,39 @@ impl Step<'_, '_> {
     fn target(&self) -> Option<Incarnation> {
         let node = self.targets.of(self.module).next().filter(|_| !self.targets.is_homeless(self.module))?;
         self.survey.facts.incarnation(node)
+    }
+
+    /// Sends a module's calls to its address. An earlier address keeps them until each node reaches the new one.
+    fn external(&mut self, address: &str) {
+        let assignment = self.survey.assignment(self.module);
+        let is_there = assignment
+            .is_some_and(|it| it.hosts().is_empty() && it.external.as_ref().is_some_and(|it| it.address == address));
+        if !is_there && (assignment.is_none() || !self.survey.facts.reports.unreached.contains_key(self.module)) {
+            let has_state =
+                self.survey.facts.declared.get(self.module).is_some_and(|declared| declared.state.is_some());
+            let loses = has_state && assignment.is_some_and(|it| it.served().is_some());
+            let reason = if loses { "it is external now, and its state is lost" } else { "it is external now" };
+            self.change(
+                AssignmentChange::External(Some(Outside { address: address.to_owned(), returns_to: None })),
+                reason,
+            );
+        }
+    }
+
+    /// Returns whether nodes are ready for the calls of a module that was external.
+    fn has_returned(&self) -> bool {
+        self.survey.assignment(self.module).filter(|it| it.external.is_some()).is_some_and(|assignment| {
+            match &assignment.hosting {
+                Hosting::Exclusive { .. } => assignment.is_settled(),
+                Hosting::Replicated { hosts } => {
+                    self.all_serve(hosts) || self.survey.rules[self.module].kind == Kind::Replicated(Count::Exactly(0))
+                }
+            }
+        })
+    }
+
+    fn is_pool(&self) -> bool {
+        self.survey.rules_of(self.module).is_some_and(|rules| rules.pool.is_some())
     }
 
     fn exclusive(&mut self) {
@@ -235,7 +282,13 @@ impl Step<'_, '_> {
             reasons.extend(self.objections());
             return self.misplaced(reasons);
         };
-        if hosts.len() != 1 || !hosts.contains(&to.node) {
+        let facts = self.survey.facts;
+        if hosts.is_empty() {
+            // The last owner must know that the module has left, or have no lease (INV-1).
+            if facts.applied_by_all.max(facts.reports.applied_by_leased) >= assignment.version {
+                self.change(AssignmentChange::Assign(to), "it returns to a node");
+            }
+        } else if hosts.len() != 1 || !hosts.contains(&to.node) {
             let reason = "it is exclusive now; the other hosts end first";
             self.change(AssignmentChange::Replicate([to.node].into()), reason);
         } else if self.survey.facts.applied_by_all >= assignment.version {
@@ -267,8 +320,9 @@ impl Step<'_, '_> {
                 if !facts.has_ended(owner) || facts.runs(owner) {
                     hosts.insert(owner.node.clone());
                 }
-                if !hosts.is_empty() {
-                    self.change(AssignmentChange::Replicate(hosts), "it is replicated now");
+                if !hosts.is_empty() || self.is_pool() {
+                    let reason = if self.is_pool() { "it is a pool now" } else { "it is replicated now" };
+                    self.change(AssignmentChange::Replicate(hosts), reason);
                 }
             }
             Some(Hosting::Replicated { hosts }) => self.rehost(hosts, &wanted),
@@ -279,7 +333,7 @@ impl Step<'_, '_> {
     /// Changes the hosts of a replicated module. New hosts are added first. Others are removed once the new ones serve.
     fn rehost(&mut self, hosts: &BTreeSet<NodeId>, wanted: &BTreeSet<NodeId>) {
         let facts = self.survey.facts;
-        if wanted.is_empty() {
+        if wanted.is_empty() && !self.is_pool() {
             return;
         }
         let gone = |node: &NodeId| match (facts.incarnation(node), facts.nodes.get(node)) {
@@ -292,7 +346,10 @@ impl Step<'_, '_> {
         let names = |nodes: Vec<&NodeId>| nodes.iter().map(|node| node.as_str()).collect::<Vec<_>>().join(", ");
         let lost: Vec<&NodeId> = hosts.difference(&there).collect();
         let more: Vec<&NodeId> = wanted.difference(hosts).collect();
-        let fewer: Vec<&NodeId> = there.difference(wanted).collect();
+        // A pool that shrinks waits for the calls of a host, however long they take.
+        let works = |node: &NodeId| facts.reports.is_busy(self.module, node) && self.objection(node).is_none();
+        let (stay, fewer): (Vec<&NodeId>, Vec<&NodeId>) =
+            there.iter().partition(|node| wanted.contains(*node) || works(node));
         if !lost.is_empty() || !more.is_empty() {
             let reason = match (lost.is_empty(), more.is_empty()) {
                 (true, _) => format!("{} more", names(more)),
@@ -300,13 +357,13 @@ impl Step<'_, '_> {
                 (false, false) => format!("{} in place of {}", names(more), names(lost)),
             };
             self.change(AssignmentChange::Replicate(there.union(wanted).cloned().collect()), reason);
-        } else if !fewer.is_empty() && self.all_serve(wanted) {
+        } else if !fewer.is_empty() && (wanted.is_empty() || self.all_serve(wanted)) {
             let objection = fewer.first().and_then(|node| self.objection(node));
             let reason = match objection {
                 Some(objection) => format!("without {}: {objection}", names(fewer)),
                 None => format!("without {}", names(fewer)),
             };
-            self.change(AssignmentChange::Replicate(wanted.clone()), reason);
+            self.change(AssignmentChange::Replicate(stay.into_iter().cloned().collect()), reason);
         }
     }
 

@@ -5,12 +5,15 @@ use std::{
     fmt,
 };
 
-use outpost_proto::id::{Incarnation, ModuleName, NodeId};
+use outpost_proto::{
+    id::{Incarnation, ModuleName, NodeId},
+    keys::labels,
+};
 
 use super::{Facts, NodeFacts, Standing};
 use crate::placement::{
     assignment::{Assignment, Hosting},
-    spec::{Effective, Kind, Pin, StateClass},
+    spec::{Count, Effective, Kind, Pin, StateClass, least},
 };
 
 /// The facts, with everything that follows from them alone.
@@ -21,6 +24,8 @@ pub(crate) struct Survey<'a> {
     pub(crate) rules: BTreeMap<&'a ModuleName, Effective>,
     /// The rules of each sharded module. They hold for each of its shards.
     pub(crate) sharded: BTreeMap<&'a ModuleName, Effective>,
+    /// The rules of each module that is outside the program, or can leave now. It needs no node.
+    pub(crate) external: BTreeMap<&'a ModuleName, Effective>,
     /// Modules that must not share a node, in both directions.
     apart: BTreeMap<&'a ModuleName, BTreeSet<&'a ModuleName>>,
     /// Modules that must be on each host of a module. Between two exclusive modules, this holds in both directions.
@@ -63,6 +68,8 @@ pub(crate) enum Obstacle<'a> {
     /// The module has failed or stalled on the node, and another node may host it.
     Avoided(&'a str),
     Cordoned,
+    /// The node hosts only this module.
+    Dedicated(&'a str),
 }
 
 impl fmt::Display for Obstacle<'_> {
@@ -84,6 +91,7 @@ impl fmt::Display for Obstacle<'_> {
                 write!(f, "the module failed to start there lately ({why})")
             }
             Self::Cordoned => f.write_str("it is cordoned"),
+            Self::Dedicated(module) => write!(f, "it hosts only {module} (its label {})", labels::DEDICATED),
         }
     }
 }
@@ -93,8 +101,12 @@ impl<'a> Survey<'a> {
         let (sharded, rules): (BTreeMap<&ModuleName, Effective>, BTreeMap<_, _>) = facts
             .declared
             .iter()
-            .map(|(module, declared)| (module, facts.spec.effective(module, declared, facts.now)))
+            .map(|(module, declared)| {
+                (module, rules_now(facts, module, facts.spec.effective(module, declared, facts.now)))
+            })
             .partition(|(module, _)| facts.shards.is_split(module.as_str()));
+        let (external, rules): (BTreeMap<_, _>, BTreeMap<_, _>) =
+            rules.into_iter().partition(|(module, rules)| rules.external.is_some() && needs_no_node(facts, module));
         let mut apart: BTreeMap<&ModuleName, BTreeSet<&ModuleName>> = BTreeMap::new();
         for (module, effective) in rules.iter().chain(&sharded) {
             for other in &effective.apart {
@@ -108,8 +120,10 @@ impl<'a> Survey<'a> {
         let mut wanted: BTreeMap<&ModuleName, BTreeSet<&ModuleName>> = BTreeMap::new();
         let exclusive = |module: &ModuleName| rules.get(module).is_some_and(|rules| rules.kind == Kind::Exclusive);
         for (module, effective) in rules.iter().chain(&sharded) {
-            // No node has all of a sharded module.
-            for other in effective.with.iter().filter(|other| !sharded.contains_key(other)) {
+            // No node has all of a sharded module, or any of an external one.
+            for other in
+                effective.with.iter().filter(|other| !sharded.contains_key(other) && !external.contains_key(other))
+            {
                 let Some((other, _)) = facts.declared.get_key_value(other) else { continue };
                 companions.entry(module).or_default().insert(other);
                 wanted.entry(other).or_default().insert(module);
@@ -118,7 +132,7 @@ impl<'a> Survey<'a> {
                 }
             }
         }
-        let mut survey = Self { facts, rules, sharded, apart, companions, wanted, places: BTreeMap::new() };
+        let mut survey = Self { facts, rules, sharded, external, apart, companions, wanted, places: BTreeMap::new() };
         survey.places = facts
             .assignments
             .iter()
@@ -137,7 +151,7 @@ impl<'a> Survey<'a> {
 
     /// Returns the rules of a module, or of one of its shards.
     pub(crate) fn rules_of(&self, name: &ModuleName) -> Option<&Effective> {
-        self.rules.get(name).or_else(|| self.sharded.get(self.module_of(name)))
+        self.rules.get(name).or_else(|| self.sharded.get(self.module_of(name))).or_else(|| self.external.get(name))
     }
 
     /// Returns the node that serves a module, if no move is under way and no operator has chosen the node.
@@ -236,8 +250,11 @@ impl<'a> Survey<'a> {
 
     /// Returns the obstacle that the module's own rules see in a node, whatever the node's condition.
     fn rule_against(&self, module: &ModuleName, node: &NodeId, facts: &'a NodeFacts) -> Option<Obstacle<'_>> {
-        if !facts.modules.contains(module.module()) {
+        if !facts.modules.contains_key(module.module()) {
             return Some(Obstacle::NoSuchModule);
+        }
+        if let Some(only) = facts.labels.get(labels::DEDICATED).filter(|only| *only != module.module()) {
+            return Some(Obstacle::Dedicated(only));
         }
         let rules = self.rules_of(module)?;
         if let Some(pin) = rules.pin.as_ref().filter(|pin| pin.node != *node) {
@@ -289,7 +306,10 @@ impl<'a> Survey<'a> {
     fn place_of(&self, module: &ModuleName, assignment: &'a Assignment) -> Place<'a> {
         let (owner, active, moving) = match &assignment.hosting {
             Hosting::Exclusive { owner, active, moving, .. } => (owner, *active, moving.as_ref()),
-            Hosting::Replicated { hosts } => return Place::Among(hosts),
+            Hosting::Replicated { hosts } => {
+                let returns_to = assignment.external.as_ref().and_then(|outside| outside.returns_to.as_ref());
+                return returns_to.filter(|_| hosts.is_empty()).map_or(Place::Among(hosts), Place::At);
+            }
         };
         if let Some(heir) = self.heir(assignment) {
             return Place::At(&heir.node);
@@ -351,11 +371,45 @@ impl NodeFacts {
     }
 }
 
+/// Gives a pool the number of hosts that it wants. A module that waits for its move out keeps the hosts that it has.
+fn rules_now(facts: &Facts<'_>, module: &ModuleName, mut rules: Effective) -> Effective {
+    if let Some(size) = rules.pool {
+        rules.kind =
+            Kind::Replicated(Count::Exactly(size.clamp(facts.reports.wanted.get(module).copied().unwrap_or_default())));
+    }
+    match rules.external.as_ref().and_then(|_| facts.assignments.get(module)).map(|assignment| &assignment.hosting) {
+        Some(Hosting::Exclusive { .. }) => rules.kind = Kind::Exclusive,
+        Some(Hosting::Replicated { hosts }) => rules.kind = Kind::Replicated(Count::Exactly(hosts.len().max(1) as u16)),
+        None => {}
+    }
+    rules
+}
+
+/// Returns whether a module that should be external is so, or can leave now: each node reaches it, and no other change is
+/// under way.
+fn needs_no_node(facts: &Facts<'_>, module: &ModuleName) -> bool {
+    let Some(assignment) = facts.assignments.get(module).filter(|assignment| assignment.external.is_none()) else {
+        return true;
+    };
+    let rests = match &assignment.hosting {
+        Hosting::Exclusive { owner, .. } => {
+            assignment.movement().is_none() && (facts.runs(owner) || facts.has_ended(owner))
+        }
+        Hosting::Replicated { .. } => true,
+    };
+    rests && !facts.reports.unreached.contains_key(module)
+}
+
+/// Returns whether the value of a label is the wanted one. `">=16"` asks for a number.
+pub(crate) fn satisfies(has: &str, wanted: &str) -> bool {
+    has == wanted || least(wanted).zip(has.parse::<f64>().ok()).is_some_and(|(least, has)| has >= least)
+}
+
 /// Returns the first required label that a node lacks.
 pub(crate) fn missing_label<'l>(
     require: &'l BTreeMap<String, String>,
     labels: &'l BTreeMap<String, String>,
 ) -> Option<Obstacle<'l>> {
-    let missing = require.iter().find(|(label, wanted)| labels.get(*label) != Some(*wanted));
+    let missing = require.iter().find(|(label, wanted)| !labels.get(*label).is_some_and(|has| satisfies(has, wanted)));
     missing.map(|(label, wanted)| Obstacle::Label { label, wanted, has: labels.get(label).map(String::as_str) })
 }

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use outpost_proto::id::{Incarnation, ModuleName, NodeId, Timestamp};
 
-use super::{Facts, Limits, Observed, Plan, Standing, plan};
+use super::{Facts, Limits, Observed, Plan, Reports, Standing, plan};
 use crate::placement::{
     assignment::{Assignment, AssignmentChange, Hosting},
     document::{Format, parse},
@@ -22,7 +22,7 @@ pub(crate) fn node(name: &str) -> NodeId {
 
 pub(crate) fn declared(kind: Kind, stateful: bool) -> Declared {
     let state = if stateful { StateClass::Fixed } else { StateClass::None };
-    Declared { kind, state, services: Vec::new(), interface: None, sharding: None }
+    Declared { external: false, kind, state, services: Vec::new(), interface: None, sharding: None }
 }
 
 #[derive(Debug, Clone)]
@@ -38,6 +38,7 @@ pub(crate) struct World {
     pub(crate) version: String,
     /// The index up to which every node has applied the log, if that is not all of it.
     pub(crate) applied: Option<u64>,
+    pub(crate) reports: Reports,
 }
 
 impl World {
@@ -53,6 +54,7 @@ impl World {
             program,
             version: "1".to_owned(),
             applied: None,
+            reports: Reports::default(),
         };
         for name in nodes {
             world.join(name, &[]);
@@ -83,7 +85,7 @@ impl World {
             application: "shop".into(),
             version: self.version.clone(),
             version_since: 0,
-            modules: self.program.clone(),
+            modules: self.program.clone().into(),
             cordoned: false,
             draining: false,
             lets_go: false,
@@ -172,7 +174,8 @@ impl World {
     pub(crate) fn facts(&self) -> Facts<'_> {
         let applied = self.applied.unwrap_or(self.state.index);
         let (_, spec) = self.state.spec();
-        Facts::new(&self.state, spec, self.now, &self.observed, self.ended.clone(), applied, self.limits)
+        let facts = Facts::new(&self.state, spec, self.now, &self.observed, self.ended.clone(), applied, self.limits);
+        Facts { reports: self.reports.clone(), ..facts }
     }
 
     pub(crate) fn plan(&self) -> Plan {

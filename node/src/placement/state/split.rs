@@ -8,6 +8,8 @@
 //!
 //! **Invariant:** a shard enters the log only after its owner has all of its state, and has closed the parent's gate.
 
+use std::sync::Arc;
+
 use outpost_proto::{
     id::{Incarnation, ModuleName, NodeId},
     shard::abbreviate,
@@ -33,7 +35,7 @@ impl State {
     /// each node `reads` shards.
     pub(crate) fn first_split(&self, reads: impl Fn(&NodeId, &Node) -> bool) -> Option<Split> {
         let nodes = || self.nodes.iter().filter(|(_, record)| !record.left);
-        nodes().flat_map(|(_, record)| &record.modules).find_map(|(module, declared)| {
+        self.programs().flat_map(|program| program.iter()).find_map(|(module, declared)| {
             let into = declared.sharding.as_ref()?;
             let agrees = |record: &Node| {
                 record
@@ -87,9 +89,10 @@ impl State {
         if !module.is_shard() {
             self.shards.keys.insert(module.clone(), into.keys.clone());
             // An earlier version may have stored these records, without their sharding.
-            for declared in self.nodes.values_mut().filter_map(|record| record.modules.get_mut(module)) {
+            for declared in self.nodes.values_mut().filter_map(|it| Arc::make_mut(&mut it.modules).get_mut(module)) {
                 declared.sharding = Some(into.clone());
             }
+            self.share_programs();
         }
         Ok((kind, Some(module.clone()), node, text))
     }

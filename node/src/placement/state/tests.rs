@@ -29,6 +29,7 @@ impl World {
     ) -> Outcome {
         let declared = |(name, state): &(&str, StateClass)| {
             let declared = Declared {
+                external: false,
                 kind: Kind::Exclusive,
                 state: *state,
                 services: Vec::new(),
@@ -50,7 +51,7 @@ impl World {
             application: "shop".to_owned(),
             version: "1".to_owned(),
             version_since: 0,
-            modules: modules.iter().map(declared).collect(),
+            modules: Arc::new(modules.iter().map(declared).collect()),
             cordoned: false,
             draining: false,
             lets_go: false,

@@ -61,6 +61,7 @@ fn descriptors(methods: &[&str], kind: Type) -> Vec<u8> {
 fn record(generation: u64, version: &str, descriptors: &[u8]) -> (Node, BTreeMap<String, Interface>) {
     let (digest, interface) = Interface::pack(&BTreeMap::from([("a.S", descriptors)]));
     let declared = Declared {
+        external: false,
         sharding: None,
         kind: Kind::Exclusive,
         state: StateClass::None,
@@ -80,7 +81,7 @@ fn record(generation: u64, version: &str, descriptors: &[u8]) -> (Node, BTreeMap
         application: "a".to_owned(),
         version: version.to_owned(),
         version_since: 0,
-        modules: BTreeMap::from([(named("m"), declared)]),
+        modules: BTreeMap::from([(named("m"), declared)]).into(),
         cordoned: false,
         draining: false,
         lets_go: false,

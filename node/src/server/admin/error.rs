@@ -40,7 +40,7 @@ pub(crate) enum AdminError {
     #[error("module `{module}` is at index {current}, not {expected}: it was changed meanwhile; look at it again")]
     ModuleChanged { module: ModuleName, expected: u64, current: u64 },
     #[error("module `{module}` can't move to {node}: {problem}")]
-    CannotMove { module: ModuleName, node: NodeId, problem: String },
+    CannotMove { module: ModuleName, node: String, problem: String },
     #[error("can't abort a move of module `{module}`: {problem}")]
     CannotAbort { module: ModuleName, problem: String },
     #[error(
@@ -51,11 +51,13 @@ pub(crate) enum AdminError {
     WouldLose { node: NodeId, modules: Vec<ModuleName> },
     #[error("node `{0}` is still running; stop it before you forget it")]
     StillAlive(NodeId),
+    #[error("module `{0}` is external or a pool, and has no replicas; change its rules with `outpost apply`")]
+    NoReplicas(ModuleName),
     #[error(
-        "the placement sets a budget, and node `{0}` is not known to run a version that reads budgets; upgrade the node \
+        "the placement sets {what}, and node `{node}` is not known to run a version that reads that; upgrade the node \
          first, or remove it with `outpost forget` if it is gone"
     )]
-    NoBudgets(NodeId),
+    OlderNode { node: NodeId, what: &'static str },
     #[error("{what} has {bytes} bytes, and 1024 are the most; write less")]
     TooLong { what: &'static str, bytes: usize },
     #[error("{0}")]
@@ -85,8 +87,9 @@ impl From<AdminError> for Status {
             | AdminError::CannotSplit { .. }
             | AdminError::CannotAbort { .. }
             | AdminError::WouldLose { .. }
+            | AdminError::NoReplicas(_)
             | AdminError::StillAlive(_)
-            | AdminError::NoBudgets(_) => Code::FailedPrecondition,
+            | AdminError::OlderNode { .. } => Code::FailedPrecondition,
             AdminError::CommandRejected(refused) => match refused {
                 CommandRejected::SpecChanged { .. }
                 | CommandRejected::PartChanged { .. }

@@ -7,7 +7,7 @@ use outpost_proto::{
     id::{ModuleName, NodeId, RaftId},
 };
 
-use super::summary;
+use super::{external, summary};
 use crate::{
     consensus::{Foreseen, Leadership, view},
     machine::clock,
@@ -44,11 +44,13 @@ pub(crate) fn cluster(view: &View, state: &State, members: &Members, leadership:
         .filter(|name| !name.is_shard())
         .collect();
     let mut describe = |module: &ModuleName| {
-        let declared = state.declaration(module);
+        let declared = declared.get(module).copied().or_else(|| state.declaration(module));
         let rules = declared.map(|declared| spec.effective(module, declared, now));
         let assignment = state.assignments.get(module);
         let hosts = assignment.map(|assignment| hosts(module, assignment, members)).unwrap_or_default();
+        let pool = rules.as_ref().and_then(|rules| rules.pool);
         let wanted = match rules.as_ref().map(|rules| rules.kind) {
+            _ if let Some(size) = pool => size.clamp(view::hosts_wanted(members, module)).into(),
             Some(Kind::Replicated(Count::Exactly(count))) => usize::from(count),
             _ => 0,
         };
@@ -59,6 +61,7 @@ pub(crate) fn cluster(view: &View, state: &State, members: &Members, leadership:
         };
         let kind = rules.as_ref().map_or(count.unwrap_or_default(), |rules| match rules.kind {
             Kind::Exclusive => "exclusive",
+            Kind::Replicated(_) if pool.is_some() => "pool",
             Kind::Replicated(_) => "replicated",
         });
         proto::ClusterModule {
@@ -71,6 +74,8 @@ pub(crate) fn cluster(view: &View, state: &State, members: &Members, leadership:
                 .map(|declared| declared.services.clone())
                 .unwrap_or_default(),
             state: match module_state(assignment, &hosts, wanted, members) {
+                // An idle pool needs no host.
+                "unplaced" if pool.is_some() && wanted == 0 => "serving",
                 "serving" if is_due(module) => "moving",
                 state => state,
             }
@@ -104,7 +109,10 @@ pub(crate) fn cluster(view: &View, state: &State, members: &Members, leadership:
             ..describe(shard)
         });
         let shards = shards.collect();
-        summary::module(describe(module), shards)
+        summary::module(
+            external::describe(describe(module), module, declared.get(module).copied(), state, members),
+            shards,
+        )
     });
     let modules: Vec<_> = modules.collect();
     let voters = leadership.voters.iter().map(|(id, node)| voter(*id, node, leadership, members)).collect();
@@ -169,8 +177,13 @@ pub(crate) fn cluster(view: &View, state: &State, members: &Members, leadership:
 /// Returns what live nodes report about the failures and stalls of a module.
 fn troubles(module: &ModuleName, members: &Members) -> Vec<String> {
     let alive = members.iter().filter(|(_, member)| member.alive);
-    let troubles = alive.filter_map(|(node, member)| Some((node, member.troubles.get(module)?)));
-    troubles.flat_map(|(node, trouble)| trouble.texts.iter().map(move |text| format!("on {node}, {text}"))).collect()
+    let troubles = alive.flat_map(|(node, member)| {
+        let texts = member.troubles.get(module).into_iter().flat_map(|trouble| &trouble.texts);
+        texts
+            .chain(member.pools.get(module).and_then(|load| load.problem.as_ref()))
+            .map(move |text| format!("on {node}, {text}"))
+    });
+    troubles.collect()
 }
 
 fn voter(raft_id: RaftId, node: &NodeId, leadership: &Leadership, members: &Members) -> proto::Voter {
@@ -425,12 +438,11 @@ pub(crate) fn version(known: &SpecVersion) -> proto::PlacementVersion {
 }
 
 pub(crate) fn foreseen(foreseen: Foreseen) -> proto::PlannedChange {
-    let names = |nodes: Vec<NodeId>| nodes.iter().map(ToString::to_string).collect();
     proto::PlannedChange {
         count: 1,
         module: foreseen.module.to_string(),
-        from: names(foreseen.from),
-        to: names(foreseen.to),
+        from: foreseen.from,
+        to: foreseen.to,
         reason: foreseen.reason,
     }
 }

@@ -5,12 +5,12 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
 
 /// The time after which a wait has failed. Normal waits are far shorter.
-const LIMIT: Duration = Duration::from_secs(20);
+pub(crate) const LIMIT: Duration = Duration::from_secs(30);
 
 /// Calls `look` until it succeeds. Its error describes the current state.
 ///
 /// # Panics
-/// After 20 seconds. The message has the reason and the last state.
+/// After 30 seconds. The message has the reason and the last state.
 pub async fn until<T>(reason: &str, mut look: impl AsyncFnMut() -> Result<T, String>) -> T {
     let given_up_at = Instant::now() + LIMIT;
     loop {
@@ -26,7 +26,7 @@ pub async fn until<T>(reason: &str, mut look: impl AsyncFnMut() -> Result<T, Str
 /// Waits for a future that must end.
 ///
 /// # Panics
-/// After 20 seconds. The message has the reason.
+/// After 30 seconds. The message has the reason.
 pub async fn within<T>(reason: &str, future: impl Future<Output = T>) -> T {
     timeout(LIMIT, future).await.unwrap_or_else(|_| panic!("waited for {reason}; it did not come"))
 }

@@ -34,8 +34,8 @@ fn planted_violation_fails_with_its_remedy() {
     ] {
         let folder = tempfile::tempdir().unwrap();
         for (name, text) in [
-            ("architecture.toml", include_str!("../architecture.toml")),
-            ("callers.toml", include_str!("../callers.toml")),
+            ("architecture.toml", include_str!("../../architecture.toml")),
+            ("callers.toml", include_str!("../../callers.toml")),
         ] {
             fs::write(folder.path().join(name), text.replace(old, new)).unwrap();
         }

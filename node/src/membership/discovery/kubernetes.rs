@@ -101,7 +101,7 @@ pub(crate) async fn watch(service: Service, own: &[SocketAddr], tell: impl Fn(Fo
 }
 
 /// Connects as other clients do: by `KUBECONFIG`, by `~/.kube/config`, or as the pod's service account.
-async fn connect() -> Result<Client, String> {
+pub(crate) async fn connect() -> Result<Client, String> {
     // kube uses the process's default provider. If none was chosen and crates have brought several, rustls can't choose
     // one.
     let _ = aws_lc_rs::default_provider().install_default();

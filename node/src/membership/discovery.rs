@@ -7,7 +7,7 @@
 //! halves of a cluster find each other again.
 
 #[cfg(feature = "kubernetes-client")]
-mod kubernetes;
+pub(super) mod kubernetes;
 /// A stand-in where the client of Kubernetes is left out. No seed is a Service then.
 #[cfg(not(feature = "kubernetes-client"))]
 mod kubernetes {

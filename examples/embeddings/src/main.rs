@@ -1,0 +1,7 @@
+//! Runs the shop with a search by meaning.
+
+use std::process::ExitCode;
+
+fn main() -> ExitCode {
+    embeddings::app().main()
+}

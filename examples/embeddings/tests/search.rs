@@ -1,0 +1,20 @@
+//! Searches with the real model, which README.md tells how to download.
+
+use embeddings::v1::{FindRequest, SearchHandle};
+
+const MODEL: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../target/model");
+
+#[tokio::test(flavor = "multi_thread")]
+async fn empty_pool_gets_a_host_for_a_search_and_gives_it_back() {
+    let setup = outpost_testkit::nodes(3).with("modules.embeddings.model", MODEL);
+    let cluster = setup.start(embeddings::app).await;
+    cluster.apply(&include_str!("../placement.toml").replace("10s", "1s")).await;
+    cluster.hosts_of("embeddings", 0).await;
+
+    let search: SearchHandle = cluster.handle("n1");
+    for (query, product) in [("somewhere to sleep in the mountains", "tent"), ("I want to boil water", "kettle")] {
+        let matches = search.find(FindRequest { query: query.into() }).await.unwrap().into_inner().matches;
+        assert!(matches.iter().any(|it| it.product_id == product), "{query}: {matches:?}");
+    }
+    cluster.hosts_of("embeddings", 0).await;
+}

@@ -1,0 +1,199 @@
+//! Tests the shop on clusters, with the test kit: modules move, nodes die, and the network fails.
+
+use outpost_testkit::{TestCluster, nodes, until};
+use shop::v1::{
+    Address, Card, CartAddRequest, CartGetRequest, CartHandle, CartLine, ChargeRequest, ChargeResponse, CheckoutHandle,
+    Money, Order, OrderStatus, OrdersGetRequest, OrdersHandle, PaymentHandle, PlaceOrderRequest, RefundRequest,
+    RefundResponse, Review, ReviewsHandle, ReviewsListRequest, ShipRequest, ShippingHandle, UploadRequest,
+    orders_get_request::Selector,
+    payment_server::{Payment, PaymentServer},
+};
+use tonic::{Code, Request, Response, Status};
+
+fn card() -> Option<Card> {
+    Some(Card { number: "4111 1111 1111 1111".into(), expiry_month: 12, expiry_year: 2099 })
+}
+
+fn address() -> Option<Address> {
+    Some(Address {
+        recipient: "Ada".into(),
+        street: "Invalidenstr. 1".into(),
+        city: "Berlin".into(),
+        postcode: "10115".into(),
+        country_code: "DE".into(),
+    })
+}
+
+fn mugs(quantity: u32) -> CartAddRequest {
+    CartAddRequest { user_id: "ada".into(), product_id: "mug".into(), quantity }
+}
+
+fn place() -> PlaceOrderRequest {
+    PlaceOrderRequest {
+        user_id: "ada".into(),
+        currency_code: "EUR".into(),
+        address: address(),
+        card: card(),
+        idempotency_key: Some("order".into()),
+    }
+}
+
+async fn lines(cart: &CartHandle) -> Vec<CartLine> {
+    cart.get(CartGetRequest { user_id: "ada".into() }).await.unwrap().into_inner().lines
+}
+
+async fn order(orders: &OrdersHandle, id: &str) -> Result<Order, Status> {
+    let selector = Some(Selector::OrderId(id.to_owned()));
+    orders.get(OrdersGetRequest { selector }).await.map(|found| found.into_inner().order.unwrap())
+}
+
+#[tokio::test]
+async fn shard_calls_in_the_name_of_its_module() {
+    let policy = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&policy, "catalog.modules = ['cart']").unwrap();
+    let cluster = nodes(1).with("callers.policy", policy.path().to_str().unwrap()).start(shop::app).await;
+    cluster.handle::<CartHandle>("n1").add(mugs(1)).await.unwrap();
+}
+
+#[tokio::test]
+async fn cart_survives_a_move() {
+    let cluster = nodes(3).start(shop::app).await;
+    let cart: CartHandle = cluster.handle("n1");
+    cart.add(mugs(2)).await.unwrap();
+    for node in ["n2", "n3"] {
+        cluster.move_module("cart", node).await;
+        assert_eq!(lines(&cart).await, [CartLine { product_id: "mug".into(), quantity: 2 }]);
+    }
+}
+
+struct Declines;
+
+#[tonic::async_trait]
+impl Payment for Declines {
+    async fn charge(&self, _: Request<ChargeRequest>) -> Result<Response<ChargeResponse>, Status> {
+        Err(Status::failed_precondition("the bank says no"))
+    }
+
+    async fn refund(&self, _: Request<RefundRequest>) -> Result<Response<RefundResponse>, Status> {
+        Err(Status::not_found("nothing was charged"))
+    }
+}
+
+#[tokio::test]
+async fn declined_card_leaves_the_cart_as_it_is() {
+    let cluster = nodes(1).fake(PaymentServer::new(Declines)).encode_all_calls().start(shop::app).await;
+    let (cart, checkout): (CartHandle, CheckoutHandle) = (cluster.handle("n1"), cluster.handle("n1"));
+    cart.add(mugs(1)).await.unwrap();
+    assert_eq!(checkout.place_order(place()).await.unwrap_err().message(), "the bank says no");
+    assert_eq!(lines(&cart).await.len(), 1);
+}
+
+#[tokio::test]
+async fn shop_sells_while_the_host_of_the_checkout_is_cut_off() {
+    let cluster = nodes(3).start(shop::app).await;
+    cluster.move_module("checkout", "n3").await;
+    cluster.isolate("n3");
+    assert_ne!(cluster.host_of("checkout").await, "n3");
+    buy(&cluster, "n1").await;
+
+    cluster.heal();
+    cluster.move_module("checkout", "n3").await;
+    buy(&cluster, "n3").await;
+}
+
+/// Orders a mug at a node.
+async fn buy(cluster: &TestCluster, node: &str) {
+    cluster.handle::<CartHandle>(node).add(mugs(1)).await.unwrap();
+    cluster
+        .handle::<CheckoutHandle>(node)
+        .place_order(PlaceOrderRequest { idempotency_key: None, ..place() })
+        .await
+        .unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn charges_parcels_orders_and_reviews_survive_a_move() {
+    let cluster = nodes(2).start(shop::app).await;
+    for module in ["payment", "shipping", "orders", "reviews"] {
+        assert_eq!(cluster.host_of(module).await, "n1", "it was there first");
+    }
+    let payment: PaymentHandle = cluster.handle("n1");
+    let charge =
+        |key: &str| ChargeRequest { idempotency_key: key.into(), amount: Some(Money::new("EUR", 500)), card: card() };
+    let charged = payment.charge(charge("key")).await.unwrap().into_inner().charge.unwrap();
+    let refunded = payment.charge(charge("refunded")).await.unwrap().into_inner().charge.unwrap();
+    payment.refund(RefundRequest { charge_id: refunded.id }).await.unwrap();
+    let shipping: ShippingHandle = cluster.handle("n1");
+    let parcel = ShipRequest { reference: "1".into(), address: address(), weight_grams: 1 };
+    let sent = shipping.ship(parcel.clone()).await.unwrap().into_inner();
+    let cart: CartHandle = cluster.handle("n1");
+    cart.add(mugs(1)).await.unwrap();
+    let checkout: CheckoutHandle = cluster.handle("n1");
+    let placed = checkout.place_order(place()).await.unwrap().into_inner().order.unwrap();
+    let reviews: ReviewsHandle = cluster.handle("n1");
+    let review = Review { product_id: "mug".into(), user_id: "ada".into(), rating: 5, text: None };
+    let upload = futures_util::stream::iter([UploadRequest { review: Some(review) }]);
+    reviews.upload(upload).await.unwrap();
+
+    for module in ["payment", "shipping", "orders", "reviews"] {
+        cluster.move_module(module, "n2").await;
+    }
+    let again = payment.charge(charge("key")).await.unwrap().into_inner().charge.unwrap();
+    assert_eq!(again, charged, "a key stands for one charge");
+    assert_eq!(payment.charge(charge("refunded")).await.unwrap_err().code(), Code::FailedPrecondition);
+    let other = payment.charge(charge("other key")).await.unwrap().into_inner().charge.unwrap();
+    assert!(other.id > charged.id, "ids grow: {} after {}", other.id, charged.id);
+    assert_eq!(shipping.ship(parcel).await.unwrap().into_inner(), sent, "a reference stands for one parcel");
+    let same = checkout.place_order(place()).await.unwrap().into_inner().order.unwrap();
+    assert_eq!(same.id, placed.id, "a key stands for one order");
+    let listed = reviews.list(ReviewsListRequest { product_id: "mug".into(), limit: None }).await.unwrap();
+    assert_eq!(listed.into_inner().reviews.len(), 1);
+    // Orders come along on the other node.
+    let orders: OrdersHandle = cluster.handle("n2");
+    until("the order to be delivered", async || match order(&orders, &placed.id).await.unwrap().status() {
+        OrderStatus::Delivered => Ok(()),
+        status => Err(format!("{status:?}")),
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
+async fn orders_survive_the_crash_of_their_node() {
+    let mut cluster = nodes(3).start(shop::app).await;
+    let home = cluster.host_of("orders").await;
+    let other = cluster.node_without("orders").await;
+    let orders: OrdersHandle = cluster.handle(&other);
+    let create = shop::v1::OrdersCreateRequest {
+        idempotency_key: "key".into(),
+        user_id: "ada".into(),
+        ..shop::v1::OrdersCreateRequest::default()
+    };
+    let created = orders.create(create.clone()).await.unwrap().into_inner().order.unwrap();
+    let holds = |path: &std::path::Path| {
+        let id = created.id.as_bytes();
+        std::fs::read(path).is_ok_and(|bytes| bytes.windows(id.len()).any(|window| window == id))
+    };
+    until("the order to be in a checkpoint", async || {
+        let mut folders = vec![cluster.folder().join("checkpoints")];
+        while let Some(next) = folders.pop() {
+            for path in std::fs::read_dir(next).into_iter().flatten().map(|entry| entry.unwrap().path()) {
+                if path.is_dir() {
+                    folders.push(path);
+                } else if holds(&path) {
+                    return Ok(());
+                }
+            }
+        }
+        Err("it is in none".to_owned())
+    })
+    .await;
+    cluster.kill(&home);
+    let found = until("somebody to take over", async || order(&orders, &created.id).await.map_err(|e| e.to_string()));
+    assert_eq!(found.await.user_id, "ada");
+    let again = orders.create(create.clone()).await.unwrap().into_inner().order.unwrap();
+    assert_eq!(again.id, created.id);
+    let next = shop::v1::OrdersCreateRequest { idempotency_key: "next".into(), ..create };
+    let next = orders.create(next).await.unwrap().into_inner().order.unwrap();
+    assert!(next.id > created.id, "ids grow: {} after {}", next.id, created.id);
+}

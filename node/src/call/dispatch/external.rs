@@ -1,0 +1,102 @@
+//! Sends a call to a server of an external module.
+
+use std::sync::Arc;
+
+use http::{StatusCode, header::VIA};
+use tokio::time::Instant;
+use tonic::{Code, Status};
+
+use super::{Answer, Call, Responder, Search, attempt::Sending};
+use crate::call::{CallError, Limiter, Locality, Response, Unanswered, Upstream, context::deadline, link::headers};
+
+/// An external module, with this node's budget for it.
+#[derive(Debug)]
+pub(crate) struct External {
+    pub(crate) upstream: Arc<Upstream>,
+    pub(crate) limiter: Option<Arc<Limiter>>,
+}
+
+impl Call<'_> {
+    /// Tries each server that is up once. `None` when no server ran the call.
+    pub(super) async fn try_external(
+        &self,
+        external: &External,
+        sending: &mut Sending,
+        search: &mut Search,
+    ) -> Result<Option<Answer>, Status> {
+        let (External { upstream, limiter }, outgoing) = (external, sending.remember());
+        let mut permit = None;
+        if let Some(limiter) = limiter {
+            let since = Instant::now();
+            let acquired = limiter.acquire(self.context.deadline, |cx| outgoing.read_ahead(cx)).await;
+            self.slot.facts().counts.queued(since);
+            permit = Some(acquired.map_err(|exceeded| self.slot.over_budget(exceeded))?.used(self.method.unary));
+        }
+        let mut tried = Vec::new();
+        while let Some(connection) = upstream.choose(&tried) {
+            let mut request = sending.take().ok_or_else(|| self.nowhere(search.why.clone()))?;
+            if request.headers().get_all(VIA).iter().any(|via| via == upstream.via) {
+                return Err(
+                    CallError::Loop { module: self.slot.module().clone(), address: upstream.address.clone() }.into()
+                );
+            }
+            request.headers_mut().append(VIA, upstream.via.clone());
+            self.went.elsewhere(self.slot);
+            // The application's layers guard a module wherever it is.
+            if let Some(observation) = &self.went.observation {
+                let extensions = std::mem::take(request.extensions_mut());
+                observation.serve(self.slot, Locality::Remote, self.context, request.headers_mut(), extensions)?;
+            }
+            if let Some(deadline) = self.context.deadline {
+                deadline::write(deadline, request.headers_mut());
+            }
+            let from = Responder::External(connection.server);
+            match connection.send(request).await {
+                Ok(response) => {
+                    let answer =
+                        Answer { response: self.as_module(response)?, pass: None, from: Some(from), shard: None };
+                    return Ok(Some(answer.holding((connection, permit))));
+                }
+                Err(Unanswered::Broken(error)) => return Err(from.broken(self.slot, error).into()),
+                // A request that was not sent has the token by now. The next try begins with the original.
+                Err(not_run) => {
+                    search.why = format!("{} did not take the call: {}", connection.server, not_run.reason())
+                }
+            }
+            tried.push(connection.server);
+        }
+        if tried.is_empty() {
+            let problem = upstream.health().problem.unwrap_or_else(|| "no server has answered yet".to_owned());
+            search.why = format!("it is external at {}; {problem}", upstream.address);
+        }
+        Ok(None)
+    }
+
+    /// Returns the answer of a server as a module would give it.
+    fn as_module(&self, mut response: Response) -> Result<Response, CallError> {
+        let code = response.headers().get(Status::GRPC_STATUS).map(|code| Code::from_bytes(code.as_bytes()));
+        // The timer of a tonic server may be quicker than this node's, and reports CANCELLED.
+        let is_late = |deadline| deadline <= Instant::now() + std::time::Duration::from_millis(1);
+        if code == Some(Code::Cancelled) && self.context.deadline.is_some_and(is_late) {
+            return Err(CallError::DeadlineExceeded);
+        }
+        if code.is_none() && response.status() != StatusCode::OK {
+            // The answer is a proxy's. gRPC's "HTTP to gRPC Status Code Mapping" has the codes.
+            let code = match response.status().as_u16() {
+                400 => Code::Internal,
+                401 => Code::Unauthenticated,
+                403 => Code::PermissionDenied,
+                404 => Code::Unimplemented,
+                429 | 502..=504 => Code::Unavailable,
+                _ => Code::Unknown,
+            };
+            return Ok(Status::new(
+                code,
+                format!("module `{}` answered with HTTP {}", self.slot.module(), response.status()),
+            )
+            .into_http());
+        }
+        headers::strip(response.headers_mut());
+        Ok(response)
+    }
+}

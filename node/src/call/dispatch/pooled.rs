@@ -1,0 +1,82 @@
+//! Sends a call to a host of a pool, once a host has a seat for it.
+
+use std::{future::poll_fn, sync::Arc, task::Poll};
+
+use tokio::time::{Instant, sleep, sleep_until};
+use tonic::Status;
+
+use super::{Answer, Call, RETRY_PAUSE, Search, attempt::Sending};
+use crate::call::{CallError, Exceeded, Hosts, Patience, Pool, Target, pool::Seat};
+
+/// A pool, and the hosts that serve it now. There may be none.
+#[derive(Debug)]
+pub(crate) struct Pooled {
+    pub(crate) pool: Arc<Pool>,
+    pub(crate) hosts: Hosts,
+}
+
+impl Pooled {
+    fn count(&self) -> usize {
+        self.hosts.links.len() + usize::from(self.hosts.here.is_some())
+    }
+}
+
+impl Call<'_> {
+    /// Has the call served by the pool. `None` if the slot leads elsewhere by now.
+    pub(super) async fn try_pool(&self, pool: &Arc<Pool>, sending: &mut Sending) -> Result<Option<Answer>, Status> {
+        let (Patience { wait, most, most_bytes }, (demand, calls)) = (pool.patience, pool.enter());
+        let hosts = || self.pooled(pool).map_or(0, |pooled| pooled.count());
+        let refuse = |exceeded| {
+            self.slot.facts().counts.over_budget.fetch_add(1, std::sync::atomic::Ordering::Relaxed);
+            Status::from(CallError::PoolFull { module: self.slot.module().clone(), hosts: hosts(), exceeded })
+        };
+        if calls > most + hosts() * pool.concurrency {
+            return Err(refuse(Exceeded::Queue(most)));
+        }
+        let until = Instant::now() + wait;
+        loop {
+            let ((mut place, _), outgoing, since) = (pool.queue.join(), sending.remember(), Instant::now());
+            let too_large =
+                poll_fn(
+                    move |cx| {
+                        if place.holds(outgoing.read_ahead(cx), most_bytes) { Poll::Pending } else { Poll::Ready(()) }
+                    },
+                );
+            let seat = tokio::select! {
+                biased;
+                () = sleep_until(until) => return Err(refuse(Exceeded::Timeout(wait))),
+                seat = self.seat(pool) => seat,
+                () = too_large => return Err(refuse(Exceeded::Bytes(most_bytes))),
+            };
+            self.slot.facts().counts.queued(since);
+            let Some(seat) = seat else { return Ok(None) };
+            let mut search = Search { why: "its host left while the request was sent".to_owned(), ..Search::default() };
+            if let Some(answer) = self.try_hosts(&seat.host, sending, &mut search).await? {
+                return Ok(Some(answer.holding((seat, demand))));
+            }
+            drop(seat);
+            sleep(RETRY_PAUSE).await;
+        }
+    }
+
+    fn pooled(&self, pool: &Arc<Pool>) -> Option<Arc<Pooled>> {
+        match &**self.slot.target() {
+            Target::Pool(pooled) if Arc::ptr_eq(&pooled.pool, pool) => Some(Arc::clone(pooled)),
+            _ => None,
+        }
+    }
+
+    /// Waits for the call's turn, and then for a seat. The call keeps its turn while hosts come and go.
+    async fn seat(&self, pool: &Arc<Pool>) -> Option<Seat> {
+        let _turn = pool.turn.acquire().await;
+        loop {
+            let changed = self.slot.changed();
+            let pooled = self.pooled(pool)?;
+            tokio::select! {
+                biased;
+                seat = pool.reserve(self.slot.module(), &pooled.hosts) => return Some(seat),
+                () = changed => {}
+            }
+        }
+    }
+}

@@ -1,0 +1,102 @@
+//! Finds the servers behind the address of an external module, again and again.
+
+use std::{collections::BTreeMap, net::SocketAddr, sync::Arc, time::Duration};
+
+use futures_util::future::join_all;
+use hickory_resolver::{
+    TokioResolver,
+    config::{NameServerConfig, ResolverConfig},
+    net::runtime::TokioRuntimeProvider,
+    proto::rr::RData,
+};
+use outpost_proto::external::Address;
+use tokio::time::{sleep, timeout};
+use tokio_util::task::JoinMap;
+
+use super::Watcher;
+use crate::{BoxError, machine::net::lookup_host};
+
+/// The time between two lookups while all servers are up.
+const REFRESH: Duration = Duration::from_secs(10);
+/// The least time between two lookups.
+const RETRY: Duration = Duration::from_secs(1);
+const LOOKUP_LIMIT: Duration = Duration::from_secs(3);
+
+impl Watcher {
+    /// Watches each server that the address stands for. Never returns for a valid address.
+    pub(super) async fn discover(self: Arc<Self>, address: String) {
+        let address = match address.parse::<Address>() {
+            Ok(address) => address,
+            Err(error) => return self.change(|servers| servers.lookup = Some(error.to_string())),
+        };
+        let (mut watched, mut servers) = (JoinMap::new(), self.servers.subscribe());
+        loop {
+            let found = timeout(LOOKUP_LIMIT, look_up(&address)).await.unwrap_or_else(|_| Err("no answer".into()));
+            match found.and_then(|found| if found.is_empty() { Err("it has no address".into()) } else { Ok(found) }) {
+                Ok(found) => {
+                    self.change(|servers| {
+                        servers.lookup = None;
+                        servers.all.retain(|server, _| found.contains_key(server));
+                        found.iter().for_each(|(server, priority)| {
+                            servers.all.entry(*server).or_default().priority = *priority
+                        });
+                    });
+                    watched.abort_matching(|server| !found.contains_key(server));
+                    while watched.keys().any(|server| !found.contains_key(server)) {
+                        watched.join_next().await;
+                    }
+                    for server in found.into_keys() {
+                        if !watched.contains_key(&server) {
+                            watched.spawn(server, Arc::clone(&self).watch(address.clone(), server));
+                        }
+                    }
+                }
+                Err(error) => {
+                    self.change(|servers| servers.lookup = Some(format!("can't look up `{}`: {error}", address.host)))
+                }
+            }
+            sleep(RETRY).await;
+            // A server that is down may have a successor.
+            let trouble =
+                servers.wait_for(|it| it.lookup.is_some() || it.all.values().any(|server| server.connection.is_none()));
+            drop(timeout(REFRESH - RETRY, trouble).await);
+        }
+    }
+}
+
+/// Returns each server with its priority.
+async fn look_up(address: &Address) -> Result<BTreeMap<SocketAddr, u16>, BoxError> {
+    let host = address.host.as_str();
+    let resolver = match (host.parse(), address.port, address.name_server) {
+        (Ok(ip), Some(port), _) => return Ok([(SocketAddr::new(ip, port), 0)].into()),
+        (_, Some(port), None) => {
+            return Ok(lookup_host(&format!("{host}:{port}")).await?.map(|server| (server, 0)).collect());
+        }
+        (_, None, None) => TokioResolver::builder_tokio()?.build()?,
+        (_, _, Some(server)) => {
+            let mut config = NameServerConfig::udp_and_tcp(server.ip());
+            config.connections.iter_mut().for_each(|connection| connection.port = server.port());
+            TokioResolver::builder_with_config(
+                ResolverConfig::from_name_servers(vec![config]),
+                TokioRuntimeProvider::default(),
+            )
+            .build()?
+        }
+    };
+    let targets = match address.port {
+        Some(port) => vec![(host.to_owned(), port, 0)],
+        None => {
+            let lookup = resolver.srv_lookup(host).await?;
+            let records =
+                lookup.answers().iter().filter_map(|it| if let RData::SRV(srv) = &it.data { Some(srv) } else { None });
+            records.map(|srv| (srv.target.to_ascii(), srv.port, srv.priority)).collect()
+        }
+    };
+    let lookups: Vec<_> = targets.iter().map(|(target, ..)| resolver.lookup_ip(target.clone())).collect();
+    let mut found = BTreeMap::new();
+    for (ips, (_, port, priority)) in join_all(lookups).await.into_iter().zip(targets) {
+        // A target that is gone must not hide the others.
+        found.extend(ips.iter().flat_map(|ips| ips.iter()).map(|ip| (SocketAddr::new(ip, port), priority)));
+    }
+    Ok(found)
+}

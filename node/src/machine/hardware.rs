@@ -1,0 +1,92 @@
+//! Describes the machine as labels, for placement rules.
+
+use std::{collections::BTreeMap, env::consts, fs, path::Path};
+
+use outpost_proto::keys::labels;
+
+/// Returns the labels of this machine. A simulated machine has none.
+pub(crate) fn labels() -> BTreeMap<String, String> {
+    if cfg!(feature = "simulation") {
+        return BTreeMap::new();
+    }
+    let cpus = std::thread::available_parallelism().map_or(1, usize::from).to_string();
+    let own = [(labels::ARCH, consts::ARCH.to_owned()), (labels::OS, consts::OS.to_owned()), (labels::CPUS, cpus)];
+    let all = own.into_iter().chain(listed(Path::new("/"))).map(|(label, value)| (label.to_owned(), value));
+    all.chain(features().into_iter().map(|feature| (format!("{}{feature}", labels::CPU_FEATURE), "true".to_owned())))
+        .collect()
+}
+
+/// Returns those features of the CPU that numeric code asks for.
+fn features() -> Vec<&'static str> {
+    #[allow(unused_macros, reason = "other architectures have no list")]
+    macro_rules! detected {
+        ($detect:ident: $($name:tt),*) => { [$(std::arch::$detect!($name).then_some($name)),*].into_iter().flatten().collect() };
+    }
+    cfg_select! {
+        target_arch = "x86_64" => { detected!(is_x86_feature_detected: "avx2", "fma", "avx512f", "avx512vnni", "avx512bf16") }
+        target_arch = "aarch64" => { detected!(is_aarch64_feature_detected: "neon", "dotprod", "i8mm", "bf16", "sve", "sve2") }
+        _ => { Vec::new() }
+    }
+}
+
+/// Returns the memory and the accelerators, as Linux lists them. Device files count, and not the bus: a container sees all
+/// devices on the bus, and has only its own files.
+fn listed(root: &Path) -> BTreeMap<&'static str, String> {
+    let read = |path: &str| fs::read_to_string(root.join(path)).unwrap_or_default();
+    let devices = |folder: &str, prefix: &str| -> Vec<String> {
+        let names = fs::read_dir(root.join(folder))
+            .into_iter()
+            .flatten()
+            .filter_map(|entry| entry.ok()?.file_name().into_string().ok());
+        names.filter(|name| name.strip_prefix(prefix).is_some_and(|number| number.parse::<u32>().is_ok())).collect()
+    };
+    let vendor = |device: &String| match read(&format!("sys/class/drm/{device}/device/vendor")).trim() {
+        "0x1002" => Some("amd"),
+        "0x8086" => Some("intel"),
+        _ => None,
+    };
+    let mut gpus = vec!["nvidia"; devices("dev", "nvidia").len()];
+    gpus.extend(devices("dev/dri", "renderD").iter().filter_map(vendor));
+    let others =
+        [("dev/accel", "accel"), ("dev", "accel"), ("dev", "neuron")].map(|(folder, name)| devices(folder, name).len());
+    let kibibytes = read("proc/meminfo")
+        .strip_prefix("MemTotal:")
+        .and_then(|rest| rest.split_whitespace().next()?.parse::<u64>().ok());
+    let limits = ["sys/fs/cgroup/memory.max", "sys/fs/cgroup/memory/memory.limit_in_bytes"]
+        .map(|path| read(path).trim().parse().ok());
+    let bytes = limits.into_iter().flatten().chain(kibibytes.map(|kibibytes| kibibytes << 10)).min();
+    let all = [
+        (labels::MEMORY, bytes.map(|bytes| (bytes >> 30).to_string())),
+        (labels::GPU, Some((!gpus.is_empty()).to_string())),
+        (labels::GPUS, Some(gpus.len().to_string())),
+        // An integrated GPU beside a card is not what a module asks for.
+        (labels::GPU_VENDOR, ["nvidia", "amd", "intel"].into_iter().find(|it| gpus.contains(it)).map(str::to_owned)),
+        (labels::ACCELERATORS, Some(others.iter().sum::<usize>().to_string())),
+    ];
+    all.into_iter().filter_map(|(label, value)| Some((label, value?))).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_container_has_only_its_own_memory_and_devices() {
+        let root = tempfile::tempdir().unwrap();
+        for (path, text) in [
+            ("proc/meminfo", "MemTotal:       67108864 kB\n"),
+            ("sys/fs/cgroup/memory.max", "17179869184\n"),
+            ("sys/class/drm/renderD128/device/vendor", "0x8086\n"),
+            ("sys/class/drm/renderD129/device/vendor", "0x1002\n"),
+            ("dev/dri/renderD128", ""),
+            ("dev/nvidia3", ""),
+            ("dev/nvidiactl", ""),
+            ("dev/accel/accel0", ""),
+        ] {
+            fs::create_dir_all(root.path().join(path).parent().unwrap()).unwrap();
+            fs::write(root.path().join(path), text).unwrap();
+        }
+        let labels: Vec<_> = listed(root.path()).iter().map(|(label, value)| format!("{label}={value}")).collect();
+        assert_eq!(labels.join(" "), "accelerators=1 gpu=true gpu-vendor=nvidia gpus=2 memory-gib=16");
+    }
+}

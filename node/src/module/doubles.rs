@@ -1,0 +1,38 @@
+//! Changes a registered module for a test.
+
+use std::sync::Arc;
+
+use futures_util::{
+    FutureExt as _, TryFutureExt as _,
+    future::{self, BoxFuture},
+};
+
+use super::{Built, ErasedFactory, Module, ServiceSet, Supply, factory};
+use crate::{BoxError, config::ModuleConfig, placement::StateClass};
+
+impl Module {
+    /// Lets each instance share these servers, which then need no state to move. The module's settings stay valid.
+    pub(crate) fn fake(&mut self, servers: impl ServiceSet + Clone + Sync) {
+        self.factory =
+            factory::erase(move || future::ok::<_, BoxError>(servers.clone()), self.factory.config().copied());
+        (self.state, self.states, self.sharding, self.is_external) = (Some(StateClass::None), Vec::new(), None, false);
+    }
+
+    pub(crate) fn encode_all_calls(&mut self) {
+        self.factory = Arc::new(Encoded(Arc::clone(&self.factory)));
+    }
+}
+
+/// A factory whose services take no direct calls.
+struct Encoded(Arc<dyn ErasedFactory>);
+
+impl ErasedFactory for Encoded {
+    fn config(&self) -> Option<&ModuleConfig> {
+        self.0.config()
+    }
+
+    fn build(&self, supply: Supply) -> BoxFuture<'static, Result<Vec<Built>, BoxError>> {
+        let encoded = |built: Built| Built { local: built.local.without_direct(), ..built };
+        self.0.build(supply).map_ok(move |services| services.into_iter().map(encoded).collect()).boxed()
+    }
+}

@@ -1,0 +1,35 @@
+//! The hooks of the crate `outpost-testkit`. They are no part of the public API.
+
+use std::sync::Arc;
+
+use super::App;
+pub use crate::machine::Switch;
+use crate::module::ServiceSet;
+
+/// Puts a switch between the node and the other nodes.
+pub fn set_switch(app: &mut App, switch: Arc<dyn Switch>) {
+    app.switch = Some(switch);
+}
+
+/// Has each local call encoded and decoded.
+pub fn encode_all_calls(app: &mut App) {
+    app.modules.iter_mut().for_each(crate::Module::encode_all_calls);
+}
+
+/// Replaces the module that has these services.
+///
+/// # Errors
+/// No module has exactly these services.
+pub fn fake<S: ServiceSet + Clone + Sync>(app: &mut App, servers: S) -> Result<(), String> {
+    let services = S::names();
+    let module = app.modules.iter_mut().find(|module| services.iter().all(|service| module.services.contains(service)));
+    let module = module.ok_or_else(|| format!("no module of the program serves {}", services.join(" and ")))?;
+    if let Some(other) = module.services.iter().find(|service| !services.contains(service)) {
+        return Err(format!(
+            "module `{}` also serves {other}; fake all of it with `outpost::services(a).and(b)`",
+            module.name
+        ));
+    }
+    module.fake(servers);
+    Ok(())
+}

@@ -1,0 +1,186 @@
+//! Moves a module out of the program and back in, and shows operators how the nodes reach it.
+//!
+//! Such a move is a change of the placement. The scheduler makes the switch when the other side is ready.
+
+use outpost_proto::{
+    admin::v1::{Changed, ClusterModule, MoveRequest, NodeVerdict},
+    external::{Address, TARGET},
+    id::{ModuleName, NodeId},
+};
+use tonic::{Response, Status};
+
+use super::{AdminError, Operators, edited};
+use crate::{
+    membership::{Members, Reach},
+    placement::{AssignmentChange, Command, Count, Declared, Kind, KindName, Outside, State, scheduler},
+    security::Operator,
+};
+
+fn cannot(module: &ModuleName, to: &str, problem: impl ToString) -> AdminError {
+    AdminError::CannotMove { module: module.clone(), node: to.to_owned(), problem: problem.to_string() }
+}
+
+impl Operators {
+    /// Makes a module external, if this node finds a server that is healthy and fits.
+    pub(super) async fn move_out(
+        &self,
+        asker: &Operator,
+        module: ModuleName,
+        request: MoveRequest,
+    ) -> Result<Response<Changed>, Status> {
+        let state = self.state();
+        let (_, declared) = self.module(&state, module.as_str())?;
+        let (version, mut spec) = (state.spec().0, state.spec().1.clone());
+        let rules = spec.modules.entry(module.clone()).or_default();
+        let known = rules.address.clone().or_else(|| self.externals.contract(&module)?.address.clone());
+        let address = Some(request.address).filter(|address| !address.is_empty()).or(known.clone());
+        let address = address.ok_or_else(|| cannot(&module, TARGET, "it has no address; give one with --address"))?;
+        address.parse::<Address>().map_err(|error| cannot(&module, TARGET, error))?;
+        // Whoever chooses the address gets the module's calls, and the node's credentials for it.
+        if known.as_ref() != Some(&address) {
+            asker.may_change_all().map_err(AdminError::from)?;
+        }
+        let loses = declared.state.is_some();
+        if loses && declared.sharding.is_none() && !request.lose_state && !rules.lose_state {
+            return Err(cannot(
+                &module,
+                TARGET,
+                "its state can't follow it out of the program; move it all the same with --lose-state",
+            )
+            .into());
+        }
+        // These rules tell the kind for the return.
+        match (rules.kind, declared.kind) {
+            (Some(KindName::Pool), _) => rules.pool.min = Some(rules.pool.min()),
+            (Some(KindName::Replicated), Kind::Exclusive) => rules.replicas = rules.replicas.or(Some(Count::Every)),
+            _ => {}
+        }
+        (rules.kind, rules.address, rules.lose_state) = (Some(KindName::External), Some(address.clone()), loses);
+        let document = edited("move", spec);
+        self.check(&state, &document)?;
+        let upstream = self.externals.open(&module, &address);
+        let health = upstream.checked().await;
+        if !health.is_ready {
+            let problem = format!("{} can't use {address}: {}", self.view.me, health.problem.unwrap_or_default());
+            return Err(cannot(&module, TARGET, problem).into());
+        }
+        let why =
+            format!("move {module} to {address}{}{}", if request.why.is_empty() { "" } else { ": " }, request.why);
+        self.change(Some(version), (asker, request.by, why), |_, _| Ok(document)).await
+    }
+
+    /// Takes an external module back into the program. The placement keeps its address, for the next move out.
+    pub(super) async fn move_in(
+        &self,
+        asker: &Operator,
+        module: ModuleName,
+        node: NodeId,
+        request: MoveRequest,
+    ) -> Result<Response<Changed>, Status> {
+        let state = self.state();
+        if self.is_always_external(&module) {
+            return Err(cannot(&module, node.as_str(), "the program has no code for it").into());
+        }
+        let (version, mut spec) = (state.spec().0, state.spec().1.clone());
+        let rules = spec.modules.entry(module.clone()).or_default();
+        let kind = (!rules.pool.is_empty()).then_some(KindName::Pool).or(rules.replicas.map(|_| KindName::Replicated));
+        (rules.kind, rules.lose_state) = (kind, false);
+        let verdicts = self
+            .with_facts(&state, &spec, |facts| scheduler::explain(facts, &module))
+            .into_iter()
+            .flat_map(|it| it.nodes);
+        if let Some(verdict) = verdicts.filter(|verdict| verdict.node == node).find(|verdict| !verdict.eligible) {
+            return Err(cannot(&module, node.as_str(), verdict.reason).into());
+        }
+        let document = edited("move", spec);
+        self.check(&state, &document)?;
+        match state.assignments.get(&module).map(|assignment| (assignment, assignment.external.clone())) {
+            // This entry changes nothing until the placement follows.
+            Some((assignment, Some(outside))) => {
+                let change = AssignmentChange::External(Some(Outside { returns_to: Some(node.clone()), ..outside }));
+                let command = Command::Assignment {
+                    module: module.clone(),
+                    expect: assignment.version,
+                    change,
+                    why: request.why,
+                };
+                self.propose(asker, request.by.clone(), command).await?;
+            }
+            Some((assignment, None))
+                if !assignment.names(&node)
+                    && let Some(host) = assignment.hosts().first() =>
+            {
+                return Err(cannot(
+                    &module,
+                    node.as_str(),
+                    format!("it has not left {host} yet; `--to {host}` keeps it there"),
+                )
+                .into());
+            }
+            _ => {}
+        }
+        self.change(Some(version), (asker, request.by, format!("move {module} back to {node}")), |_, _| Ok(document))
+            .await
+    }
+
+    pub(super) fn is_always_external(&self, module: &ModuleName) -> bool {
+        self.externals.contract(module).is_some_and(|contract| contract.is_always_external)
+    }
+}
+
+fn reaches<'a>(module: &ModuleName, members: &'a Members) -> Vec<(&'a NodeId, &'a Reach)> {
+    let alive = members.iter().filter(|(_, member)| member.alive);
+    alive.filter_map(|(node, member)| Some((node, member.externals.as_ref()?.get(module)?))).collect()
+}
+
+/// Completes the description of a module that is external, or on its way out or in.
+pub(super) fn describe(
+    mut module: ClusterModule,
+    name: &ModuleName,
+    declared: Option<&Declared>,
+    state: &State,
+    members: &Members,
+) -> ClusterModule {
+    let wanted = state.spec().1.external(name);
+    let current = state.assignments.get(name).and_then(|assignment| assignment.external.as_ref());
+    let is_always = declared.is_some_and(|declared| declared.external);
+    if wanted.is_none() && current.is_none() && !is_always {
+        return module;
+    }
+    let reaches = reaches(name, members);
+    if current.is_some() || is_always {
+        let address = current.map(|outside| &outside.address).or(reaches.first().map(|(_, reach)| &reach.address));
+        (module.kind, module.replicas, module.address) = (TARGET.to_owned(), 0, address.cloned().unwrap_or_default());
+        "none".clone_into(&mut module.state_class);
+    }
+    if is_always {
+        module.hosts.clear();
+    }
+    let word = if wanted != current.map(|outside| &outside.address) {
+        module.moving_to =
+            if wanted.is_some() { TARGET } else { module.hosts.first().map_or("the program", |host| &host.node) }
+                .to_owned();
+        "moving"
+    } else if module.address.is_empty() {
+        module.problems = vec![format!("it has no address; set `external.{name}.address`")];
+        "unplaced"
+    } else {
+        let problems =
+            reaches.iter().filter_map(|(node, reach)| Some(format!("from {node}, {}", reach.problem.as_ref()?)));
+        module.troubles.extend(problems.take(3));
+        if reaches.iter().all(|(_, reach)| reach.up > 0) { "serving" } else { "degraded" }
+    };
+    ClusterModule { state: word.to_owned(), ..module }
+}
+
+/// Says for each node how it reaches an external module.
+pub(super) fn verdicts(module: &ModuleName, members: &Members) -> Vec<NodeVerdict> {
+    let verdict = |(node, Reach { up, known, problem, .. }): (&NodeId, &Reach)| {
+        let reason = format!(
+            "it reaches {up} of {known} servers{}",
+            problem.as_ref().map(|it| format!("; {it}")).unwrap_or_default()
+        );
+        NodeVerdict { node: node.to_string(), host: false, eligible: false, reason }
+    };
+    reaches(module, members).into_iter().map(verdict).collect()
+}

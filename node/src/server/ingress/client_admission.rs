@@ -1,0 +1,137 @@
+//! Admits or refuses each new connection of a client, before anything is read from it.
+//!
+//! The accept loop is ours. tonic's loop spins when file descriptors run out, has no limit on connections, and finally
+//! waits for clients that never answer.
+
+use std::{
+    io,
+    sync::{
+        Arc,
+        atomic::{AtomicUsize, Ordering},
+    },
+    time::Duration,
+};
+
+use futures_util::FutureExt as _;
+use tokio::task::JoinSet;
+use tokio_util::sync::CancellationToken;
+
+use super::{Connection, Seldom};
+use crate::machine::{TcpListener, TcpStream, net};
+
+/// Serves at most `most` connections at a time. After `stopping`, returns once the last connection has ended.
+pub(super) async fn accept(
+    listener: TcpListener,
+    connection: Connection,
+    most: usize,
+    connections: Arc<AtomicUsize>,
+    stopping: CancellationToken,
+) {
+    let mut open = JoinSet::new();
+    let mut refusals = Seldom::default();
+    let mut admit = |open: &mut JoinSet<()>, stream: TcpStream| {
+        if open.len() < most {
+            open.spawn(connection.clone().serve(stream).boxed());
+            return;
+        }
+        // The connection is closed, not left in the backlog, so that the client learns at once that it should go
+        // elsewhere.
+        drop(stream);
+        if refusals.may_log() {
+            tracing::warn!(max_connections = most, "closed a new connection: too many are open");
+        }
+    };
+    let mut pause = Pause::default();
+    loop {
+        connections.store(open.len(), Ordering::Relaxed);
+        let stream = tokio::select! {
+            biased;
+            () = stopping.cancelled() => break,
+            Some(ended) = open.join_next() => {
+                log_panic(ended);
+                continue;
+            }
+            accepted = listener.accept() => match accepted {
+                Ok((stream, _)) => stream,
+                Err(error) if is_of_one_connection(&error) => continue,
+                Err(error) => {
+                    // The process may be out of descriptors or memory. The next try would fail at once, and so keep a
+                    // core busy.
+                    let wait = pause.next();
+                    tracing::warn!(%error, retry_in_ms = wait.as_millis() as u64, "can't accept a connection");
+                    tokio::select! {
+                        () = tokio::time::sleep(wait) => {}
+                        Some(ended) = open.join_next() => log_panic(ended), // frees a descriptor
+                        () = stopping.cancelled() => break,
+                    }
+                    continue;
+                }
+            },
+        };
+        pause.reset();
+        admit(&mut open, stream);
+    }
+    // A client in the queue may have sent a call already, and would not know whether it was executed.
+    for accepted in net::close(listener) {
+        match accepted {
+            Ok(stream) => admit(&mut open, stream),
+            Err(error) if is_of_one_connection(&error) => {}
+            Err(error) => {
+                tracing::warn!(%error, "can't accept who had connected before the stop");
+                break;
+            }
+        }
+    }
+    connection.port_closed.cancel();
+    while let Some(ended) = open.join_next().await {
+        log_panic(ended);
+        connections.store(open.len(), Ordering::Relaxed);
+    }
+}
+
+fn log_panic(ended: Result<(), tokio::task::JoinError>) {
+    if let Err(error) = ended {
+        tracing::error!(%error, "a connection's task ended");
+    }
+}
+
+/// Whether the peer went away between connecting and being accepted.
+fn is_of_one_connection(error: &io::Error) -> bool {
+    use io::ErrorKind as Kind;
+    matches!(
+        error.kind(),
+        Kind::ConnectionAborted | Kind::ConnectionReset | Kind::ConnectionRefused | Kind::Interrupted
+    )
+}
+
+/// The pause after a failed accept: longer each time, up to a second.
+#[derive(Default)]
+struct Pause {
+    failures: u32,
+}
+
+impl Pause {
+    fn next(&mut self) -> Duration {
+        let wait = Duration::from_millis(10 << self.failures.min(7)).min(Duration::from_secs(1));
+        self.failures += 1;
+        wait
+    }
+
+    fn reset(&mut self) {
+        self.failures = 0;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn pause_after_failures_grows_to_a_second_and_resets() {
+        let mut pause = Pause::default();
+        let waits: Vec<u128> = (0..10).map(|_| pause.next().as_millis()).collect();
+        assert_eq!(waits, [10, 20, 40, 80, 160, 320, 640, 1000, 1000, 1000]);
+        pause.reset();
+        assert_eq!(pause.next().as_millis(), 10);
+    }
+}

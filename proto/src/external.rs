@@ -1,0 +1,102 @@
+//! Parses the address of an external module.
+
+use std::{net::SocketAddr, str::FromStr};
+
+use tonic::codegen::http::uri::Authority;
+
+/// The target of `outpost move` that stands for a service outside the program.
+pub const TARGET: &str = "external";
+
+/// The address of a gRPC service outside the program.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Address {
+    /// A name in DNS, or an IP address without brackets.
+    pub host: String,
+    /// The port; `None` if the name has SRV records.
+    pub port: Option<u16>,
+    /// Whether the service speaks TLS.
+    pub tls: bool,
+    /// The name server to ask in place of the system's.
+    pub name_server: Option<SocketAddr>,
+}
+
+/// A text that is no [`Address`].
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error(
+    "`{0:.80}` is not an address; write https://HOST:PORT, dns:HOST:PORT or srv:NAME, or without TLS http://HOST:PORT, \
+     dns+http:HOST:PORT or srv+http:NAME"
+)]
+pub struct BadAddress(String);
+
+impl FromStr for Address {
+    type Err = BadAddress;
+
+    fn from_str(text: &str) -> Result<Self, BadAddress> {
+        parse(text).ok_or_else(|| BadAddress(text.escape_debug().to_string()))
+    }
+}
+
+fn parse(text: &str) -> Option<Address> {
+    let (scheme, rest) = text.split_once(':').filter(|_| text.len() <= 300)?;
+    let (lookup, tls) = (scheme.strip_suffix("+http").unwrap_or(scheme), !scheme.ends_with("http"));
+    // gRPC's own names have the name server in the place of a URL's host: `dns://10.0.0.2/pay.example:443`.
+    let (server, name) = match (lookup, rest.strip_prefix("//")) {
+        ("http" | "https", Some(rest)) if lookup == scheme => ("", rest.strip_suffix('/').unwrap_or(rest)),
+        ("dns" | "srv", Some(rest)) => rest.split_once('/')?,
+        ("dns" | "srv", None) => ("", rest),
+        _ => return None,
+    };
+    let name_server = match server {
+        "" => None,
+        server => Some(server.parse().or_else(|_| format!("{server}:53").parse()).ok()?),
+    };
+    let authority: Authority = name.parse().ok()?;
+    let port = match (lookup, name.strip_prefix(authority.host())?) {
+        ("srv", "") => None,
+        ("srv", _) => return None,
+        (_, "") => Some(if tls { 443 } else { 80 }),
+        (_, port) => Some(port.strip_prefix(':')?.parse().ok().filter(|port| *port > 0)?),
+    };
+    let host = authority.host().trim_matches(['[', ']']).to_owned();
+    (!host.is_empty()).then_some(Address { host, port, tls, name_server })
+}
+
+impl Address {
+    /// Returns the name that the service's certificate must have. For SRV records, that is the domain that was asked for:
+    /// whoever forges an answer of DNS could choose the targets (RFC 9525).
+    #[must_use]
+    pub fn server_name(&self) -> String {
+        self.host.split_terminator('.').skip_while(|label| label.starts_with('_')).collect::<Vec<_>>().join(".")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_address_has_tls_unless_it_says_http() {
+        for (text, name, port, tls) in [
+            ("https://pay.example", "pay.example", Some(443), true),
+            ("http://[::1]:50051/", "::1", Some(50051), false),
+            ("dns:///pay.example:8443", "pay.example", Some(8443), true),
+            ("dns+http:pay:1", "pay", Some(1), false),
+            ("srv://10.0.0.2/_grpc._tcp.pay.example.", "pay.example", None, true),
+        ] {
+            let address = parse(text).unwrap();
+            assert_eq!((&*address.server_name(), address.port, address.tls), (name, port, tls));
+        }
+        for text in [
+            "pay:443",
+            "https://",
+            "https://a/b",
+            "https://user@a",
+            "http://a:0",
+            "http://a:65536",
+            "srv:a:1",
+            "dns://a/b",
+        ] {
+            assert_eq!(parse(text), None, "{text}");
+        }
+    }
+}

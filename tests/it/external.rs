@@ -1,0 +1,315 @@
+//! Modules outside the program: moves out and back in, health, credentials, and what callers see.
+
+use std::{net::Ipv4Addr, sync::Arc, time::Duration};
+
+use futures_util::StreamExt as _;
+use outpost::{App, Module};
+use outpost_proto::admin::v1::{Document, MoveRequest, PlanRequest};
+use outpost_testkit::{Setup, TestCluster, until, view::module, within};
+use outpost_tests::{
+    Obedient, app,
+    authority::{self, Authority},
+    cluster::nodes,
+    deliveries::{
+        self, Ledger,
+        v1::{self as delivery, DeliveriesHandle, Work},
+    },
+    failure,
+    load::Load,
+    nameserver::{self, NameServer},
+    outside::Outside,
+    ports, relay, scrape, store,
+    v1::{Ask, Deed, KindsHandle, RelayHandle, kinds_server::KindsServer},
+};
+use prost::Message as _;
+use prost_types::{FileDescriptorSet, field_descriptor_proto::Type};
+use tonic::{
+    Code, Request, Status,
+    transport::{Certificate, Server, ServerTlsConfig},
+};
+use tonic_health::ServingStatus;
+
+use crate::versions::why;
+
+/// Returns a program that has no code for `kinds`.
+fn without_code() -> App {
+    let app = App::new("kinds", "1.0.0").with(Module::external::<KindsHandle>("kinds"));
+    app.with(Module::new("relay", relay).stateless())
+}
+
+fn calling(address: &str) -> Setup {
+    nodes(1).with("external.kinds.address", address)
+}
+
+fn ask(deed: Deed) -> Ask {
+    Ask { deed: deed.into(), count: 2, ..Ask::default() }
+}
+
+pub(crate) fn verdict(status: &Status) -> (Code, &str, &str) {
+    let field = |name| status.metadata().get(name).and_then(|value| value.to_str().ok()).unwrap_or_default();
+    (status.code(), field("outpost-reason"), field("outpost-outcome"))
+}
+
+pub(crate) async fn explains(cluster: &TestCluster, name: &str, text: &str) {
+    let says = async || Some(why(cluster, name).await).filter(|said| !said.contains(text)).map_or(Ok(()), Err);
+    until(&format!("`outpost why` to say `{text}`"), says).await;
+}
+
+async fn move_out(cluster: &TestCluster, module: &str, address: &str, lose_state: bool) -> Result<(), Status> {
+    let (module, node, address) = (module.to_owned(), "external".to_owned(), address.to_owned());
+    cluster
+        .any_admin()
+        .r#move(MoveRequest { module, node, address, lose_state, ..MoveRequest::default() })
+        .await
+        .map(drop)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn module_leaves_the_program_and_returns_without_a_failed_call() {
+    let outside = Outside::start();
+    let cluster = nodes(3).with("external.kinds.address", &outside.url()).start(|| app(Obedient::default())).await;
+    let load = Load::start(&cluster, &cluster.names());
+    for node in ["n2", "n3", "n1"] {
+        load.more(50).await;
+        let before = outside.calls().len();
+        cluster.move_module("kinds", "external").await;
+        load.more(100).await;
+        assert!(outside.calls().len() > before, "the server outside gets the calls");
+        cluster.move_module("kinds", node).await;
+        assert_eq!(cluster.host_of("kinds").await, node);
+    }
+    load.stop().await.assert_all_answered();
+    let before = outside.calls().len();
+    cluster.handle::<KindsHandle>("n1").unary(Ask::default()).await.unwrap();
+    assert_eq!(outside.calls().len(), before);
+}
+
+#[tokio::test]
+async fn calls_mean_the_same_outside_the_program() {
+    let outside = Outside::start();
+    let cluster = calling(&outside.url()).with("metrics.listen", "127.0.0.1:0").start(without_code).await;
+    let (kinds, relay): (KindsHandle, RelayHandle) = (cluster.handle("n1"), cluster.handle("n1"));
+    let status = relay.unary(ask(Deed::Fail)).await.unwrap_err();
+    assert_eq!((status.message(), status.details()), (failure().message(), failure().details()));
+    scrape::until(cluster.node("n1"), "outpost_external_servers", &[("state", "up")], |count| count == 1.0).await;
+
+    let asks = || tokio_stream::iter([Ask::default(), Ask::default(), Ask::default()]);
+    assert_eq!(kinds.client_stream(asks()).await.unwrap().get_ref().number, 3);
+    assert_eq!(kinds.bidi(asks()).await.unwrap().into_inner().map(Result::unwrap).count().await, 3);
+    let answers: Vec<_> = kinds.server_stream(ask(Deed::Fail)).await.unwrap().into_inner().collect().await;
+    assert!(matches!(&answers[..], [Ok(_), Ok(_), Err(status)] if status.code() == Code::Aborted), "{answers:?}");
+
+    let mut request = Request::new(ask(Deed::Hang));
+    request.set_timeout(Duration::from_millis(200));
+    assert_eq!(relay.unary(request).await.unwrap_err().code(), Code::DeadlineExceeded);
+    let headers = outside.calls().pop().unwrap();
+    assert!(headers.contains_key("grpc-timeout"), "{headers:?}");
+    assert!(!headers.keys().any(|name| name.as_str().starts_with("outpost-")), "{headers:?}");
+    outside.kinds.seen.running(0).await;
+
+    tokio::select! {
+        answer = kinds.unary(ask(Deed::Hang)) => panic!("{answer:?}"),
+        () = outside.kinds.seen.running(1) => {}
+    }
+    outside.kinds.seen.running(0).await;
+}
+
+#[tokio::test]
+async fn policy_and_budget_guard_an_external_module() {
+    let (outside, policy) = (Outside::start(), tempfile::NamedTempFile::new().unwrap());
+    std::fs::write(&policy, "kinds.modules = []").unwrap();
+    let setup = calling(&outside.url()).with("callers.policy", policy.path().to_str().unwrap());
+    let cluster = setup.start(without_code).await;
+    let status = cluster.handle::<RelayHandle>("n1").unary(Ask::default()).await.unwrap_err();
+    assert_eq!((status.code(), outside.calls().len()), (Code::PermissionDenied, 0));
+
+    let budgeted = || App::new("kinds", "1").with(Module::external::<KindsHandle>("kinds").concurrency(1).queue(0));
+    let cluster = calling(&outside.url()).start(budgeted).await;
+    let kinds: KindsHandle = cluster.handle("n1");
+    let second = async {
+        outside.kinds.seen.running(1).await;
+        kinds.unary(Ask::default()).await.unwrap_err()
+    };
+    tokio::select! {
+        answer = kinds.unary(ask(Deed::Hang)) => panic!("{answer:?}"),
+        status = second => assert_eq!(status.code(), Code::ResourceExhausted, "{status}"),
+    }
+}
+
+#[tokio::test]
+async fn each_server_of_a_name_gets_calls_unless_it_is_ejected() {
+    let (names, port) = (NameServer::on_free_port().await, ports::reserve().port());
+    let start = |last| Outside::at((Ipv4Addr::new(127, 0, 0, last), port).into(), Server::builder(), &Arc::default());
+    let [first, second] = [1, 2].map(start);
+    names.publish([first.address.ip(), second.address.ip()]);
+    names.publish_service(port);
+    for address in [
+        format!("dns+http://{}/{}.:{port}", names.address, nameserver::NAME),
+        format!("srv+http://{}/_grpc._tcp.{}.", names.address, nameserver::NAME),
+    ] {
+        let cluster = calling(&address).start(without_code).await;
+        explains(&cluster, "kinds", "it reaches 2 of 2 servers").await;
+        assert_eq!(shares(&cluster, [&first, &second]).await, [5, 5], "{address}");
+    }
+
+    let cluster =
+        calling(&format!("dns+http://{}/{}.:{port}", names.address, nameserver::NAME)).start(without_code).await;
+    second.health.set_service_status("", ServingStatus::NotServing).await;
+    explains(&cluster, "kinds", "NOT_SERVING").await;
+    assert_eq!(shares(&cluster, [&first, &second]).await, [10, 0]);
+    drop(second);
+    explains(&cluster, "kinds", "refused").await;
+    let second = start(2);
+    explains(&cluster, "kinds", "it reaches 2 of 2 servers").await;
+    drop(first);
+    explains(&cluster, "kinds", "it reaches 1 of 2 servers").await;
+    assert_eq!(shares(&cluster, [&second]).await, [10]);
+}
+
+/// Makes ten calls, and returns how many each server got.
+async fn shares<const N: usize>(cluster: &TestCluster, servers: [&Outside; N]) -> [usize; N] {
+    let before = servers.map(|server| server.calls().len());
+    for _ in 0..10 {
+        cluster.handle::<KindsHandle>("n1").unary(Ask::default()).await.unwrap();
+    }
+    std::array::from_fn(|index| servers[index].calls().len() - before[index])
+}
+
+#[tokio::test]
+async fn lost_server_is_reported_or_tried_again_as_the_method_says() {
+    let (ledger, address) = (Arc::new(Ledger::default()), ports::reserve());
+    let outside = Outside::at(address, Server::builder(), &ledger);
+    let program = || App::new("work", "1").with(Module::external::<DeliveriesHandle>("work"));
+    let cluster = nodes(1).with("external.work.address", &outside.url()).start(program).await;
+    let handle: DeliveriesHandle = cluster.handle("n1");
+    let held = |text: &str| Work { text: text.into(), deed: delivery::Deed::Hold.into(), ..Work::default() };
+    let crash = async {
+        ledger.begun("once", 1).await;
+        ledger.begun("again", 1).await;
+        drop(outside);
+        ledger.let_go();
+        Outside::at(address, Server::builder(), &ledger)
+    };
+    let (once, again, _successor) = tokio::join!(handle.once(held("once")), handle.idempotent(held("again")), crash);
+    assert_eq!(verdict(&once.unwrap_err()), (Code::Unavailable, "broken", "unknown"));
+    assert_eq!((again.unwrap().get_ref().run, ledger.runs("once").len()), (2, 1));
+}
+
+#[tokio::test]
+async fn node_shows_its_certificate_and_the_current_token() {
+    let authority = Authority::new();
+    let tls = ServerTlsConfig::new().identity(authority.server_files().identity());
+    let server = Server::builder().tls_config(tls.client_ca_root(Certificate::from_pem(authority.pem()))).unwrap();
+    let outside = Outside::at(ports::reserve(), server, &Arc::default());
+    let setup = calling(&format!("https://localhost:{}", outside.address.port())).with("cluster.call_wait", "100ms");
+
+    // The system's authorities do not know this server.
+    let cluster = setup.clone().start(without_code).await;
+    explains(&cluster, "kinds", "see the settings `authorities`").await;
+    let status = cluster.handle::<KindsHandle>("n1").unary(Ask::default()).await.unwrap_err();
+    assert_eq!(verdict(&status), (Code::Unavailable, "nowhere", "not-executed"));
+    assert!(status.message().contains("TLS failed"), "{status}");
+
+    let (own, token) =
+        (authority.issue_files(&authority::node("n1"), authority::Kind::Good), authority.write("token", "one\n"));
+    let authorities = authority.write("authorities.pem", authority.pem());
+    let files =
+        [("authorities", &authorities), ("certificate", &own.certificate), ("key", &own.key), ("token", &token)];
+    let setup = files
+        .iter()
+        .fold(setup, |setup, (key, path)| setup.with(&format!("external.kinds.{key}"), path.to_str().unwrap()));
+    let cluster = setup.without("cluster.call_wait").start(without_code).await;
+    let shown = async || {
+        let mut request = Request::new(Ask::default());
+        request.metadata_mut().insert("authorization", "Bearer of-the-client".parse().unwrap());
+        cluster.handle::<KindsHandle>("n1").unary(request).await.unwrap();
+        outside.calls().pop().unwrap()["authorization"].to_str().unwrap().to_owned()
+    };
+    assert_eq!(shown().await, "Bearer one");
+    authority::replace(&token, "two");
+    until("the new token", async || Some(shown().await).filter(|it| it != "Bearer two").map_or(Ok(()), Err)).await;
+}
+
+/// Returns the descriptors of a version of `Kinds` in which `Ask.text` is a number.
+fn with_changed_field() -> &'static [u8] {
+    let mut set =
+        FileDescriptorSet::decode(&include_bytes!(concat!(env!("OUT_DIR"), "/kinds.v1.descriptors.bin"))[..]).unwrap();
+    let ask = set.file.iter_mut().flat_map(|file| &mut file.message_type).find(|message| message.name() == "Ask");
+    ask.unwrap().field[0].set_type(Type::Double);
+    set.encode_to_vec().leak()
+}
+
+#[tokio::test]
+async fn move_out_is_refused_if_the_server_is_absent_or_differs() {
+    let changed = || {
+        Module::new("kinds", async || Ok::<_, Status>(KindsServer::new(Obedient::default())))
+            .descriptors(with_changed_field())
+    };
+    let other = nodes(1).start(move || App::new("other", "1").with(changed())).await;
+    let ledger = Arc::new(Ledger::default());
+    let unrelated = nodes(1).start_each(move |node| deliveries::app(node, &ledger)).await;
+    let cluster = nodes(1).start(|| app(Obedient::default())).await;
+    for (address, problem) in [
+        (String::new(), "give one with --address"),
+        ("pay:443".to_owned(), "is not an address"),
+        (format!("http://{}", ports::reserve()), "refused"),
+        (format!("http://{}", other.node("n1").ingress_address()), "differs from the program's"),
+        (format!("http://{}", unrelated.node("n1").ingress_address()), "it lacks kinds.v1.Kinds"),
+    ] {
+        let status = within("the refusal", move_out(&cluster, "kinds", &address, false)).await.unwrap_err();
+        assert!(status.code() == Code::FailedPrecondition && status.message().contains(problem), "{address}: {status}");
+    }
+    assert_eq!(cluster.view_at("n1").await.placement, 0, "nothing has changed");
+}
+
+/// INV-11.
+#[tokio::test]
+async fn module_with_state_leaves_only_if_its_state_may_be_lost() {
+    let (outside, cluster) = (Outside::start(), nodes(1).start_each(store::app::<store::Whole>).await);
+    let status = move_out(&cluster, "store", &outside.url(), false).await.unwrap_err();
+    assert!(status.message().contains("--lose-state"), "{status}");
+    let document = format!("[module.store]\nkind = 'external'\naddress = '{}'", outside.url());
+    assert!(format!("{:?}", cluster.try_apply(&document).await.unwrap_err()).contains("lose_state = true"));
+
+    let document =
+        Document { text: format!("{document}\nlose_state = true"), format: "toml".into(), name: String::new() };
+    let plan = cluster.any_admin().plan(PlanRequest { document: Some(document) }).await.unwrap().into_inner().changes;
+    assert_eq!((&plan[0].to, &*plan[0].reason), (&vec![outside.url()], "it is external now, and its state is lost"));
+
+    move_out(&cluster, "store", &outside.url(), true).await.unwrap();
+    let lost = cluster.wait_until("the loss", |view| module(view, "store")?.lost.clone().ok_or_else(String::new)).await;
+    assert_eq!(lost.text, "what it had in memory on n1 is lost");
+}
+
+#[tokio::test]
+async fn only_an_operator_of_all_modules_chooses_an_address() {
+    let (authority, outside) = (Arc::new(Authority::new()), Outside::start());
+    let rights = authority.write("operators.toml", "[tests]\nscope = 'operate'\nmodules = ['kinds']");
+    let setup = outpost_tests::cluster::secured_nodes(1, &authority).with("admin.operators", rights.to_str().unwrap());
+    let cluster = setup.with("external.kinds.address", &outside.url()).start(|| app(Obedient::default())).await;
+    let status = move_out(&cluster, "kinds", "https://elsewhere.example", false).await.unwrap_err();
+    assert_eq!(status.code(), Code::PermissionDenied, "{status}");
+    cluster.move_module("kinds", "external").await;
+}
+
+/// INV-4.
+#[tokio::test]
+async fn address_that_leads_back_to_the_cluster_ends_the_call() {
+    let own = ports::reserve();
+    let cluster = calling(&format!("http://{own}")).with("ingress.listen", &own.to_string()).start(without_code).await;
+    let status = cluster.handle::<KindsHandle>("n1").unary(Ask::default()).await.unwrap_err();
+    assert!(status.code() == Code::FailedPrecondition && status.message().contains("leads back"), "{status}");
+}
+
+#[tokio::test]
+async fn pool_is_a_pool_again_after_its_return() {
+    let outside = Outside::start();
+    let cluster = calling(&outside.url()).start(|| app(Obedient::default())).await;
+    cluster.apply("[module.kinds]\nkind = 'pool'").await;
+    cluster.move_module("kinds", "external").await;
+    cluster.begin_move("kinds", "n1").await.unwrap();
+    let kind = |view: &outpost_testkit::admin::Cluster| module(view, "kinds").map(|it| it.kind.clone());
+    cluster
+        .wait_until("the pool", |view| kind(view).and_then(|kind| if kind == "pool" { Ok(()) } else { Err(kind) }))
+        .await;
+}

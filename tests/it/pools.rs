@@ -1,0 +1,177 @@
+//! Pools: each call runs on a free host, waits, or is refused. The pool grows and shrinks with its calls.
+
+use std::sync::Arc;
+
+use futures_util::future::join_all;
+use outpost_testkit::{Setup, TestCluster, until};
+use outpost_tests::{
+    Obedient, app,
+    cluster::nodes,
+    deliveries::{
+        self, Ledger,
+        v1::{Deed, DeliveriesHandle, Work},
+    },
+    load::Load,
+    scrape,
+    v1::{self, Ask, KindsHandle},
+};
+use tonic::Code;
+
+use crate::external::{explains, verdict};
+
+/// Starts a pool of `Deliveries` with these rules. Each node but `n1` has a GPU.
+async fn pool(setup: Setup, rules: &str) -> (TestCluster, DeliveriesHandle, Arc<Ledger>) {
+    let ledger = Arc::new(Ledger::default());
+    let shared = Arc::clone(&ledger);
+    let setup = setup.with("node.labels.gpu", "\"true\"").with_of("n1", "node.labels.gpu", "\"false\"");
+    let cluster = setup.start_each(move |node| deliveries::stateless_app(node, &shared)).await;
+    cluster.apply(&format!("[module.deliveries]\nkind = 'pool'\nrequire = {{ gpu = 'true' }}\n{rules}")).await;
+    let handle = cluster.handle("n1");
+    (cluster, handle, ledger)
+}
+
+fn held(text: &str) -> Work {
+    Work { text: text.into(), deed: Deed::Hold.into(), ..Work::default() }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn calls_take_free_hosts_then_wait_and_then_are_refused() {
+    let setup = nodes(3).with("metrics.listen", "127.0.0.1:0");
+    let (cluster, handle, ledger) = pool(setup, "min = 2\nconcurrency = 2\nqueue = 1").await;
+    cluster.hosts_of("deliveries", 2).await;
+    let calls = join_all((0..5).map(|_| handle.once(held("job"))));
+    let watch = async {
+        ledger.begun("job", 4).await;
+        scrape::until(cluster.node("n1"), "outpost_pool_demand", &[], |calls| calls >= 5.0).await;
+        let mut hosts = ledger.runs("job");
+        hosts.sort();
+        assert_eq!(hosts, ["n2", "n2", "n3", "n3"], "the fifth call waits");
+        let status = handle.once(held("one too many")).await.unwrap_err();
+        assert_eq!(verdict(&status), (Code::ResourceExhausted, "pool-full", "not-executed"), "{status}");
+        ledger.let_go();
+    };
+    assert!(tokio::join!(calls, watch).0.iter().all(Result::is_ok));
+    assert_eq!(ledger.runs("job").len(), 5);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn pool_without_a_fitting_node_says_what_it_lacks() {
+    let (cluster, handle, _) = pool(nodes(1), "queue_timeout = '1s'").await;
+    cluster.hosts_of("deliveries", 0).await;
+    let (answer, ()) = tokio::join!(handle.once(Work::default()), explains(&cluster, "deliveries", "gpu"));
+    let status = answer.unwrap_err();
+    assert!(verdict(&status).1 == "pool-full" && status.message().contains("hosts: 0"), "{status}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn pool_grows_from_nothing_tells_its_hook_and_shrinks() {
+    let setup = nodes(1).with("pools.deliveries.command", r#"["sh", "-c", "echo {hosts} >> {folder}/wanted"]"#);
+    let (mut cluster, handle, ledger) = pool(setup, "max = 2\nidle = '300ms'").await;
+    cluster.hosts_of("deliveries", 0).await;
+    let file = cluster.folder().join("wanted");
+    let hook_hears = async |hosts: &str| {
+        let heard = || std::fs::read_to_string(&file).unwrap_or_default();
+        until("the hook", async || Some(heard()).filter(|it| it.lines().last() != Some(hosts)).map_or(Ok(()), Err))
+            .await;
+    };
+    let calls = join_all((0..3).map(|_| handle.once(held("job"))));
+    let provide = async {
+        hook_hears("2").await;
+        for node in ["n2", "n3"] {
+            cluster.add(node).await;
+        }
+        ledger.begun("job", 2).await;
+        ledger.let_go();
+    };
+    assert!(tokio::join!(calls, provide).0.iter().all(Result::is_ok));
+    hook_hears("0").await;
+    cluster.hosts_of("deliveries", 0).await;
+
+    cluster.apply("[module.deliveries]\nkind = 'pool'\nmin = 1").await;
+    hook_hears("1").await;
+    cluster.apply("[default]").await;
+    hook_hears("0").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn failing_hook_is_reported() {
+    let (cluster, ..) = pool(nodes(1).with("pools.deliveries.command", r#"["false"]"#), "").await;
+    explains(&cluster, "deliveries", "the hook of [pools.deliveries] failed").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn lost_host_is_reported_or_tried_again_as_the_method_says() {
+    let (mut cluster, handle, ledger) = pool(nodes(2), "min = 1\nconcurrency = 2").await;
+    assert_eq!(cluster.host_of("deliveries").await, "n2");
+    let crash = async {
+        ledger.begun("once", 1).await;
+        ledger.begun("again", 1).await;
+        cluster.add("n3").await;
+        cluster.kill("n2");
+        ledger.begun("again", 2).await;
+        ledger.let_go();
+    };
+    let (once, again, ()) = tokio::join!(handle.once(held("once")), handle.idempotent(held("again")), crash);
+    assert_eq!((verdict(&once.unwrap_err()).2, ledger.runs("once").len()), ("unknown", 1));
+    assert_eq!(again.unwrap().get_ref().node, "n3");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn end_of_a_caller_cancels_its_call_and_frees_its_seat() {
+    let kinds = Obedient::default();
+    let shared = kinds.clone();
+    let mut cluster = nodes(3).with_of("n1", "node.labels.big", "yes").start(move || app(shared.clone())).await;
+    cluster.apply("[module.kinds]\nkind = 'pool'\nmin = 1\nmax = 1\nrequire = { big = 'yes' }").await;
+    explains(&cluster, "kinds", "kind = pool").await;
+    cluster.host_of("kinds").await;
+    let hang = || Ask { deed: v1::Deed::Hang.into(), ..Ask::default() };
+    let [second, third] = ["n2", "n3"].map(|node| cluster.handle::<KindsHandle>(node));
+    tokio::select! {
+        answer = second.unary(hang()) => panic!("{answer:?}"),
+        () = kinds.seen.running(1) => {}
+    }
+    kinds.seen.running(0).await;
+
+    let mut client = v1::kinds_client::KindsClient::new(cluster.client("n2"));
+    let crash = async {
+        kinds.seen.running(1).await;
+        cluster.kill("n2");
+    };
+    tokio::join!(client.unary(hang()), crash).0.unwrap_err();
+    third.unary(Ask::default()).await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn module_becomes_a_pool_and_back_without_a_failed_call() {
+    let mut cluster = nodes(3).start(|| app(Obedient::default())).await;
+    let load = Load::start(&cluster, &["n1".into(), "n2".into()]);
+    load.more(50).await;
+    cluster.apply("[module.kinds]\nkind = 'pool'\nmin = 3").await;
+    cluster.hosts_of("kinds", 3).await;
+    load.more(100).await;
+    cluster.stop("n3").await;
+    load.more(50).await;
+    cluster.apply("[default]").await;
+    cluster.host_of("kinds").await;
+    load.more(50).await;
+    load.stop().await.assert_all_answered();
+}
+
+#[tokio::test]
+async fn nodes_label_their_hardware_and_wrong_rules_are_refused() {
+    let cluster = nodes(1).start_each(|node| deliveries::app(node, &Arc::default())).await;
+    let labels = cluster.view_at("n1").await.nodes.remove(0).labels;
+    assert_eq!(labels["arch"], std::env::consts::ARCH);
+    assert_eq!(labels["cpus"], std::thread::available_parallelism().unwrap().to_string());
+    for (rules, remedy) in [
+        ("kind = 'pool'", "register the module with `.stateless()`"),
+        ("kind = 'pool'\nmin = 3\nmax = 2", "at least `min`"),
+        ("require = { cpus = '>1' }", "the only comparison is `>=NUMBER`"),
+        ("kind = 'external'\npin = { node = 'n1', reason = 'x' }", "is on no node"),
+        ("idle = '1s'", "are for `kind = "),
+        ("kind = 'external'\nlose_state = true", "needs an `address`"),
+    ] {
+        let status = cluster.try_apply(&format!("[module.deliveries]\n{rules}")).await.unwrap_err();
+        assert!(status.message().contains(remedy), "{status}");
+    }
+}

@@ -1,0 +1,76 @@
+//! The test kit does what it says. The shop's tests show how users use it.
+
+use std::{panic::AssertUnwindSafe, time::Duration};
+
+use futures_util::FutureExt as _;
+use outpost_testkit::{Port, nodes};
+use outpost_tests::{
+    Obedient, app,
+    v1::{Ask, KindsHandle, everywhere_server::EverywhereServer},
+};
+use tonic::{Code, Request};
+
+async fn panic_of<T>(future: impl Future<Output = T>) -> String {
+    *AssertUnwindSafe(future).catch_unwind().await.err().expect("a panic").downcast().unwrap()
+}
+
+#[tokio::test]
+#[expect(clippy::print_stdout, reason = "docs/benchmarks.md quotes the time")]
+async fn three_nodes_start_as_three_voters() {
+    for (name, program) in [("two modules", (|| app(Obedient::default())) as fn() -> _), ("the shop", shop::app)] {
+        let began = tokio::time::Instant::now();
+        let cluster = nodes(3).start(program).await;
+        println!("three nodes with {name} have started in {:?}", began.elapsed());
+        assert_eq!(cluster.view_at("n3").await.voters.len(), 3);
+    }
+}
+
+#[tokio::test]
+async fn cut_stalls_calls_between_two_nodes_until_it_heals() {
+    let cluster = nodes(2).with("cluster.lease", "8s").start(|| app(Obedient::default())).await;
+    assert_eq!(cluster.host_of("kinds").await, "n1");
+    let call = async |node, limit| {
+        let mut request = Request::new(Ask::default());
+        request.set_timeout(Duration::from_millis(limit));
+        cluster.handle::<KindsHandle>(node).unary(request).await.map(drop).map_err(|status| status.code())
+    };
+    assert_eq!(call("n2", 20_000).await, Ok(()));
+    cluster.cut("n1", "n2");
+    assert_eq!((call("n2", 200).await, call("n1", 20_000).await), (Err(Code::DeadlineExceeded), Ok(())));
+    cluster.heal();
+    assert_eq!(call("n2", 20_000).await, Ok(()));
+}
+
+#[tokio::test]
+async fn encoded_calls_meet_the_limits_of_the_wire() {
+    for (setup, code) in [(nodes(1), None), (nodes(1).encode_all_calls(), Some(Code::OutOfRange))] {
+        let cluster = setup.start(|| app(Obedient::default())).await;
+        let answer =
+            cluster.handle::<KindsHandle>("n1").unary(Ask { payload: vec![0; 5 << 20], ..Ask::default() }).await;
+        assert_eq!(answer.err().map(|status| status.code()), code);
+    }
+}
+
+#[tokio::test]
+async fn mistakes_are_named() {
+    let wrong = nodes(1).fake(EverywhereServer::new(Obedient::default()));
+    assert_eq!(
+        panic_of(wrong.start(|| app(Obedient::default()))).await,
+        "no module of the program serves kinds.v1.Everywhere"
+    );
+    let cluster = nodes(1).start(|| app(Obedient::default())).await;
+    assert_eq!(panic_of(cluster.move_module("kinds", "n2")).await, r#"n2 does not run; the nodes are ["n1"]"#);
+}
+
+#[tokio::test(start_paused = true)]
+async fn wait_that_fails_names_its_reason_and_its_last_look() {
+    let never = outpost_testkit::until("the parcel", async || Err::<(), _>("it is packed".to_owned()));
+    assert_eq!(panic_of(never).await, "waited for the parcel; last seen: it is packed");
+}
+
+#[test]
+fn reserved_ports_are_free_and_distinct() {
+    let ports: Vec<Port> = (0..300).map(|_| Port::reserve()).collect();
+    assert_eq!(ports.iter().map(|port| port.address).collect::<std::collections::BTreeSet<_>>().len(), 300);
+    std::net::TcpListener::bind(ports[0].address).unwrap();
+}
