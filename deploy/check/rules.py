@@ -69,11 +69,17 @@ def check_ports(ports, key):
         expect(1 <= port[key] <= 65535, f"port {port[key]} is none")
 
 
+def scaled_by(spec):
+    """The Deployments that a pod's hooks scale."""
+    arguments = [argument for container in spec["containers"] for argument in container.get("args", [])]
+    return [argument.split(".deployment=")[1] for argument in arguments if ".deployment=" in argument]
+
+
 def check_pod(pod):
     spec = pod["spec"]
     seeds = [environment(container).get("OUTPOST_CLUSTER__SEEDS", "") for container in spec["containers"]]
     watches = any("kubernetes://" in each for each in seeds)
-    expect(spec.get("automountServiceAccountToken") is watches, "a token is mounted where none is used, or missing")
+    expect(spec.get("automountServiceAccountToken") is (watches or bool(scaled_by(spec))), "a token is mounted where none is used, or missing")
     expect(spec.get("enableServiceLinks") is False, "Services' variables would be among the settings")
     for key in ("hostNetwork", "hostPID", "hostIPC"):
         expect(not spec.get(key), f"{key} is set")
@@ -178,20 +184,23 @@ def check_metrics(by_name):
 
 
 def check_roles(by_name):
-    """A token is good for finding nodes in the namespace, where pods have one, and there are no other rights."""
-    roles = {key: manifest for key, manifest in by_name.items() if "Role" in key[0]}
+    """A token is good for finding nodes and for scaling pools, where pods do that. There are no other rights."""
+    roles, bindings = ([it for (kind, _), it in by_name.items() if kind == wanted] for wanted in ("Role", "RoleBinding"))
+    expect(not any(kind.startswith("ClusterRole") for kind, _ in by_name), "there are rights beyond the namespace")
     pods = [pod["spec"] for manifest in by_name.values() if (pod := pod_of(manifest))]
+    wanted = []
+    if any("kubernetes://" in environment(pod["containers"][0]).get("OUTPOST_CLUSTER__SEEDS", "") for pod in pods):
+        wanted.append({"apiGroups": ["discovery.k8s.io"], "resources": ["endpointslices"], "verbs": ["list", "watch"]})
+    if pools := [name for pod in pods for name in scaled_by(pod)]:
+        wanted.append({"apiGroups": ["apps"], "resources": ["deployments/scale"], "verbs": ["patch"], "resourceNames": pools})
+    for name in pools:
+        expect("replicas" not in by_name["Deployment", name]["spec"], f"an upgrade would reset the size of {name}")
+    rules = sorted((rule for role in roles for rule in role["rules"]), key=lambda rule: rule["verbs"])
+    expect(rules == wanted, f"nodes may do more than they need, or less: {rules}")
+    expect([it["roleRef"]["name"] for it in bindings] == [it["metadata"]["name"] for it in roles], "a Role is not bound")
     accounts = {pod["serviceAccountName"] for pod in pods if pod["automountServiceAccountToken"]}
-    if not accounts:
-        return expect(not roles, "there are roles")
-    expect({kind for kind, _ in roles} == {"Role", "RoleBinding"}, f"there are {sorted(roles)}")
-    [role] = [manifest for (kind, _), manifest in roles.items() if kind == "Role"]
-    [rule] = role["rules"]
-    wanted = {"apiGroups": ["discovery.k8s.io"], "resources": ["endpointslices"], "verbs": ["list", "watch"]}
-    expect(rule == wanted, f"nodes may do more than find each other, or less: {rule}")
-    [binding] = [manifest for (kind, _), manifest in roles.items() if kind == "RoleBinding"]
-    expect(binding["roleRef"]["name"] == role["metadata"]["name"], "the RoleBinding is to another Role")
-    expect({subject["name"] for subject in binding["subjects"]} == accounts, "the Role is not for those who have a token")
+    for binding in bindings:
+        expect({subject["name"] for subject in binding["subjects"]} == accounts, "a Role is not for those who have a token")
 
 
 def check_files(spec, by_name):

@@ -205,6 +205,11 @@ stateless:
     metrics: []
     behavior: {}
 
+# The machines of each pool, by module: a Deployment whose pods host only that module, and whose size follows the pool. The
+# placement makes the module a pool. Needs trust.mode csi or none, and a program with the cargo feature `kubernetes`.
+#   pools: {embeddings: {resources: {}, labels: {}, nodeSelector: {}, tolerations: [], runtimeClassName: ""}}
+pools: {}
+
 podDisruptionBudget:
   enabled: true
   # More than one at a time can cost the quorum.

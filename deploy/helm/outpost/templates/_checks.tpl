@@ -40,6 +40,9 @@
 {{- range $at := until (int $values.replicas) -}}{{- $names = append $names (printf "%s-%d" $full $at) -}}{{- end -}}
 {{- fail (printf "trust.secret.name is missing: the Secret with the nodes' certificates. To make one:\n\n  outpost ca init && outpost ca issue %s --cluster %s\n  kubectl create secret generic %s-trust -n %s --from-file=trust/ca.pem --from-file=trust/gossip.keys%s\n\nand set trust.secret.name to %s-trust. Keep trust/ca.key out of it. Where cert-manager's CSI driver is, set trust.mode to csi" (join " " $names) $cluster $full .Release.Namespace (include "outpost.fromFiles" $names) $full) -}}
 {{- end -}}
+{{- if $values.pools -}}
+{{- fail "pools needs trust.mode csi: the names of a Deployment's pods are not known before, so no Secret can have their certificates" -}}
+{{- end -}}
 {{- if $values.stateless.enabled -}}
 {{- fail "stateless.enabled needs trust.mode csi: the names of a Deployment's pods are not known before, so no Secret can have their certificates" -}}
 {{- end -}}

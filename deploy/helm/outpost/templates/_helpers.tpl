@@ -175,3 +175,23 @@ secret:
 {{- end -}}
 {{- with $found -}}{{ index . 0 }}{{- end -}}
 {{- end -}}
+
+{{/* Gives the nodes a Role: a list of the root and the end of the Role's name. */}}
+{{- define "outpost.roleBinding" -}}
+{{- $root := index . 0 -}}
+{{- $role := index . 1 -}}
+apiVersion: rbac.authorization.k8s.io/v1
+kind: RoleBinding
+metadata:
+  name: {{ include "outpost.fullname" $root }}-{{ $role }}
+  labels:
+    {{- include "outpost.labels" $root | nindent 4 }}
+roleRef:
+  apiGroup: rbac.authorization.k8s.io
+  kind: Role
+  name: {{ include "outpost.fullname" $root }}-{{ $role }}
+subjects:
+  - kind: ServiceAccount
+    name: {{ include "outpost.serviceAccount" $root }}
+    namespace: {{ $root.Release.Namespace }}
+{{- end -}}

@@ -1,8 +1,13 @@
-{{/* The pod of a node, for the StatefulSet and the Deployment: a list of the root and "node" or "stateless". */}}
+{{/* The pod of a node, for the StatefulSet and the Deployments: a list of the root and "node", "stateless" or "pool-MODULE". */}}
 {{- define "outpost.pod" -}}
 {{- $root := index . 0 -}}
-{{- $stateless := eq (index . 1) "stateless" -}}
+{{- $component := index . 1 -}}
+{{- $stateless := ne $component "node" -}}
 {{- $values := $root.Values -}}
+{{- $module := ternary (trimPrefix "pool-" $component) "" (hasPrefix "pool-" $component) -}}
+{{- /* The values that a Deployment has for itself. */ -}}
+{{- $own := ternary $values.stateless (get $values.pools $module | default dict) (eq $component "stateless") -}}
+{{- $scales := and (not $stateless) (not (empty $values.pools)) -}}
 {{- $full := include "outpost.fullname" $root -}}
 {{- $any := include "outpost.any" $root -}}
 {{- $trusted := ne $values.trust.mode "none" -}}
@@ -11,7 +16,7 @@
 metadata:
   labels:
     {{- include "outpost.selector" $root | nindent 4 }}
-    app.kubernetes.io/component: {{ index . 1 }}
+    app.kubernetes.io/component: {{ $component }}
     outpost-member: "true"
     {{- with $values.podLabels }}
     {{- toYaml . | nindent 4 }}
@@ -31,7 +36,7 @@ metadata:
     {{- end }}
 spec:
   serviceAccountName: {{ include "outpost.serviceAccount" $root }}
-  automountServiceAccountToken: {{ eq $values.cluster.discovery "endpointslices" }}
+  automountServiceAccountToken: {{ or $scales (eq $values.cluster.discovery "endpointslices") }}
   # Variables for each Service of the namespace, which a node would have to tell from settings.
   enableServiceLinks: false
   terminationGracePeriodSeconds: {{ add (int $values.stopTimeoutSeconds) (int $values.preStopSleepSeconds) 15 }}
@@ -42,7 +47,7 @@ spec:
   {{- with $values.priorityClassName }}
   priorityClassName: {{ . }}
   {{- end }}
-  {{- with $values.runtimeClassName }}
+  {{- with $own.runtimeClassName | default $values.runtimeClassName }}
   runtimeClassName: {{ . }}
   {{- end }}
   securityContext:
@@ -51,7 +56,16 @@ spec:
     - name: node
       image: {{ include "outpost.image" $values.image | quote }}
       imagePullPolicy: {{ $values.image.pullPolicy }}
-      {{- with $values.extraArgs }}
+      {{- /* These keys may have a dash, which the name of a variable can't. */}}
+      {{- $args := list }}
+      {{- if $module }}
+      {{- $args = append $args (printf "--set=node.labels.outpost-only=%s" $module) }}
+      {{- else if $scales }}
+      {{- range $name, $_ := $values.pools }}
+      {{- $args = append $args (printf "--set=pools.%s.deployment=%s-pool-%s" $name $full $name) }}
+      {{- end }}
+      {{- end }}
+      {{- with concat $values.extraArgs $args }}
       args:
         {{- toYaml . | nindent 8 }}
       {{- end }}
@@ -72,11 +86,9 @@ spec:
             fieldRef:
               fieldPath: metadata.labels['topology.kubernetes.io/zone']
         {{- end }}
-        {{- if $stateless }}
-        {{- range $key, $value := $values.stateless.labels }}
+        {{- range $key, $value := $own.labels }}
         - name: OUTPOST_NODE__LABELS__{{ upper $key }}
           value: {{ $value | toString | quote }}
-        {{- end }}
         {{- end }}
         - name: OUTPOST_CONFIG
           value: /etc/outpost/settings/outpost.toml
@@ -243,7 +255,7 @@ spec:
       {{- end }}
       terminationMessagePolicy: FallbackToLogsOnError
       resources:
-        {{- toYaml (ternary $values.stateless.resources $values.resources (and $stateless (not (empty $values.stateless.resources)))) | nindent 8 }}
+        {{- toYaml ($own.resources | default $values.resources) | nindent 8 }}
       volumeMounts:
         - name: settings
           mountPath: /etc/outpost/settings
@@ -394,14 +406,14 @@ spec:
       labelSelector:
         matchLabels:
           {{- include "outpost.selector" $root | nindent 10 }}
-          app.kubernetes.io/component: {{ ternary "stateless" "node" $stateless }}
+          app.kubernetes.io/component: {{ $component }}
     {{- end }}
   {{- end }}
-  {{- with $values.nodeSelector }}
+  {{- with $own.nodeSelector | default $values.nodeSelector }}
   nodeSelector:
     {{- toYaml . | nindent 4 }}
   {{- end }}
-  {{- with $values.tolerations }}
+  {{- with $own.tolerations | default $values.tolerations }}
   tolerations:
     {{- toYaml . | nindent 4 }}
   {{- end }}

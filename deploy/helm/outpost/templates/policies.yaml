@@ -105,18 +105,5 @@ rules:
     resources: [endpointslices]
     verbs: [list, watch]
 ---
-apiVersion: rbac.authorization.k8s.io/v1
-kind: RoleBinding
-metadata:
-  name: {{ include "outpost.fullname" . }}-discovery
-  labels:
-    {{- include "outpost.labels" . | nindent 4 }}
-roleRef:
-  apiGroup: rbac.authorization.k8s.io
-  kind: Role
-  name: {{ include "outpost.fullname" . }}-discovery
-subjects:
-  - kind: ServiceAccount
-    name: {{ include "outpost.serviceAccount" . }}
-    namespace: {{ .Release.Namespace }}
+{{ include "outpost.roleBinding" (list . "discovery") }}
 {{- end }}

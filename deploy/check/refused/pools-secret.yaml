@@ -1,0 +1,2 @@
+# refused: pools needs trust.mode csi
+pools: {embeddings: {}}

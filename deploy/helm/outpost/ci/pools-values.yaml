@@ -1,0 +1,17 @@
+# Two pools, one of them on machines with a GPU.
+image: {repository: registry.example.org/shop, tag: 1.0.0}
+trust:
+  mode: csi
+  csi: {trustDomain: example.org, issuer: {name: outpost}}
+  gossipKeys: {secretName: shop-gossip}
+ingress: {plaintext: true}
+extraArgs: [--set=log.format=json]
+pools:
+  thumb-nails: {}
+  embeddings:
+    resources:
+      requests: {cpu: "1", memory: 2Gi}
+      limits: {memory: 2Gi, nvidia.com/gpu: 1}
+    nodeSelector: {accelerator: nvidia}
+    tolerations: [{key: nvidia.com/gpu, operator: Exists}]
+    runtimeClassName: nvidia
