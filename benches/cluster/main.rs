@@ -13,9 +13,11 @@
 mod clients;
 mod crash;
 mod entities;
+mod external;
 mod hop;
 mod idle;
 mod isolation;
+mod json;
 mod many;
 mod mixed;
 mod moves;
@@ -45,7 +47,7 @@ const ECHO: &str = env!("CARGO_BIN_EXE_echo");
 const MODULE: &str = "echo";
 
 /// The parts of the benchmark, in the order in which they run.
-const PARTS: [(&str, &str); 18] = [
+const PARTS: [(&str, &str); 20] = [
     ("remote", "a call from a handle on one node to a module on another, without TLS and by it"),
     ("mixed", "small calls while large ones are under way between the same two nodes"),
     ("streams", "the four kinds of calls, from one node to a module on another"),
@@ -56,6 +58,8 @@ const PARTS: [(&str, &str); 18] = [
     ("entities", "the memory and the local calls of entities, beside actor libraries"),
     ("shards", "shards are called on another node, move, spread, and lose their node"),
     ("traces", "calls without traces, and with some or all of them sampled"),
+    ("json", "JSON over HTTP to a local module, beside axum with serde"),
+    ("external", "a call of an external module, beside a stock tonic client"),
     ("move", "a module moves while it is called"),
     ("state", "a module with state moves"),
     ("drain", "a node with state is drained"),
@@ -128,6 +132,8 @@ fn main() {
                     Some(("idle", what)) => entities::idle(what),
                     Some(("shards", setup)) => entities::serve(setup),
                     Some(("traces", setup)) => traces::serve(setup),
+                    Some(("json", server)) => json::serve(server),
+                    Some(("external", _)) => external::serve(),
                     Some(("streams", side)) => streams::serve(side),
                     _ => shop::serve(&what),
                 };
@@ -190,6 +196,12 @@ fn main() {
     }
     if wanted("traces") {
         traces::run(&plan, &mut report);
+    }
+    if wanted("json") {
+        json::run(&plan, &mut report);
+    }
+    if wanted("external") {
+        external::run(&plan, &mut report);
     }
     if wanted("move") {
         moves::run(&mut report);

@@ -1,0 +1,58 @@
+//! Compares a handle on an external module with a stock tonic client. Both call one stock tonic server.
+
+use outpost::{App, Module, Sources};
+use outpost_tests::{
+    measure::{Echo, Process, ask, connect, drive, load, runtime},
+    v1::{RelayHandle, relay_server::RelayServer},
+};
+use tonic::transport::Server;
+
+use crate::{
+    Plan,
+    report::{Report, hundredths, tenths, whole},
+    rounds::{Sample, middle, progress, ratio, turns},
+    served,
+};
+
+const CALLERS: [&str; 2] = ["stock tonic client", "handle"];
+const BYTES: usize = 100;
+
+pub(crate) fn serve() {
+    runtime(1).block_on(served::listen(Server::builder().add_service(RelayServer::new(Echo::default()))));
+}
+
+pub(crate) fn run(plan: &Plan, report: &mut Report) {
+    report.part("external", "calls of an external module");
+    let (server, addresses) = Process::serving("external server", None);
+    let rows = runtime(1).block_on(async {
+        let sources = Sources::on_free_ports().set("external.echo.address", &format!("http://{}", addresses[0]));
+        let app = App::new("caller", "1").with(Module::external::<RelayHandle>("echo"));
+        let node = app.start(&sources).await.expect("it starts");
+        let (handle, channel) = (node.handle::<RelayHandle>().expect("it is declared"), [connect(addresses[0]).await]);
+        let call = move |_| {
+            let handle = handle.clone();
+            async move { drop(handle.unary(ask(BYTES)).await.expect("an answer")) }
+        };
+        let mut rows = Vec::new();
+        for in_flight in [1, 64] {
+            let mut rounds = [const { Vec::new() }; CALLERS.len()];
+            for round in 0..plan.rounds {
+                progress("external", round, plan.rounds);
+                for turn in turns(CALLERS.len(), round) {
+                    rounds[turn].push(match turn {
+                        0 => Sample::of(server.0.id(), load(&channel, in_flight, BYTES, plan.time)).await,
+                        _ => Sample::of(server.0.id(), drive(in_flight, plan.time, call.clone())).await,
+                    });
+                }
+            }
+            for (caller, own) in CALLERS.iter().zip(&rounds) {
+                let (rate, cpu) = (middle(own, |it| it.loaded.rate), |it: &Sample| it.client);
+                let figures = [whole(rate), tenths(middle(own, cpu)), hundredths(ratio(own, &rounds[0], cpu))];
+                rows.push([whole(in_flight as f64), (*caller).into()].into_iter().chain(figures).collect());
+            }
+        }
+        rows
+    });
+    let columns = ["in flight", "caller", "calls/s", "the caller's CPU us a call", "CPU times tonic"];
+    report.table("100 bytes; the node runs during the rounds of both callers", &columns, rows);
+}
