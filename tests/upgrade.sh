@@ -1,17 +1,22 @@
 #!/usr/bin/env bash
 # Upgrades a cluster node by node under load, and rolls it back. No call may fail.
 #
-# The earlier version is the last one without external modules and pools. The script builds it from this repository's history, unless
-# TEST_OLDER names its program `node`.
+# The script builds two earlier versions from this repository's history, unless a variable names their program `node`:
+# TEST_OLDER, the last one without budgets, and TEST_PREVIOUS, the last one without pools and external modules.
 set -euo pipefail
 cd "$(dirname "$0")/.."
+folder=$(realpath -m "${CARGO_TARGET_DIR:-target}")/before
 
-if [ -z "${TEST_OLDER:-}" ]; then
-  first=$(git log --diff-filter=A --format=%H -- node/src/placement/pool.rs | tail -n 1)
-  folder=$(realpath -m "${CARGO_TARGET_DIR:-target}")/before
-  mkdir -p "$folder"
-  git archive "$first^" | tar -x -C "$folder"
-  cargo build --manifest-path "$folder/Cargo.toml" --target-dir "$folder/target" --bin node
-  export TEST_OLDER=$folder/target/debug/node
-fi
+# before FILE: builds the version before the commit that added the file, and prints the path of its program.
+before() {
+  first=$(git log --diff-filter=A --format=%H -- "$1" | tail -n 1)
+  mkdir -p "$folder/$first"
+  git archive "$first^" | tar -xm -C "$folder/$first"
+  cargo build --manifest-path "$folder/$first/Cargo.toml" --target-dir "$folder/target" --bin node || exit
+  cp "$folder/target/debug/node" "$folder/$first/program"
+  echo "$folder/$first/program"
+}
+TEST_OLDER=${TEST_OLDER:-$(before node/src/placement/budget.rs)}
+TEST_PREVIOUS=${TEST_PREVIOUS:-$(before node/src/placement/pool.rs)}
+export TEST_OLDER TEST_PREVIOUS
 exec cargo nextest run --run-ignored only --no-capture ::upgrade::

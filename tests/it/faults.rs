@@ -687,9 +687,10 @@ mod networks {
     }
 }
 
-/// `tests/upgrade.sh` runs this, and names the program of an earlier version in `TEST_OLDER`.
+/// `tests/upgrade.sh` runs this, and names the programs of earlier versions in `TEST_OLDER` and `TEST_PREVIOUS`.
 mod upgrade {
-    use outpost_proto::admin::v1::{ApplyRequest, Document};
+    use outpost_proto::admin::v1::{ApplyRequest, Document, EventsRequest};
+    use tokio_stream::StreamExt as _;
 
     use super::*;
 
@@ -712,13 +713,51 @@ mod upgrade {
         fleet.admin(at).apply(ApplyRequest { document, ..ApplyRequest::default() }).await.map(drop)
     }
 
+    /// Makes calls panic until `kinds` has restarted on a node, which writes notices and a new epoch into the log.
+    async fn restart_kinds(fleet: &Fleet, at: usize) {
+        let mut client = KindsClient::new(fleet.node(at).channel());
+        until("a restart", async || {
+            client.unary(Ask { deed: Deed::Panic.into(), ..Ask::default() }).await.unwrap_err();
+            fleet.node(at).log().contains("the module has restarted").then_some(()).ok_or_else(String::new)
+        })
+        .await;
+    }
+
     #[tokio::test]
     #[ignore = "needs an earlier version"]
     async fn upgrade_and_rollback_fail_no_call() {
+        const BUDGET: &str = "[module.kinds]\nthreads = 1\nconcurrency = 8";
+        let before = std::env::var("TEST_OLDER").expect("tests/upgrade.sh sets it");
+        let mut fleet = Fleet::started(&before, 3, &["cluster.max_rebalancing=0"]).await;
+        let mut calls = Vec::new();
+        for index in 0..3 {
+            calls.extend(replace(&mut fleet, index, FLEET).await);
+            restart_kinds(&fleet, index).await;
+            match apply(&fleet, 0, BUDGET).await {
+                Err(status) => assert!(index < 2 && status.message().contains("upgrade the node first"), "{status}"),
+                Ok(()) => assert_eq!(index, 2, "an earlier version runs"),
+            }
+        }
+        until("a notice in the log", async || {
+            let mut events = fleet.admin(0).events(EventsRequest::default()).await.unwrap().into_inner();
+            events.any(|event| event.unwrap().kind == "module-restarted").await.then_some(()).ok_or_else(String::new)
+        })
+        .await;
+        for index in 0..3 {
+            calls.extend(replace(&mut fleet, index, &before).await);
+        }
+        assert_eq!(failures(&calls), Vec::<String>::new());
+        println!("{} calls, 0 failed", calls.len());
+        fleet.one_leader_a_term();
+    }
+
+    #[tokio::test]
+    #[ignore = "needs an earlier version"]
+    async fn pools_and_addresses_wait_until_each_node_is_upgraded() {
         const POOL: &str = "[module.kinds]\nkind = 'pool'\nmin = 2\nconcurrency = 8";
         let outside = outpost_tests::outside::Outside::start();
         let external = format!("[module.kinds]\nkind = 'external'\naddress = '{}'", outside.url());
-        let before = std::env::var("TEST_OLDER").expect("tests/upgrade.sh sets it");
+        let before = std::env::var("TEST_PREVIOUS").expect("tests/upgrade.sh sets it");
         let mut fleet = Fleet::started(&before, 3, &["cluster.max_rebalancing=0"]).await;
         let mut calls = Vec::new();
         // Up, back, and up again.

@@ -101,7 +101,7 @@ async fn failing_hook_is_reported() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn lost_host_is_reported_or_tried_again_as_the_method_says() {
-    let (mut cluster, handle, ledger) = pool(nodes(2), "min = 1\nconcurrency = 2").await;
+    let (mut cluster, handle, ledger) = pool(nodes(2).with("cluster.lease", "3s"), "min = 1\nconcurrency = 2").await;
     assert_eq!(cluster.host_of("deliveries").await, "n2");
     let crash = async {
         ledger.begun("once", 1).await;

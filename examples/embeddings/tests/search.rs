@@ -12,9 +12,10 @@ async fn empty_pool_gets_a_host_for_a_search_and_gives_it_back() {
     cluster.hosts_of("embeddings", 0).await;
 
     let search: SearchHandle = cluster.handle("n1");
-    for (query, product) in [("somewhere to sleep in the mountains", "tent"), ("I want to boil water", "kettle")] {
+    for (query, product) in [("somewhere to sleep in the mountains", "sleepingbag"), ("I want to boil water", "kettle")]
+    {
         let matches = search.find(FindRequest { query: query.into() }).await.unwrap().into_inner().matches;
-        assert!(matches.iter().any(|it| it.product_id == product), "{query}: {matches:?}");
+        assert_eq!(matches[0].product_id, product, "{query}: {matches:?}");
     }
     cluster.hosts_of("embeddings", 0).await;
 }

@@ -39,7 +39,7 @@ const CONNECT_LIMIT: Duration = Duration::from_secs(5);
 const GONE: u16 = 410;
 
 /// Watches a Service, and passes its addresses to `tell`, until the future is dropped. `own` are this node's addresses.
-pub(crate) async fn watch(service: Service, own: &[SocketAddr], tell: impl Fn(Found)) {
+pub(super) async fn watch(service: Service, own: &[SocketAddr], tell: impl Fn(Found)) {
     let problem = |text: String| Found { problems: BTreeSet::from([text]), ..Found::default() };
     let client = loop {
         match connect().await {
