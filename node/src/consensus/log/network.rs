@@ -7,7 +7,7 @@
 use std::{io, sync::Arc, time::Duration};
 
 use openraft::{
-    RaftNetwork, RaftNetworkFactory, Vote,
+    LogId, RaftNetwork, RaftNetworkFactory, Vote,
     error::{InstallSnapshotError, RPCError, RaftError, RemoteError, Unreachable},
     network::{Backoff, RPCOption},
     raft::{
@@ -20,7 +20,7 @@ use outpost_proto::{
     id::{NodeId, RaftId},
 };
 use serde::{Serialize, de::DeserializeOwned};
-use tokio::sync::watch;
+use tokio::{sync::watch, task::JoinSet};
 use tonic::{Request, Response, Status};
 use tracing::{info, warn};
 
@@ -46,7 +46,7 @@ impl RaftNetworkFactory<Types> for Network {
     type Network = Line;
 
     async fn new_client(&mut self, target: RaftId, peer: &Peer) -> Line {
-        Line { network: self.clone(), target, node: peer.node() }
+        Line { network: self.clone(), target, node: peer.node(), large: JoinSet::new(), taken: None }
     }
 }
 
@@ -57,7 +57,16 @@ pub(crate) struct Line {
     target: RaftId,
     /// The target's name in the log. Gossip is only asked for its address.
     node: Option<NodeId>,
+    /// The large append that is under way. It ends with its answer, and the id of its last entry.
+    large: JoinSet<(Answered, Option<LogId<RaftId>>)>,
+    /// The last entry of a large append that the member has taken after Raft gave up.
+    taken: Option<LogId<RaftId>>,
 }
+
+/// The size from which an append may take longer than a heartbeat, in bytes.
+const LARGE: usize = 16 << 10;
+/// The number of heartbeats that a large append may take.
+const LARGE_HEARTBEATS: u32 = 12;
 
 /// The methods of the consensus service.
 #[derive(Clone, Copy)]
@@ -111,31 +120,81 @@ impl Network {
     }
 }
 
+/// Each error on the way counts as "unreachable", since Raft then waits before it tries again.
+fn unreachable<E: std::error::Error>(error: impl ToString) -> RPCError<RaftId, Peer, E> {
+    RPCError::Unreachable(Unreachable::new(&io::Error::other(error.to_string())))
+}
+
+fn decode<T: DeserializeOwned, E: DeserializeOwned + std::error::Error>(
+    target: RaftId,
+    answered: Answered,
+) -> Rpc<T, E> {
+    let answer: Result<T, E> = serde_json::from_slice(&answered.map_err(unreachable)?).map_err(unreachable)?;
+    answer.map_err(|error| RPCError::RemoteError(RemoteError::new(target, error)))
+}
+
+/// The body of a member's answer.
+type Answered = Result<Vec<u8>, Status>;
+type Appended = Rpc<AppendEntriesResponse<RaftId>, RaftError<RaftId>>;
+
 impl Line {
-    // Each error on the way counts as "unreachable", since Raft then waits before it tries again.
     async fn call<T, E>(&self, method: Method, body: &impl Serialize, option: &RPCOption) -> Rpc<T, E>
     where
         T: DeserializeOwned,
         E: DeserializeOwned + std::error::Error,
     {
-        let unreachable = |error: &dyn std::error::Error| {
-            RPCError::Unreachable(Unreachable::new(&io::Error::other(error.to_string())))
-        };
-        let body = serde_json::to_vec(body).map_err(|error| unreachable(&error))?;
-        let answered = self.network.call((self.target, self.node.as_ref()), method, body, option.hard_ttl()).await;
-        let body = answered.map_err(|status| unreachable(&status))?;
-        let answer: Result<T, E> = serde_json::from_slice(&body).map_err(|error| unreachable(&error))?;
-        answer.map_err(|error| RPCError::RemoteError(RemoteError::new(self.target, error)))
+        let body = serde_json::to_vec(body).map_err(unreachable)?;
+        decode(self.target, self.network.call((self.target, self.node.as_ref()), method, body, option.hard_ttl()).await)
+    }
+
+    /// Sends entries. Raft drops this future after one heartbeat, and then sends the same entries again. So a large append
+    /// goes on in a task: otherwise a slow or busy member would never get it.
+    async fn append(&mut self, request: &AppendEntriesRequest<Types>, limit: Duration) -> Appended {
+        let body = serde_json::to_vec(request).map_err(unreachable)?;
+        if body.len() < LARGE {
+            return decode(
+                self.target,
+                self.network.call((self.target, self.node.as_ref()), Method::Append, body, limit).await,
+            );
+        }
+        let (network, target, node) = (self.network.clone(), self.target, self.node.clone());
+        let last = request.entries.last().map(|entry| entry.log_id);
+        self.large.spawn(async move {
+            (network.call((target, node.as_ref()), Method::Append, body, limit * LARGE_HEARTBEATS).await, last)
+        });
+        let (answered, _) = self.large.join_next().await.expect("it has a task").map_err(unreachable)?;
+        decode(target, answered)
+    }
+
+    /// Waits for a large append that Raft has given up, and notes what the member has taken.
+    async fn finish_large(&mut self) {
+        if let Some(Ok((answered, last))) = self.large.join_next().await
+            && let Appended::Ok(AppendEntriesResponse::Success) = decode(self.target, answered)
+        {
+            self.taken = last;
+        }
     }
 }
 
 impl RaftNetwork<Types> for Line {
-    async fn append_entries(
-        &mut self,
-        request: AppendEntriesRequest<Types>,
-        option: RPCOption,
-    ) -> Rpc<AppendEntriesResponse<RaftId>, RaftError<RaftId>> {
-        self.call(Method::Append, &request, &option).await
+    async fn append_entries(&mut self, mut request: AppendEntriesRequest<Types>, option: RPCOption) -> Appended {
+        self.finish_large().await;
+        let Some(last) = request.entries.iter().position(|entry| Some(entry.log_id) == self.taken) else {
+            return self.append(&request, option.hard_ttl()).await;
+        };
+        // The old answer is not reused: Raft takes an answer for a sign of life after the request. An append without
+        // entries has the member confirm that it has them.
+        request.prev_log_id = self.taken;
+        let has_more = request.entries.len() > last + 1;
+        request.entries.clear();
+        match self.append(&request, option.hard_ttl()).await? {
+            AppendEntriesResponse::Success if has_more => Ok(AppendEntriesResponse::PartialSuccess(self.taken)),
+            AppendEntriesResponse::Conflict => {
+                self.taken = None;
+                Err(unreachable("the member lacks the entries that it has taken"))
+            }
+            answer => Ok(answer),
+        }
     }
 
     async fn install_snapshot(
@@ -257,5 +316,74 @@ impl Consensus for Members {
         let elected = self.shared.raft.trigger().elect().await;
         elected.map_err(|error| Status::unavailable(error.to_string()))?;
         Ok(Response::new(ConsensusResponse::default()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use openraft::{CommittedLeaderId, Entry, EntryPayload};
+    use outpost_proto::cluster::v1::consensus_server::ConsensusServer;
+    use tokio::time::{sleep, timeout};
+    use tonic::transport::{Server, server::TcpIncoming};
+
+    use super::*;
+    use crate::{membership::Member, security::NodeTls};
+
+    const HEARTBEAT: Duration = Duration::from_millis(200);
+
+    /// A member that takes longer than a heartbeat for any entries.
+    struct Slow;
+
+    type Answer = Result<Response<ConsensusResponse>, Status>;
+
+    #[tonic::async_trait]
+    impl Consensus for Slow {
+        async fn append(&self, request: Request<ConsensusRequest>) -> Answer {
+            if !body::<AppendEntriesRequest<Types>>(request.get_ref())?.entries.is_empty() {
+                sleep(HEARTBEAT * 2).await;
+            }
+            answer(&Ok::<_, RaftError<RaftId>>(AppendEntriesResponse::<RaftId>::Success))
+        }
+
+        async fn vote(&self, _: Request<ConsensusRequest>) -> Answer {
+            Err(Status::unimplemented(""))
+        }
+
+        async fn install_snapshot(&self, _: Request<ConsensusRequest>) -> Answer {
+            Err(Status::unimplemented(""))
+        }
+
+        async fn take_lead(&self, _: Request<ConsensusRequest>) -> Answer {
+            Err(Status::unimplemented(""))
+        }
+    }
+
+    #[tokio::test]
+    async fn large_append_arrives_although_raft_gives_each_try_one_heartbeat() {
+        let (incoming, node) = (TcpIncoming::bind(([127, 0, 0, 1], 0).into()).unwrap(), NodeId::parse("a").unwrap());
+        let member = Member { raft_id: 7, alive: true, ..Member::new(1, incoming.local_addr().unwrap()) };
+        let mut server = JoinSet::new();
+        server.spawn(Server::builder().serve_with_incoming(ConsensusServer::new(Slow), incoming));
+        let members = watch::channel(Arc::new([(node.clone(), member)].into())).1;
+        let peers = Arc::new(Peers::new(members, HEARTBEAT * 10, NodeTls::default()));
+        let mut network = Network { peers, me: 1, cluster: watch::channel(String::new()).1, pause: HEARTBEAT };
+        let mut line = network.new_client(7, &Peer::new(&node)).await;
+
+        let id = |index| LogId::new(CommittedLeaderId::new(1, 1), index);
+        // The log grows between two tries.
+        for last in 500..550 {
+            let entries = (1..=last).map(|index| Entry { log_id: id(index), payload: EntryPayload::Blank }).collect();
+            let request = AppendEntriesRequest {
+                vote: Vote::new_committed(1, 1),
+                prev_log_id: None,
+                entries,
+                leader_commit: None,
+            };
+            if let Ok(Ok(answer)) = timeout(HEARTBEAT, line.append_entries(request, RPCOption::new(HEARTBEAT))).await {
+                assert_eq!(answer, AppendEntriesResponse::PartialSuccess(Some(id(500))));
+                return;
+            }
+        }
+        panic!("the entries never arrive");
     }
 }
