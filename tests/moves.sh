@@ -58,7 +58,7 @@ grep -q 'it lacks shop.v1.Support' "$folder/tool.log"
 for node in 2 3; do
   outpost move payment --to external --address "$address" --lose-state
   outpost call --internal shop.v1.Payment/Charge '{"idempotencyKey": "direct"}'
-  grep -q python-direct "$folder/tool.log"
+  grep -q '"python-' "$folder/tool.log"
   outpost move payment --to "shop-$node"
 done
 kill -TERM "$payment" && wait "$payment"

@@ -32,9 +32,13 @@ def calls_of(pb, channel, user):
         recipient="Ada", street="1 Analytical Way", city="London", postcode="N1 9GU", country_code="GB"
     )
     card = pb.payment.Card(number=GOOD_CARD, expiry_month=12, expiry_year=2099)
-    order = pb.checkout.PlaceOrderRequest(user_id=user, currency_code="EUR", address=address, card=card)
     add = pb.cart.CartAddRequest(user_id=user, product_id="mug", quantity=1)
     message = pb.support.ChatRequest(user_id=user, text="Hello!")
+
+    def order():
+        key = uuid.uuid4().hex
+        request = pb.checkout.PlaceOrderRequest(user_id=user, currency_code="EUR", address=address, card=card, idempotency_key=key)
+        checkout.PlaceOrder(request, timeout=TIMEOUT_S)
 
     def chat():
         answers = list(support.Chat(iter([message]), timeout=TIMEOUT_S))
@@ -44,7 +48,7 @@ def calls_of(pb, channel, user):
     return [
         ("Catalog.Get", lambda: catalog.Get(pb.catalog.CatalogGetRequest(product_id="mug"), timeout=TIMEOUT_S)),
         ("Cart.Add", lambda: cart.Add(add, timeout=TIMEOUT_S)),
-        ("Checkout.PlaceOrder", lambda: checkout.PlaceOrder(order, timeout=TIMEOUT_S)),
+        ("Checkout.PlaceOrder", order),
         ("Support.Chat", chat),
     ]
 

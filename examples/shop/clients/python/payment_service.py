@@ -7,6 +7,7 @@ Runs until SIGTERM or Ctrl-C, and then prints how many cards it has charged.
 """
 
 import argparse
+import hashlib
 import signal
 import tempfile
 from concurrent.futures import ThreadPoolExecutor
@@ -26,7 +27,8 @@ class Payment:
 
     def Charge(self, request, context):
         charge = self.messages.Charge(
-            id=f"python-{request.idempotency_key}",
+            # The shop allows few characters in an id.
+            id=f"python-{hashlib.sha256(request.idempotency_key.encode()).hexdigest()[:24]}",
             amount=request.amount,
             card_last_four=request.card.number[-4:],
             test_mode=True,
