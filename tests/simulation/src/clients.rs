@@ -124,6 +124,8 @@ struct Again {
     whom: Whom,
     id: String,
     times: u32,
+    /// Whether the first try began after the last fault.
+    began_calm: bool,
 }
 
 /// Makes a call, and writes down what there is to its answer.
@@ -208,10 +210,10 @@ pub async fn call(
             channels.clear();
         }
         let channel = channels.entry(node).or_insert_with(|| channel(&board, node)).clone();
-        let Again { whom, id, times } = again.take().unwrap_or_else(|| {
+        let Again { whom, id, times, began_calm } = again.take().unwrap_or_else(|| {
             let whom = Whom::at_random(favourite);
             let id = format!("{}-{name}-{number}", whom.list().unwrap_or("register"));
-            Again { whom, id, times: 0 }
+            Again { whom, id, times: 0, began_calm: calm }
         });
         let limit = Duration::from_millis(if calm { 5000 } else { patience * rand::random_range(200..4000) });
         let outcome = make(whom, &id, (node, channel), limit, &orders).await;
@@ -222,11 +224,14 @@ pub async fn call(
         }
         let repeats = if end == End::Acknowledged { rand::random_ratio(1, 8) } else { true };
         if whom.keeps_answers() && end != End::NotExecuted && times < 3 && repeats {
-            again = Some(Again { whom, id: id.clone(), times: times + 1 });
+            again = Some(Again { whom, id: id.clone(), times: times + 1, began_calm });
         }
         if let Err(status) = &outcome {
             tracing::debug!(call = id, ?end, message = status.message(), "a call failed");
-            if calm {
+            // A crash during the first try may leave its outcome unknown for good. The module must not run the call again.
+            let stays_unknown =
+                !began_calm && status.metadata().get(keys::REASON).is_some_and(|it| it == "interrupted");
+            if calm && !stays_unknown {
                 book::violation("I11", format!("{id} at {node} failed although no fault is left: {status}"));
             }
             if rand::random_bool(0.5) {
