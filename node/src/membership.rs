@@ -16,7 +16,7 @@ pub(crate) mod own_address;
 #[cfg(not(feature = "simulation"))]
 mod transport;
 
-use std::{collections::BTreeMap, net::SocketAddr};
+use std::{collections::BTreeMap, net::SocketAddr, sync::Arc};
 
 use outpost_proto::id::{Epoch, ModuleName, NodeId, RaftId, Timestamp};
 use serde::{Deserialize, Serialize};
@@ -28,11 +28,12 @@ pub(crate) use discovery::kubernetes::connect as kubernetes_client;
 pub(crate) use gossip::{Membership, Options};
 pub(crate) use identity::Identity;
 
-/// The members as one node sees them: the newest process of each name.
-pub(crate) type Members = BTreeMap<NodeId, Member>;
+/// The members as one node sees them: the newest process of each name. A new view shares the members that have not
+/// changed.
+pub(crate) type Members = BTreeMap<NodeId, Arc<Member>>;
 
 /// A node, as it describes itself.
-#[derive(Debug, Clone, PartialEq)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Member {
     pub(crate) generation: u64,
     /// The address at which other nodes reach the node, by TCP and UDP.
@@ -57,7 +58,7 @@ pub(crate) struct Member {
     pub(crate) cluster: String,
     pub(crate) labels: BTreeMap<String, String>,
     /// The modules that the node hosts, each with the state of its instance. A shard is listed only if it has an error, or
-    /// if its move takes long: the log knows the others.
+    /// if its move takes long. Only a few exclusive modules that serve are listed. The log knows the others.
     pub(crate) hosting: BTreeMap<ModuleName, Hosted>,
     pub(crate) troubles: BTreeMap<ModuleName, Trouble>,
     /// Whether the node's version enforces the budgets of a placement.

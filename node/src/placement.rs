@@ -30,6 +30,7 @@ pub(crate) use scheduler::{Explanation, Facts, Limits, Observed, Plan, ShardLoad
 pub(crate) use shards::{KeyField, Keys, Sharding};
 pub(crate) use spec::{Count, Kind, KindName, Pin, Spec, StateClass};
 pub(crate) use state::{
-    Asked, Command, CommandRejected, Declared, Event, Node, Notice, Outcome, Proposal, SpecVersion, Split, State,
+    Asked, Command, CommandRejected, Declared, Event, Node, Notice, Outcome, Packed, Proposal, SpecVersion, Split,
+    State,
 };
 pub(crate) use versions::Versions;

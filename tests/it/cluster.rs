@@ -259,6 +259,29 @@ async fn take_over_skips_node_whose_factory_fails_and_says_why() {
     assert!(explained.events.iter().any(|event| event.text.contains(&why)), "{why}: {:#?}", explained.events);
 }
 
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
+async fn hundreds_of_modules_on_one_node_overflow_neither_gossip_nor_the_log() {
+    let program = || {
+        let filler =
+            |number| Module::new(&format!("m{number:060}"), async || Ok::<_, BoxError>(outpost::testing::Nothing));
+        (0..400).map(filler).fold(app(Obedient::default()), App::with)
+    };
+    // The fillers declare no state, so they stay on the first node.
+    let cluster = nodes(2).voters(1).start(program).await;
+    // Only gossip says that a replica serves.
+    cluster.apply("module.relay.replicas = 2").await;
+    cluster.hosts_of("relay", 2).await;
+    let lists_all = |view: &admin::Cluster| {
+        let listed = view.nodes[0].modules.iter().filter(|module| module.starts_with("m0")).count();
+        (listed == 400).then_some(()).ok_or(format!("{listed} modules"))
+    };
+    cluster.wait_until_at("n2", "n2 to list all modules of n1", lists_all).await;
+    // Each module needs two entries. Proposals that flood the log time out, and come again.
+    let index = cluster.view_at("n1").await.index;
+    assert!(index < 900, "{index} entries");
+}
+
 /// Tells whether a request of HTTP has brought the call.
 struct Teller;
 

@@ -6,7 +6,7 @@ use std::{
     time::Duration,
 };
 
-use futures_util::future::join_all;
+use futures_util::{StreamExt as _, stream};
 use outpost_proto::id::{Incarnation, ModuleName, NodeId};
 use tokio::{
     sync::watch,
@@ -32,6 +32,9 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// The time that the first placement waits for the nodes that a cluster begins with, since a module with state stays where
 /// it is put.
 const GATHER: Duration = Duration::from_secs(10);
+
+/// The most proposals of the leader that wait for the log. Leases would wait behind a long queue.
+const IN_FLIGHT: usize = 8;
 
 /// The planner of the placement. It runs at every node, and works at the one that leads.
 #[derive(Debug)]
@@ -205,7 +208,7 @@ impl Leader {
             by_silent.entry(silent(state, members, &command)).or_default().push(command);
         }
         let others = Command::batched(by_silent.remove(&BTreeSet::new()).unwrap_or_default());
-        join_all(others.into_iter().map(|command| self.propose_one(command, None))).await;
+        stream::iter(others).map(|command| self.propose_one(command, None)).buffer_unordered(IN_FLIGHT).count().await;
         let mut take_overs = Vec::new();
         for (silent, commands) in by_silent {
             take_overs.extend(Command::batched(commands).into_iter().map(|command| (command, silent.clone())));
@@ -230,13 +233,14 @@ impl Leader {
                 "nodes do not respond, and their leases have expired: moving their modules to other nodes"
             );
         }
-        let proposed = join_all(commands.into_iter().map(async |(command, silent)| {
+        let proposed = stream::iter(commands).map(async |(command, silent): (Command, BTreeSet<Incarnation>)| {
             // All nodes are held in the term in which this node leads. In another term, the entry would change nothing.
             let term = silent.first().and_then(|node| held.get(node)).copied();
             (self.propose_one(command, term).await, silent)
-        }));
+        });
+        let proposed: Vec<_> = proposed.buffer_unordered(IN_FLIGHT).collect().await;
         // With a lease, these nodes would serve until they hear of an entry that may still come.
-        let unknown = proposed.await.into_iter().filter(|(decided, _)| *decided == Decided::Unknown);
+        let unknown = proposed.into_iter().filter(|(decided, _)| *decided == Decided::Unknown);
         let unknown: BTreeSet<Incarnation> = unknown.flat_map(|(_, silent)| silent).collect();
         for node in held.keys().filter(|node| !unknown.contains(*node)) {
             self.log.leases().release(node);

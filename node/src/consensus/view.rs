@@ -61,9 +61,9 @@ pub(crate) fn facts<'a>(
     limits: Limits,
 ) -> Facts<'a> {
     let mut observed: BTreeMap<NodeId, Observed> = BTreeMap::new();
-    for (node, record) in &state.nodes {
+    for (node, record) in &*state.nodes {
         let incarnation = Incarnation { node: node.clone(), generation: record.generation };
-        let member = members.get(node).filter(|member| member.generation == record.generation);
+        let member = members.get(node).map(AsRef::as_ref).filter(|it: &&Member| it.generation == record.generation);
         let (standing, ends) = (standing(&incarnation, member, heard), member.is_some_and(|member| member.ends));
         let hosts = |stage: Instance| {
             let hosting = member.into_iter().flat_map(|member| &member.hosting);

@@ -6,18 +6,24 @@ use std::{
     cmp::Reverse,
     collections::{BTreeMap, btree_map::Entry},
     net::SocketAddr,
+    sync::Arc,
 };
 
-use outpost_proto::{id::NodeId, keys::gossip as keys};
+use outpost_proto::{
+    id::{ModuleName, NodeId},
+    keys::gossip as keys,
+};
 use serde::{Serialize, de::DeserializeOwned};
 
-use super::{Hosted, Lifecycle, Load, Member, Members, Trouble};
+use super::{Hosted, Instance, Lifecycle, Load, Member, Members, Trouble};
 
 /// The most bytes of one value. chitchat sends values in their order, so a value that does not fit into a datagram would
 /// hold up all later ones for ever.
 pub(crate) const VALUE_MAX: usize = 4 << 10;
 /// The most bytes of all keys and values of a node: half a datagram.
 pub(crate) const TOTAL_MAX: usize = 32 << 10;
+/// The most bytes of the list of a node's instances.
+const HOSTING_MAX: usize = 24 << 10;
 /// The bytes that are kept free for lifecycle and load. So neither is ever refused because of other values.
 const RESERVED: usize = 256;
 /// The most bytes of an instance's error that other nodes see. The node's own log has the rest.
@@ -33,6 +39,11 @@ pub(crate) enum TooLarge {
          shorten it"
     )]
     Total { what: String, bytes: usize },
+    #[error(
+        "the list of this node's instances has more than {HOSTING_MAX} bytes, so other nodes do not hear of {omitted} of \
+         them; replicate fewer modules on this node"
+    )]
+    Hosting { omitted: usize },
 }
 
 /// A value from another node that makes no sense.
@@ -69,10 +80,7 @@ pub(crate) fn encode(member: &Member) -> Result<Words, TooLarge> {
     ]
     .map(|(key, value)| (key.to_owned(), value))
     .into();
-    let hosting = member.hosting.iter().map(|(module, hosted)| {
-        let error = hosted.error.as_deref().map(|error| cut(error, ERROR_MAX).to_owned());
-        (module, Hosted { error, ..hosted.clone() })
-    });
+    let hosting = member.hosting.iter().map(|(module, hosted)| (module, shortened(hosted)));
     words.push((keys::TRUST.to_owned(), json(&member.trust)));
     words.extend(object(keys::LABELS, member.labels.iter())?);
     words.extend(object(keys::HOSTING, hosting)?);
@@ -99,6 +107,29 @@ pub(crate) fn encode(member: &Member) -> Result<Words, TooLarge> {
     words.push((keys::LOAD.to_owned(), json(&member.load)));
     words.push((keys::LIFECYCLE.to_owned(), lifecycle(member.lifecycle).to_owned()));
     Ok(words)
+}
+
+fn shortened(hosted: &Hosted) -> Hosted {
+    Hosted { error: hosted.error.as_deref().map(|error| cut(error, ERROR_MAX).to_owned()), ..hosted.clone() }
+}
+
+/// Keeps as many instances as gossip can carry. Failures come first, since the leader must hear of them.
+///
+/// # Errors
+/// [`TooLarge::Hosting`] if an instance that has failed or serves was left out. All other states pass.
+pub(crate) fn fit(hosting: &mut BTreeMap<ModuleName, Hosted>) -> Result<(), TooLarge> {
+    let mut all: Vec<_> = std::mem::take(hosting).into_iter().collect();
+    all.sort_by_key(|(_, hosted)| (hosted.error.is_none(), hosted.state != Instance::Serving));
+    let (mut bytes, mut omitted) = (0, 0);
+    for (module, hosted) in all {
+        bytes += json(&(&module, shortened(&hosted))).len();
+        if bytes <= HOSTING_MAX {
+            hosting.insert(module, hosted);
+        } else {
+            omitted += usize::from(hosted.error.is_some() || hosted.state == Instance::Serving);
+        }
+    }
+    if omitted == 0 { Ok(()) } else { Err(TooLarge::Hosting { omitted }) }
 }
 
 /// Encodes as much of a member's troubles as fits into `room` bytes. Troubles never keep other values from being sent.
@@ -257,7 +288,10 @@ fn cut(text: &str, max: usize) -> &str {
 
 /// Separates the members of a cluster from nodes of other clusters that take part in its gossip: an address may have
 /// changed hands. Before a node knows its cluster, every node counts as a member.
-pub(crate) fn members(all: impl Iterator<Item = (NodeId, Member)>, cluster: &str) -> (Members, Vec<(NodeId, Member)>) {
+pub(crate) fn members(
+    all: impl Iterator<Item = (NodeId, Arc<Member>)>,
+    cluster: &str,
+) -> (Members, Vec<(NodeId, Arc<Member>)>) {
     let of_another = |member: &Member| !cluster.is_empty() && !member.cluster.is_empty() && member.cluster != cluster;
     let (strangers, all): (Vec<_>, Vec<_>) = all.partition(|(_, member)| of_another(member));
     // A node that has yet to join may belong to another cluster, so it must not hide a live member of the same name.
@@ -272,7 +306,7 @@ pub(crate) fn members(all: impl Iterator<Item = (NodeId, Member)>, cluster: &str
 
 /// Returns one member for each name: the newest generation, alive or not. An old process must not come back into view
 /// because the new one is gone. If two processes have one generation, all nodes must choose the same one.
-fn newest(all: impl Iterator<Item = (NodeId, Member)>) -> Members {
+fn newest(all: impl Iterator<Item = (NodeId, Arc<Member>)>) -> Members {
     let mut members = Members::new();
     for (node, member) in all {
         match members.entry(node) {
@@ -298,7 +332,7 @@ pub(crate) fn supersedes(one: (u64, SocketAddr), other: (u64, SocketAddr)) -> bo
 pub(crate) fn same_but_for_load(one: &Members, other: &Members) -> bool {
     one.len() == other.len()
         && one.iter().zip(other).all(|((one_node, one), (other_node, other))| {
-            one_node == other_node && (one == other || Member { load: other.load, ..one.clone() } == *other)
+            one_node == other_node && (one == other || Member { load: other.load, ..Member::clone(one) } == **other)
         })
 }
 
@@ -307,9 +341,8 @@ mod tests {
     use proptest::{collection::btree_map, prelude::*};
 
     use super::*;
-    use crate::membership::Instance;
     use crate::security::Shown;
-    use outpost_proto::id::{Epoch, ModuleName, Timestamp};
+    use outpost_proto::id::{Epoch, Timestamp};
 
     fn address() -> SocketAddr {
         "127.0.0.1:7002".parse().unwrap()
@@ -447,11 +480,26 @@ mod tests {
     }
 
     #[test]
+    fn failure_is_gossiped_among_more_instances_than_fit() {
+        for (state, is_reported) in [(Instance::Starting, false), (Instance::Serving, true)] {
+            let hosted = Hosted { epoch: Epoch(1), state, error: None, bytes: 0, inside: None };
+            let failed = Hosted { state: Instance::Failed, error: Some("no database".to_owned()), ..hosted.clone() };
+            let name = |number| ModuleName::parse(&format!("m{number:04}")).unwrap();
+            let mut hosting: BTreeMap<_, _> = (0..2000).map(|number| (name(number), hosted.clone())).collect();
+            hosting.insert(name(2000), failed.clone());
+            assert_eq!(fit(&mut hosting).is_err(), is_reported, "{state:?}");
+            let heard = decoded(&encode(&Member { hosting, ..full() }).unwrap()).unwrap().unwrap().hosting;
+            assert_eq!(heard[&name(2000)], failed);
+            assert!(heard.len() > 500, "{}", heard.len());
+        }
+    }
+
+    #[test]
     fn newest_generation_wins_even_if_it_is_dead() {
         let node = |text| NodeId::parse(text).unwrap();
         let member = |generation, port, alive| {
             let address = SocketAddr::new(address().ip(), port);
-            Member { alive, ..Member::new(generation, address) }
+            Arc::new(Member { alive, ..Member::new(generation, address) })
         };
         let all = [
             (node("a"), member(2, 1, false)),
@@ -470,7 +518,7 @@ mod tests {
     fn load_change_alone_counts_as_no_change() {
         let members = |load, alive| {
             let member = Member { load: Load { calls_in_flight: load, connections: 0 }, alive, ..full() };
-            Members::from([(NodeId::parse("a").unwrap(), member)])
+            Members::from([(NodeId::parse("a").unwrap(), Arc::new(member))])
         };
         assert!(same_but_for_load(&members(1, true), &members(2, true)));
         assert!(!same_but_for_load(&members(1, true), &members(1, false)));

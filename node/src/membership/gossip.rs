@@ -356,9 +356,10 @@ impl Membership {
     /// Reports the modules that this node hosts. Errors of instances are shortened.
     ///
     /// # Errors
-    /// [`TooLarge`]. Other nodes keep the old value then.
-    pub(crate) fn set_hosting(&self, hosting: BTreeMap<ModuleName, Hosted>) -> Result<(), TooLarge> {
-        self.change(|own| own.hosting = hosting)
+    /// [`TooLarge`]. Other nodes hear of as many modules as fit then.
+    pub(crate) fn set_hosting(&self, mut hosting: BTreeMap<ModuleName, Hosted>) -> Result<(), TooLarge> {
+        let fitted = core::fit(&mut hosting);
+        self.change(|own| own.hosting = hosting).and(fitted)
     }
 
     fn change(&self, change: impl FnOnce(&mut Member)) -> Result<(), TooLarge> {
@@ -533,7 +534,7 @@ struct Known {
     /// The version, which changes with each value.
     version: (u64, u64),
     /// The decoded member; `None` while values are missing or make no sense.
-    member: Option<(NodeId, Member)>,
+    member: Option<(NodeId, Arc<Member>)>,
 }
 
 /// The task that passes this node's values to chitchat, and chitchat's members to this node.
@@ -644,11 +645,16 @@ impl Run {
             .await;
         let cluster = self.own.borrow().cluster.clone();
         self.judge_rivals(now, &own, &alive, &cluster);
+        for (id, known) in &mut self.known {
+            let is_alive = alive.contains(id);
+            if let Some((_, member)) = known.member.as_mut().filter(|(_, it)| it.alive != is_alive) {
+                Arc::make_mut(member).alive = is_alive;
+            }
+        }
         let all = self.known.iter().filter_map(|(id, known)| {
             // A copy must not hide the original from itself.
             let is_copy = id.node_id == own.node_id && *id != own && self.has_own_directory(known);
-            let (node, member) = known.member.as_ref().filter(|_| !is_copy)?;
-            Some((node.clone(), Member { alive: alive.contains(id), ..member.clone() }))
+            known.member.clone().filter(|_| !is_copy)
         });
         let (members, strangers) = core::members(all, &cluster);
         for (node, member) in strangers {
@@ -749,7 +755,7 @@ fn refresh(
         }
         let parsed = core::name(&id.node_id, id.gossip_advertise_addr).and_then(|node| {
             let member = core::decode(id.generation_id, id.gossip_advertise_addr, state.key_values())?;
-            Ok(member.map(|member| (node, member)))
+            Ok(member.map(|member| (node, Arc::new(member))))
         });
         let member = parsed.unwrap_or_else(|problem| {
             complain(id, problem);

@@ -75,6 +75,8 @@ pub(crate) struct Core {
     next: InstanceId,
     /// The index of the last state in which the core has looked at all modules.
     looked: u64,
+    /// The modules that have a task for this node in that state.
+    wanted: Vec<ModuleName>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -226,14 +228,15 @@ impl Core {
             failures: BTreeMap::new(),
             next: 0,
             looked: 0,
+            wanted: Vec::new(),
         }
     }
 
     /// Handles an event, and returns what to do now, by the state of the log.
     pub(crate) fn on_event(&mut self, now: Tick, event: Event, state: &State) -> Vec<Command> {
         let mut commands = Vec::new();
-        // Hundreds of shards have events at once, and none concerns another.
-        let only = event.module().filter(|module| module.is_shard() && self.looked == state.index).cloned();
+        // Hundreds of modules have events at once, and none concerns another.
+        let only = event.module().filter(|_| self.looked == state.index).cloned();
         match event {
             Event::Divided { module, id, move_id, shards } => {
                 if let Some(instance) = self.instance(&module, id).filter(|instance| !instance.keeps(move_id)) {
@@ -319,13 +322,11 @@ impl Core {
             }
             Event::Look => {}
         }
-        self.looked = state.index;
-        // A parent sorts before its shards.
-        let modules: BTreeSet<ModuleName> = match only {
-            Some(shard) => BTreeSet::from([shard]),
-            None => state.assignments.keys().chain(self.instances.keys()).cloned().collect(),
-        };
-        for module in modules {
+        if std::mem::replace(&mut self.looked, state.index) != state.index {
+            let wanted = state.assignments.iter().filter(|(_, assignment)| self.want(assignment) != Want::Nothing);
+            self.wanted = wanted.map(|(module, _)| module.clone()).collect();
+        }
+        for module in only.map_or_else(|| self.concerned(), |module| BTreeSet::from([module])) {
             self.look_at(now, &module, state, &mut commands);
         }
         for command in &commands {
@@ -337,6 +338,12 @@ impl Core {
             }
         }
         commands
+    }
+
+    /// Returns the modules that this node has, or is asked to have. A parent sorts before its shards.
+    fn concerned(&self) -> BTreeSet<ModuleName> {
+        let heirs = self.instances.values().flat_map(|instance| &instance.heirs).flat_map(|(_, heirs)| heirs);
+        self.wanted.iter().chain(heirs.map(|(shard, _)| shard)).chain(self.instances.keys()).cloned().collect()
     }
 
     fn instance(&mut self, module: &ModuleName, id: InstanceId) -> Option<&mut Instance> {

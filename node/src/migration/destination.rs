@@ -1,10 +1,12 @@
 //! Decides where the calls of a module go, from the placement and from what nodes say of themselves. Pure.
 
+use std::collections::BTreeSet;
+
 use outpost_proto::id::{Epoch, Incarnation, ModuleName, NodeId};
 
 use crate::{
     membership::{Instance, Lifecycle, Member, Members},
-    placement::{Assignment, Hosting},
+    placement::{Assignment, Hosting, State},
 };
 
 /// The place that calls go to.
@@ -124,7 +126,7 @@ pub(crate) fn destination(
             }
             let others = |good: &dyn Fn(&Member) -> bool| -> Vec<NodeId> {
                 let others = hosts.iter().filter(|host| **host != me.node);
-                others.filter(|host| members.get(*host).is_some_and(good)).cloned().collect()
+                others.filter(|host| members.get(*host).is_some_and(|member| good(member))).cloned().collect()
             };
             let serves = |member: &Member| {
                 is_there(member) && member.hosting.get(module).is_some_and(|hosted| hosted.state == Instance::Serving)
@@ -161,6 +163,35 @@ pub(crate) fn destination(
     }
 }
 
+/// Returns the modules whose [`destination`] may have changed with the state or the members. A node that has neither an
+/// instance nor a hint need not look at any other module.
+pub(crate) fn affected<'a>(
+    (old_state, old_members): (&State, &Members),
+    (state, members): (&'a State, &Members),
+) -> Vec<&'a ModuleName> {
+    let has_other_members = !std::ptr::eq(old_members, members);
+    if !has_other_members && old_state.index == state.index {
+        return Vec::new();
+    }
+    let process = |members: &Members, node| members.get(node).map(|member| (member.generation, member.address));
+    let nodes = has_other_members.then(|| old_members.keys().chain(members.keys())).into_iter().flatten();
+    let replaced: BTreeSet<_> = nodes.filter(|node| process(old_members, *node) != process(members, *node)).collect();
+    // Both maps are sorted, so one pass finds each pair.
+    let mut old = old_state.assignments.iter().peekable();
+    let affected = state.assignments.iter().filter(|(module, assignment)| {
+        while old.next_if(|(other, _)| other != module && other < module).is_some() {}
+        let version = old.next_if(|(other, _)| other == module).map(|(_, assignment)| assignment.version);
+        version != Some(assignment.version)
+            || match &assignment.hosting {
+                Hosting::Replicated { .. } => has_other_members,
+                Hosting::Exclusive { owner, from, .. } => {
+                    replaced.contains(&owner.node) || from.as_ref().is_some_and(|it| replaced.contains(&it.who.node))
+                }
+            }
+    });
+    affected.map(|(module, _)| module).collect()
+}
+
 fn on_one(epoch: Epoch, host: NodeId) -> Destination {
     Destination::Elsewhere { epoch, replicated: false, hosts: vec![host], near: 1, and_here: false }
 }
@@ -171,10 +202,13 @@ fn is_there(member: &Member) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use std::collections::BTreeSet;
+    use std::sync::Arc;
 
     use super::*;
-    use crate::membership::Hosted;
+    use crate::{
+        membership::Hosted,
+        placement::{AssignmentChange, scheduler::world::World},
+    };
 
     fn node(name: &str) -> NodeId {
         NodeId::parse(name).unwrap()
@@ -194,7 +228,7 @@ mod tests {
             let hosting = instance.iter().map(|state| hosted(*state)).collect();
             let address = "127.0.0.1:1".parse().unwrap();
             let member = Member { alive: *alive, lifecycle: Lifecycle::Ready, hosting, ..Member::new(1, address) };
-            (node(name), member)
+            (node(name), member.into())
         };
         others.iter().map(member).collect()
     }
@@ -262,13 +296,13 @@ mod tests {
         };
         assert_eq!(hosts(&seen), (["b", "c", "d"].map(node).to_vec(), 3), "nobody says where it is");
         let mut put = |name: &str, zone: &str| {
-            let member = seen.get_mut(&node(name)).unwrap();
+            let member = Arc::make_mut(seen.get_mut(&node(name)).unwrap());
             member.labels = [("zone".to_owned(), zone.to_owned())].into();
         };
         put("c", "x");
         put("d", "y");
         assert_eq!(hosts(&seen), (["c", "b", "d"].map(node).to_vec(), 1));
-        seen.get_mut(&node("c")).unwrap().hosting.clear();
+        Arc::make_mut(seen.get_mut(&node("c")).unwrap()).hosting.clear();
         assert_eq!(hosts(&seen), (["b", "d"].map(node).to_vec(), 2), "what is near does not serve");
         // The instance here is near, and takes its share.
         let assignment = replicated(&["a", "b", "d"]);
@@ -287,5 +321,36 @@ mod tests {
         assert_eq!(go(&assignment, Own::Failed, &seen, None), to(3, true, &["b"]));
         assert!(matches!(go(&owned_by("a"), Own::Failed, &seen, None), Destination::Nowhere(_)));
         assert!(matches!(go(&owned_by("a"), Own::Held, &seen, None), Destination::Nowhere(_)));
+    }
+
+    #[test]
+    fn change_affects_only_the_modules_that_depend_on_it() {
+        let mut world = World::new(&["a", "b", "c"], &["cart", "mail", "stock"]);
+        for (module, owner) in [("cart", "b"), ("stock", "c")] {
+            world.assignment(module, AssignmentChange::Assign(world.incarnation(owner)));
+            world.assignment(module, AssignmentChange::Activated);
+        }
+        let (state, known) = (world.state.clone(), members(&[("b", true, None), ("c", true, None)]));
+        let since = |old: &State, state: &State, members: &Members| {
+            affected((old, &known), (state, members)).into_iter().map(ToString::to_string).collect::<Vec<_>>().join(" ")
+        };
+        assert_eq!(since(&state, &state, &known), "");
+        assert_eq!(since(&state, &state, &members(&[("b", false, None), ("c", true, None)])), "");
+        assert_eq!(since(&state, &state, &members(&[("b", true, None)])), "stock");
+        let mut restarted = known.clone();
+        Arc::make_mut(restarted.get_mut(&node("b")).unwrap()).generation += 1;
+        assert_eq!(since(&state, &state, &restarted), "cart");
+
+        world.assignment("mail", AssignmentChange::Replicate([node("b")].into()));
+        assert_eq!(since(&state, &world.state, &known), "mail");
+        world.assignment("cart", AssignmentChange::BeginMove { to: world.incarnation("c"), chosen: true });
+        world.assignment("cart", AssignmentChange::Handover);
+        assert_eq!(since(&state, &world.state, &known), "cart mail");
+        assert_eq!(
+            since(&world.state, &world.state, &known.clone()),
+            "mail",
+            "replicas depend on all that gossip says"
+        );
+        assert_eq!(since(&world.state, &world.state, &restarted), "cart mail", "the source still serves");
     }
 }

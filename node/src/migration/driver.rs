@@ -9,7 +9,7 @@ mod split;
 
 use std::{
     any::Any,
-    collections::{BTreeMap, HashMap},
+    collections::{BTreeMap, BTreeSet, HashMap},
     panic::{self, AssertUnwindSafe},
     sync::{
         Arc, Mutex, OnceLock,
@@ -50,7 +50,7 @@ pub(crate) use crate::{
     supervision::Supervisor,
 };
 use instance::{Instance, Opened, Running, finish_calls};
-use routes::Route;
+use routes::{Route, Routed};
 
 /// The interval at which the core looks at the time.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
@@ -61,8 +61,8 @@ const CUT_OFF: Duration = Duration::from_millis(100);
 
 /// The most shards that arrive at once. Each has a connection of its own.
 const TRANSFERS: usize = 64;
-/// The most shards whose instances other nodes hear of at a time.
-const GOSSIPED_SHARDS: usize = 32;
+/// The most shards, and the most owners that serve, whose instances other nodes hear of at a time.
+const GOSSIPED: usize = 32;
 
 /// The index of a module in the program, its factory, the factory's parameters, and what the driver keeps of them.
 type Prepared = Result<(usize, Arc<dyn ErasedFactory>, Supply, Running), StartError>;
@@ -134,12 +134,18 @@ pub(crate) struct Driver {
     state: watch::Receiver<Arc<State>>,
     members: watch::Receiver<Arc<Members>>,
     links: Arc<Links>,
+    /// The modules that move, on any node, and the index of the state that says so.
+    moving: (u64, Vec<ModuleName>),
     /// The closed gates of modules that move away.
     closed: BTreeMap<ModuleName, Closed>,
     /// The times for which gates were closed until the release.
     pauses: Arc<Durations>,
     /// The route that each module's slots were last set to.
     routes: BTreeMap<ModuleName, Route>,
+    /// `None` if any route may be out of date.
+    routed: Option<Routed>,
+    /// The modules whose route depends on an instance or a hint. These end without a change of the log.
+    volatile: BTreeSet<ModuleName>,
     /// The external addresses that this node reports on.
     upstreams: BTreeMap<ModuleName, Arc<Upstream>>,
     jobs: JoinSet<Done>,
@@ -147,6 +153,7 @@ pub(crate) struct Driver {
     batch: Vec<LogCommand>,
     /// The batches without an answer.
     batches: TaskTracker,
+    proposing: Arc<Semaphore>,
     transfers: Arc<Semaphore>,
     /// The version of the spec whose budgets are in force.
     spec: Option<u64>,
@@ -217,13 +224,17 @@ impl Driver {
             modules,
             instances: HashMap::new(),
             links,
+            moving: (0, Vec::new()),
             closed: BTreeMap::new(),
             pauses: Arc::default(),
             routes: BTreeMap::new(),
+            routed: None,
+            volatile: BTreeSet::new(),
             upstreams: BTreeMap::new(),
             jobs: JoinSet::new(),
             batch: Vec::new(),
             batches: TaskTracker::new(),
+            proposing: Arc::new(Semaphore::new(proposals::IN_FLIGHT)),
             transfers: Arc::new(Semaphore::new(TRANSFERS)),
             spec: None,
             doing: HashMap::new(),
@@ -326,7 +337,11 @@ impl Driver {
                     Event::Lease { term: *self.deps.lease.borrow_and_update() }
                 }
                 Ok(()) = self.members.changed() => Event::Look,
-                () = self.deps.wake.notified() => Event::Look,
+                () = self.deps.wake.notified() => {
+                    // Any module may have a new hint.
+                    self.routed = None;
+                    Event::Look
+                }
                 _ = looks.tick() => {
                     self.measure();
                     self.count_panics();
@@ -341,6 +356,10 @@ impl Driver {
                     Some(event) => self.handle(event),
                     None => break,
                 }
+            }
+            // Other events may be ready all the time, and a hint must not wait for them.
+            if self.deps.wake.notified().now_or_never().is_some() {
+                self.routed = None;
             }
             self.restart_failed();
             self.send_batch();
@@ -564,13 +583,15 @@ impl Driver {
         let state = Arc::clone(&self.state.borrow());
         let members = Arc::clone(&self.members.borrow_and_update());
         let instances = self.core.instances();
-        self.offer(&state, &instances);
-        for module in self.modules.keys().cloned().collect::<Vec<_>>() {
-            self.route(&module, &state, &members);
+        if state.index != self.moving.0 {
+            let moving = state.assignments.iter().filter(|(_, assignment)| assignment.movement().is_some());
+            self.moving = (state.index, moving.map(|(module, _)| module.clone()).collect());
         }
+        self.offer(&state, &instances);
+        self.route_changed(&state, &members);
         self.watch_externals(&state);
         // Gossip remembers nodes that have left.
-        let there = |member: &Member| member.alive || member.lifecycle != Lifecycle::Leaving;
+        let there = |member: &Arc<Member>| member.alive || member.lifecycle != Lifecycle::Leaving;
         self.links.keep(|node| members.get(node).is_some_and(there));
         let mut hosting = self.core.hosting();
         for (module, hosted) in &mut hosting {
@@ -587,16 +608,28 @@ impl Driver {
             known.clone_from(&hosting);
             changed
         });
-        let mut listed = 0;
+        if changed && let Err(error) = self.deps.membership.set_hosting(self.gossiped(hosting)) {
+            tracing::warn!(%error, "can't publish by gossip which modules this node hosts");
+        }
+    }
+
+    /// Leaves out most instances that the log describes well enough: shards, and the owners that serve.
+    fn gossiped(&self, mut hosting: BTreeMap<ModuleName, Hosted>) -> BTreeMap<ModuleName, Hosted> {
+        let (mut shards, mut owners) = (0..GOSSIPED, 0..GOSSIPED);
+        let is_owner = |module: &ModuleName| {
+            let opened = self.core.instance_of(module).and_then(|(id, _)| self.instances.get(&id)?.opened);
+            opened.is_some_and(|opened| opened.term.is_some())
+        };
         hosting.retain(|module, hosted| {
             let is_news =
                 hosted.error.is_some() || hosted.inside.is_some() || (hosted.state == Stage::Ready && hosted.bytes > 0);
-            listed += usize::from(module.is_shard() && is_news);
-            !module.is_shard() || (is_news && listed <= GOSSIPED_SHARDS)
+            match hosted.state {
+                _ if module.is_shard() => is_news && shards.next().is_some(),
+                Stage::Serving if is_owner(module) => owners.next().is_some(),
+                _ => true,
+            }
         });
-        if changed && let Err(error) = self.deps.membership.set_hosting(hosting) {
-            tracing::warn!(%error, "can't publish by gossip which modules this node hosts");
-        }
+        hosting
     }
 
     /// Ends every instance. Returns how many tasks had to be dropped.

@@ -619,7 +619,7 @@ impl Cluster {
             let (state_now, there) = (Arc::clone(&state.borrow_and_update()), Arc::clone(&members.borrow_and_update()));
             let others = || state_now.nodes.iter().filter(|(node, record)| **node != self.me.node && !record.left);
             let member = |node: &NodeId| there.get(node);
-            let takes = |member: &Member| {
+            let takes = |member: &Arc<Member>| {
                 member.alive && !member.ends && matches!(member.lifecycle, Lifecycle::Joining | Lifecycle::Ready)
             };
             let may_go = self.may_go(&there, &leadership.borrow_and_update());
@@ -646,7 +646,7 @@ impl Cluster {
     /// Whether the remaining nodes can decide without this node. It votes again when it is back.
     fn may_go(&self, members: &Members, leadership: &Leadership) -> bool {
         let node = &self.me.node;
-        let could = |member: &Member| member.alive && member.persistent && member.lifecycle == Lifecycle::Ready;
+        let could = |member: &Arc<Member>| member.alive && member.persistent && member.lifecycle == Lifecycle::Ready;
         let stays = |other: &NodeId| other != node && members.get(other).is_some_and(could);
         let leads = leadership.leader.as_ref().is_some_and(|(_, leader)| leader == node);
         let voters: Vec<&NodeId> = leadership.voters.values().collect();

@@ -49,7 +49,7 @@ impl Monitor {
         let mut ticks = interval(SAMPLE_INTERVAL);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let stuck_after = self.settings.stuck.get();
-        let mut reported = false;
+        let (mut reported, mut have_run) = (false, BTreeMap::new());
         for sample in 0.. {
             ticks.tick().await;
             while jobs.try_join_next().is_some() {}
@@ -78,7 +78,7 @@ impl Monitor {
             }
             reported = stands;
             if sample % PUBLISH_EVERY == 0 {
-                self.publish();
+                self.publish(&mut have_run);
             }
         }
     }
@@ -122,13 +122,19 @@ impl Monitor {
         if names.is_empty() { "a call".to_owned() } else { names.join(" or ") }
     }
 
-    /// Tells other nodes the troubles of the modules here, and sets whether this node is ready.
-    fn publish(&self) {
+    /// Tells other nodes the troubles of the modules here, and sets whether this node is ready. Only modules that
+    /// `have_run` here can have troubles.
+    fn publish<'a>(&'a self, have_run: &mut BTreeMap<&'a str, &'a Supervisor>) {
         let hosting = self.facts.hosting();
-        let of = |it: &Arc<Supervisor>| {
-            it.troubles(&hosting.keys().filter(|name| name.module() == it.module().as_str()).collect::<Vec<_>>())
-        };
-        let troubles: BTreeMap<ModuleName, Trouble> = self.facts.supervisors().flat_map(of).collect();
+        let mut hosted: BTreeMap<&str, Vec<&ModuleName>> = BTreeMap::new();
+        hosting.keys().for_each(|name| hosted.entry(name.module()).or_default().push(name));
+        if !hosted.keys().all(|module| have_run.contains_key(module)) {
+            let all = self.facts.supervisors().map(|it| (it.module().as_str(), &**it));
+            have_run.extend(all.filter(|(module, _)| hosted.contains_key(module)));
+        }
+        let troubles =
+            have_run.iter().flat_map(|(module, it)| it.troubles(hosted.get(module).map_or(&[], Vec::as_slice)));
+        let troubles: BTreeMap<ModuleName, Trouble> = troubles.collect();
         let fails = |troubles: &BTreeMap<ModuleName, Trouble>| troubles.values().any(|trouble| trouble.exhausted);
         // If no node does better, clients still need this one for the other modules.
         let unready = fails(&troubles)

@@ -130,7 +130,7 @@ mod tests {
                 lifecycle: Lifecycle::Ready,
                 ..Member::new(1, "127.0.0.1:1".parse().unwrap())
             };
-            let members = names.iter().map(|name| (name.clone(), member(name))).collect();
+            let members = names.iter().map(|name| (name.clone(), Arc::new(member(name)))).collect();
             let voters = names.iter().filter(|name| voters.contains(&name.as_str())).cloned();
             let voters = (1..).zip(voters).collect();
             let mut leadership = Leadership::nobody();

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use super::App;
-pub use crate::machine::Switch;
 use crate::module::ServiceSet;
+pub use crate::{machine::Switch, module::factory::Nothing};
 
 /// Puts a switch between the node and the other nodes.
 pub fn set_switch(app: &mut App, switch: Arc<dyn Switch>) {

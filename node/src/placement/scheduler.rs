@@ -221,7 +221,7 @@ impl<'a> Facts<'a> {
     ) -> Self {
         let mut ended = ended;
         let mut nodes = BTreeMap::new();
-        for (node, record) in &state.nodes {
+        for (node, record) in &*state.nodes {
             let seen = observed.get(node);
             let standing = match seen {
                 _ if record.left => Standing::Left,

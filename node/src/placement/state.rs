@@ -20,6 +20,7 @@
 //! be asked, the module is taken over, as from any owner.
 
 mod batch;
+mod copy_on_write;
 mod external;
 mod programs;
 mod split;
@@ -44,6 +45,8 @@ use super::{
     shards::{Sharding, Shards},
     spec::{Kind, Spec, StateClass},
 };
+use copy_on_write::CopyOnWrite;
+pub(crate) use programs::Packed;
 pub(crate) use split::Split;
 
 /// The number of spec versions that are kept for a rollback.
@@ -62,9 +65,9 @@ pub(crate) struct State {
     pub(crate) index: u64,
     /// The cluster's identity, made up by the first entry. Empty before.
     pub(crate) cluster: String,
-    pub(crate) nodes: BTreeMap<NodeId, Node>,
+    pub(crate) nodes: CopyOnWrite<BTreeMap<NodeId, Node>>,
     /// The interfaces of the modules on nodes that have not left, by digest.
-    pub(crate) interfaces: BTreeMap<String, Known>,
+    pub(crate) interfaces: CopyOnWrite<BTreeMap<String, Known>>,
     /// The index of the entry that brought the last new interface, or the last new version of the program.
     pub(crate) interfaces_since: u64,
     /// The assignments of the modules. Earlier versions called them parts, so the log still does.
@@ -73,16 +76,16 @@ pub(crate) struct State {
     #[serde(skip_serializing_if = "Shards::is_empty")]
     pub(crate) shards: Shards,
     /// The kept versions of the spec, the newest last. Never empty once a spec was set.
-    pub(crate) specs: VecDeque<SpecVersion>,
+    pub(crate) specs: CopyOnWrite<VecDeque<SpecVersion>>,
     /// The highest epoch that an earlier cluster has used. Each new epoch is above it.
     pub(crate) epochs_above: Epoch,
     /// Members that must never come back, since a log may name them.
     pub(crate) retired: BTreeSet<RaftId>,
     /// The number of members that an operator wants to vote; 0 leaves it to the cluster.
     pub(crate) voters_set: u32,
-    pub(crate) events: VecDeque<Event>,
+    pub(crate) events: VecDeque<Arc<Event>>,
     /// The audit log of the operators' changes.
-    pub(crate) audit: Audit,
+    pub(crate) audit: CopyOnWrite<Audit>,
 }
 
 /// The modules of a program.
@@ -376,7 +379,8 @@ impl State {
             self.audit.add(AuditEntry { index, at_ms: at.0, by, from, kind, text, hash: String::new() });
         }
         for (kind, module, node, text) in events {
-            self.events.push_back(Event { index, at: *at, kind: kind.to_owned(), module, node, by: by.clone(), text });
+            let event = Event { index, at: *at, kind: kind.to_owned(), module, node, by: by.clone(), text };
+            self.events.push_back(Arc::new(event));
             if self.events.len() > EVENTS {
                 // A module that keeps failing must not push all other events out.
                 let crowded = self.events.iter().filter(|event| event.is_notice()).count() > EVENTS / 2;

@@ -406,7 +406,7 @@ impl Admin for Operators {
                 }
                 let known = Arc::clone(&state.borrow_and_update());
                 let events = known.events.iter().filter(|event| event.index > after);
-                let mut events: Vec<_> = events.map(render::event).collect();
+                let mut events: Vec<_> = events.map(|it| render::event(it)).collect();
                 let after = known.events.back().map_or(after, |last| last.index.max(after));
                 let mut now = BTreeMap::new();
                 if follow {

@@ -105,8 +105,8 @@ impl Facts {
         let hosting = self.hosted_modules();
         let describe = |supervisor: &Arc<Supervisor>| {
             let hosted = hosting.get(supervisor.module());
-            let module = supervisor.describe(hosted.map_or("elsewhere", |hosted| hosted.state.as_str()));
-            (hosted.is_some() || !module.history.is_empty() || module.refused + module.shed > 0).then_some(module)
+            let state = hosted.map_or("elsewhere", |hosted| hosted.state.as_str());
+            (hosted.is_some() || supervisor.has_history()).then(|| supervisor.describe(state))
         };
         let mut modules: Vec<_> = self.supervisors().filter_map(describe).collect();
         modules.sort_by(|a, b| a.name.cmp(&b.name));

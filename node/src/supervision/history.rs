@@ -172,6 +172,10 @@ impl History {
         Some(format!("{by} has held a shared thread {}, for up to {:.1?}", times(stalled.count), stalled.longest))
     }
 
+    pub(super) fn has_incidents(&self) -> bool {
+        !self.incidents.is_empty()
+    }
+
     pub(super) fn report(&self) -> admin::SupervisedModule {
         let tasks = self.tasks.iter().map(|(name, task)| admin::SupervisedTask {
             name: (*name).to_owned(),

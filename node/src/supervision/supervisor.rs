@@ -364,6 +364,13 @@ impl Supervisor {
         troubles
     }
 
+    /// Returns whether the module has had an incident on this node, or has turned calls away.
+    pub(crate) fn has_history(&self) -> bool {
+        let counts = &self.facts.counts;
+        counts.over_budget.load(Ordering::Relaxed) + counts.shed.load(Ordering::Relaxed) > 0
+            || self.record.lock().unwrap_or_else(PoisonError::into_inner).history.has_incidents()
+    }
+
     /// Describes the module for operators. `state` is the state of its instance, apart from supervision.
     pub(crate) fn describe(&self, state: &str) -> admin::SupervisedModule {
         let terms = self.terms.borrow().clone();

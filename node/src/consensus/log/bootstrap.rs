@@ -23,6 +23,7 @@ use outpost_proto::{
     cluster::v1::{ElectRequest, HelloRequest, HelloResponse, Voter},
     id::{NodeId, RaftId},
 };
+use rand::seq::SliceRandom as _;
 use sha2::{Digest, Sha256};
 use tokio::time::{Instant, sleep, timeout};
 use tonic::Status;
@@ -32,7 +33,12 @@ use super::{
     Shared,
     store::{Elected, Peer, StoreError, hex},
 };
-use crate::membership::Members;
+use crate::membership::{Member, Members};
+
+/// The most seeds that a node asks at once, unless it is an initial voter.
+const SEEDS: usize = 8;
+/// The most members of one cluster that such a node asks at once.
+const MEMBERS: usize = 2;
 
 /// Returns the digest that identifies a set of members.
 pub(crate) fn digest(voters: &BTreeMap<NodeId, RaftId>) -> String {
@@ -109,7 +115,7 @@ async fn attempt(shared: &Shared) -> Result<(), String> {
         return begin(shared, BTreeMap::from([(me.clone(), shared.me())]), &BTreeMap::new()).await;
     }
 
-    let answers = ask_everybody(shared).await;
+    let answers = ask_around(shared).await;
     let clusters: BTreeMap<&str, &str> = answers
         .iter()
         .filter(|(_, hello)| !hello.cluster.is_empty())
@@ -225,17 +231,39 @@ async fn join(shared: &Shared, cluster: &str, node: &str) -> Result<(), String> 
     Ok(())
 }
 
-/// Says hello to every known address.
-async fn ask_everybody(shared: &Shared) -> Vec<(SocketAddr, HelloResponse)> {
-    let members = shared.peers.members();
-    let others = members.iter().filter(|(node, _)| *node != shared.node());
-    let mut addresses: BTreeMap<SocketAddr, Option<&NodeId>> =
-        others.map(|(node, member)| (member.address, Some(node))).collect();
-    if let Some(seeds) = &shared.seeds {
-        for seed in seeds.borrow().iter() {
-            addresses.entry(*seed).or_default();
+/// Returns the addresses to say hello to, each with the node that should be there.
+///
+/// An initial voter asks everybody, since it must not begin a second cluster. Other nodes ask a few seeds, and a few members
+/// of each cluster that gossip knows. Otherwise nodes that start together would each connect to all others.
+fn addressees<'a>(
+    members: impl Iterator<Item = (&'a NodeId, &'a Arc<Member>)>,
+    seeds: &[SocketAddr],
+    is_initial_voter: bool,
+) -> BTreeMap<SocketAddr, Option<&'a NodeId>> {
+    let (most_seeds, most_members) = if is_initial_voter { (usize::MAX, usize::MAX) } else { (SEEDS, MEMBERS) };
+    let (mut members, mut seeds) = (members.collect::<Vec<_>>(), seeds.to_vec());
+    members.shuffle(&mut rand::rng());
+    members.sort_by_key(|(_, member)| !member.alive);
+    seeds.shuffle(&mut rand::rng());
+    let at = |address| members.iter().find(|(_, member)| member.address == address).map(|(node, _)| *node);
+    let mut addresses: BTreeMap<_, _> = seeds.into_iter().take(most_seeds).map(|seed| (seed, at(seed))).collect();
+    let mut asked: BTreeMap<&str, usize> = BTreeMap::new();
+    for (node, member) in &members {
+        let asked = asked.entry(&member.cluster).or_default();
+        if *asked < most_members {
+            *asked += 1;
+            addresses.entry(member.address).or_insert(Some(node));
         }
     }
+    addresses
+}
+
+/// Says hello to other nodes, and returns their answers.
+async fn ask_around(shared: &Shared) -> Vec<(SocketAddr, HelloResponse)> {
+    let (members, me) = (shared.peers.members(), shared.node());
+    let seeds = shared.seeds.as_ref().map(|seeds| seeds.borrow().clone()).unwrap_or_default();
+    let others = members.iter().filter(|(node, _)| *node != me);
+    let addresses = addressees(others, &seeds, shared.initial_voters.contains(me));
     let asked =
         addresses.into_iter().map(|(address, node)| async move { (address, hello(shared, address, node).await) });
     let mut answers = Vec::new();
@@ -262,4 +290,25 @@ pub(crate) async fn hello(
     let mut client = shared.peers.placement(address, node);
     let answer = timeout(shared.timing.ask.max(shared.timing.election_min), client.hello(request)).await;
     Ok(answer.map_err(|_| Status::deadline_exceeded("it took too long"))??.into_inner())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_an_initial_voter_asks_everybody_and_each_cluster_is_asked() {
+        let address = |number| SocketAddr::from(([127, 0, 0, 1], number));
+        let member = |number: u16| {
+            let cluster = if number == 70 { "another" } else { "ours" }.to_owned();
+            let member = Member { alive: number > 50, cluster, ..Member::new(1, address(number)) };
+            (NodeId::parse(&format!("n{number}")).unwrap(), Arc::new(member))
+        };
+        let members: Members = (1..=100).map(member).collect();
+        let seeds: Vec<_> = (91..=110).map(address).collect();
+        assert_eq!(addressees(members.iter(), &seeds, true).len(), 110);
+        let asked = addressees(members.iter(), &seeds, false);
+        assert!((SEEDS..=SEEDS + MEMBERS + 1).contains(&asked.len()), "{asked:?}");
+        assert!(asked.contains_key(&address(70)) && asked.keys().all(|it| it.port() > 50), "{asked:?}");
+    }
 }

@@ -6,6 +6,7 @@ use std::{
     time::Duration,
 };
 
+use futures_util::StreamExt as _;
 use outpost_proto::{
     cluster::v1::{WatchRequest, watch_response::Change},
     id::NodeId,
@@ -17,7 +18,13 @@ use tokio::{
 use tracing::{debug, info};
 
 use super::{Heard, Shared, store};
-use crate::placement::Proposal;
+use crate::{
+    BoxError,
+    placement::{Packed, Proposal, State},
+};
+
+/// The most changes that are applied to one copy of the state.
+const AT_ONCE: usize = 64;
 
 /// Watches another node whenever this one can't know the state by itself.
 pub(crate) async fn run(shared: Arc<Shared>) {
@@ -100,10 +107,10 @@ fn someone(shared: &Shared, behind: bool) -> Option<(Option<NodeId>, SocketAddr)
 async fn watch(shared: &Shared, node: Option<&NodeId>, address: SocketAddr) -> bool {
     let silence = shared.timing.ask * 3 + Duration::from_millis(500);
     let after = shared.states.borrow().index;
-    let request = WatchRequest { cluster: shared.cluster.borrow().clone(), after };
+    let request = WatchRequest { cluster: shared.cluster.borrow().clone(), after, reads_packed: true };
     let mut client = shared.peers.placement(address, node);
     let mut changes = match timeout(silence, client.watch(request)).await {
-        Ok(Ok(changes)) => changes.into_inner(),
+        Ok(Ok(changes)) => changes.into_inner().ready_chunks(AT_ONCE),
         Ok(Err(status)) => {
             debug!(peer_node_id = node.map(NodeId::as_str), error = status.message(), "can't watch a node");
             return false;
@@ -112,64 +119,69 @@ async fn watch(shared: &Shared, node: Option<&NodeId>, address: SocketAddr) -> b
     };
     let mut progress = false;
     loop {
-        let change = match timeout(silence, changes.message()).await {
-            Ok(Ok(Some(change))) => change.change,
-            Ok(Ok(None)) => return progress,
-            Ok(Err(status)) => {
-                debug!(peer_node_id = node.map(NodeId::as_str), error = status.message(), "lost the node watched");
-                return progress;
-            }
+        let ready = match timeout(silence, changes.next()).await {
+            Ok(Some(ready)) => ready,
+            Ok(None) => return progress,
             Err(_) => {
                 debug!(peer_node_id = node.map(NodeId::as_str), "the node watched is silent");
                 return progress;
             }
         };
-        match change {
-            Some(Change::State(state)) => match serde_json::from_slice(&state) {
-                Ok(state) => store::publish(&shared.states, &Arc::new(state)),
-                Err(error) => {
-                    debug!(%error, "can't read the state of the node watched");
-                    return progress;
-                }
-            },
-            Some(Change::Entry(entry)) => {
-                let mut state = shared.states.borrow().clone();
-                if entry.index <= state.index {
-                    continue; // known from elsewhere
-                }
-                if entry.index != state.index + 1 {
-                    return progress; // asking again gives the whole state
-                }
-                let changed = Arc::make_mut(&mut state);
-                if !entry.proposal.is_empty() {
-                    match serde_json::from_slice::<Proposal>(&entry.proposal) {
-                        Ok(proposal) => drop(changed.apply(entry.index, &proposal)),
-                        Err(error) => {
-                            debug!(%error, "can't read an entry of the node watched");
-                            return progress;
-                        }
-                    }
-                }
-                changed.index = entry.index;
-                store::publish(&shared.states, &state);
-            }
-            Some(Change::Leader(leader)) => {
-                let heard = Heard::from_wire(leader);
-                // A report of a node that lags behind does not replace a newer one. A node that knows no leader may only be
-                // cut off, and counts terms in which nobody led.
-                let known = shared.heard.borrow().as_ref().map_or(0, |known| known.term);
-                let known = known.max(shared.own_term.load(Ordering::Relaxed));
-                if heard.leader.is_some() && heard.term >= known {
-                    shared.heard.send_if_modified(|known| {
-                        let changed = known.as_ref() != Some(&heard);
-                        *known = Some(heard);
-                        changed
-                    });
-                }
-                continue;
-            }
-            None => continue, // of a later version
+        let mut state = Arc::clone(&shared.states.borrow());
+        let known = state.index;
+        let learned = ready.into_iter().try_for_each(|response| learn(shared, &mut state, response?.change));
+        progress |= state.index > known;
+        store::publish(&shared.states, &state);
+        if let Err(error) = learned {
+            debug!(peer_node_id = node.map(NodeId::as_str), %error, "lost the node watched");
+            return progress;
         }
-        progress = true;
+    }
+}
+
+/// Applies a change to a state. After an error, the node has to ask again.
+fn learn(shared: &Shared, state: &mut Arc<State>, change: Option<Change>) -> Result<(), BoxError> {
+    let whole: State = match change {
+        Some(Change::State(whole)) => serde_json::from_slice(&whole)?,
+        Some(Change::PackedState(packed)) => {
+            serde_json::from_slice::<Packed>(&packed)?.unpack().ok_or("the state refers to a node that it lacks")?
+        }
+        Some(Change::Entry(entry)) if entry.index > state.index + 1 => return Err("entries are missing".into()),
+        Some(Change::Entry(entry)) if entry.index == state.index + 1 => {
+            let state = Arc::make_mut(state);
+            if !entry.proposal.is_empty() {
+                let mut proposal: Proposal = serde_json::from_slice(&entry.proposal)?;
+                if !entry.same_program_as.is_empty() {
+                    proposal =
+                        state.complete(proposal, &entry.same_program_as).ok_or("the entry names an unknown node")?;
+                }
+                drop(state.apply(entry.index, &proposal));
+            }
+            state.index = entry.index;
+            return Ok(());
+        }
+        Some(Change::Leader(leader)) => {
+            hear(shared, Heard::from_wire(leader));
+            return Ok(());
+        }
+        // The entry is known from elsewhere, or the change is of a later version.
+        Some(Change::Entry(_)) | None => return Ok(()),
+    };
+    if whole.index > state.index {
+        *state = Arc::new(whole);
+    }
+    Ok(())
+}
+
+/// Notes who leads. A report of a node that lags behind does not replace a newer one. A node that knows no leader may only
+/// be cut off, and counts terms in which nobody led.
+fn hear(shared: &Shared, heard: Heard) {
+    let known = shared.heard.borrow().as_ref().map_or(0, |known| known.term);
+    if heard.leader.is_some() && heard.term >= known.max(shared.own_term.load(Ordering::Relaxed)) {
+        shared.heard.send_if_modified(|known| {
+            let changed = known.as_ref() != Some(&heard);
+            *known = Some(heard);
+            changed
+        });
     }
 }

@@ -364,7 +364,7 @@ mod tests {
         let member = Member { raft_id: 7, alive: true, ..Member::new(1, incoming.local_addr().unwrap()) };
         let mut server = JoinSet::new();
         server.spawn(Server::builder().serve_with_incoming(ConsensusServer::new(Slow), incoming));
-        let members = watch::channel(Arc::new([(node.clone(), member)].into())).1;
+        let members = watch::channel(Arc::new([(node.clone(), Arc::new(member))].into())).1;
         let peers = Arc::new(Peers::new(members, HEARTBEAT * 10, NodeTls::default()));
         let mut network = Network { peers, me: 1, cluster: watch::channel(String::new()).1, pause: HEARTBEAT };
         let mut line = network.new_client(7, &Peer::new(&node)).await;

@@ -58,7 +58,7 @@ impl Peers {
 
     /// Returns the node with this id; the newest if several claim it. If `called` is given, only a node of that name
     /// counts.
-    pub(crate) fn find(&self, raft_id: RaftId, called: Option<&NodeId>) -> Option<(NodeId, Member)> {
+    pub(crate) fn find(&self, raft_id: RaftId, called: Option<&NodeId>) -> Option<(NodeId, Arc<Member>)> {
         let members = self.members.borrow();
         let found = members.iter().filter(|(_, member)| member.raft_id == raft_id);
         let found = found.filter(|(node, _)| called.is_none_or(|called| called == *node));
@@ -114,7 +114,7 @@ mod tests {
         let [honest, liar] = ["a", "z"].map(|name| NodeId::parse(name).unwrap());
         let member = |generation, port| {
             let address = SocketAddr::from(([127, 0, 0, 1], port));
-            Member { raft_id: 7, alive: true, ..Member::new(generation, address) }
+            Arc::new(Member { raft_id: 7, alive: true, ..Member::new(generation, address) })
         };
         let members = Members::from([(honest.clone(), member(1, 1)), (liar.clone(), member(2, 2))]);
         let (_, members) = watch::channel(Arc::new(members));

@@ -8,7 +8,7 @@ use std::{
 use futures_util::stream;
 use outpost_proto::{
     cluster::v1::{
-        Applied, ElectRequest, ElectResponse, Entry, HelloRequest, HelloResponse, ProposeRequest, ProposeResponse,
+        Applied, ElectRequest, ElectResponse, HelloRequest, HelloResponse, ProposeRequest, ProposeResponse,
         RenewRequest, RenewResponse, WatchRequest, WatchResponse, placement_server::Placement, propose_response,
         renew_response, watch_response::Change,
     },
@@ -25,7 +25,7 @@ use super::{
     store::{self, Elected},
 };
 use crate::{
-    placement::{Command, Proposal, State},
+    placement::{Command, Packed, Proposal, State},
     security::{self, Peer},
 };
 
@@ -145,13 +145,14 @@ impl Placement for Service {
     type WatchStream = BoxStream<WatchResponse>;
 
     async fn watch(&self, request: Request<WatchRequest>) -> Result<Response<BoxStream<WatchResponse>>, Status> {
-        let WatchRequest { cluster, after } = request.into_inner();
+        let WatchRequest { cluster, after, reads_packed } = request.into_inner();
         self.of_this_cluster(&cluster)?;
         let shared = self.shared.clone();
         let mut tick = interval(shared.timing.ask);
         tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let watching = Watching {
             after,
+            reads_packed,
             queue: VecDeque::new(),
             states: shared.states.subscribe(),
             leadership: shared.leadership.subscribe(),
@@ -183,6 +184,7 @@ struct Watching {
     shared: Arc<Shared>,
     /// The index that the watcher knows once it has read the queue.
     after: u64,
+    reads_packed: bool,
     queue: VecDeque<Change>,
     states: watch::Receiver<Arc<State>>,
     leadership: watch::Receiver<Leadership>,
@@ -232,15 +234,19 @@ impl Watching {
         }
         if self.after > 0
             && let Some(entries) = self.shared.recent.after(self.after)
+            && (self.reads_packed || entries.iter().all(|entry| entry.same_program_as.is_empty()))
         {
-            for (index, proposal) in entries {
-                self.queue.push_back(Change::Entry(Entry { index, proposal: proposal.to_vec() }));
-                self.after = index;
+            for entry in entries {
+                self.after = entry.index;
+                self.queue.push_back(Change::Entry(entry));
             }
             return Ok(());
         }
-        let whole = serde_json::to_vec(&*state).map_err(|error| Status::internal(error.to_string()))?;
-        self.queue.push_back(Change::State(whole));
+        let whole = match self.reads_packed {
+            true => serde_json::to_vec(&Packed::from(State::clone(&state))).map(Change::PackedState),
+            false => serde_json::to_vec(&*state).map(Change::State),
+        };
+        self.queue.push_back(whole.map_err(|error| Status::internal(error.to_string()))?);
         self.after = state.index;
         Ok(())
     }

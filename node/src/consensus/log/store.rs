@@ -23,7 +23,6 @@ use std::{
     sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock},
 };
 
-use bytes::Bytes;
 #[cfg(not(feature = "simulation"))]
 use openraft::TokioRuntime as Runtime;
 use openraft::{
@@ -31,7 +30,10 @@ use openraft::{
     SnapshotMeta, StorageError, StorageIOError, StoredMembership, Vote,
     storage::{LogFlushed, RaftLogStorage, RaftStateMachine},
 };
-use outpost_proto::id::{NodeId, RaftId};
+use outpost_proto::{
+    cluster::v1 as wire,
+    id::{NodeId, RaftId},
+};
 use redb::{Builder, Database, DatabaseError, ReadableDatabase, ReadableTable, TableDefinition};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use sha2::{Digest, Sha256};
@@ -550,21 +552,21 @@ pub(crate) struct Recent {
 #[derive(Debug, Default)]
 struct Ring {
     /// The entries, without holes. An empty entry changed nothing.
-    entries: VecDeque<(u64, Bytes)>,
+    entries: VecDeque<wire::Entry>,
     bytes: usize,
 }
 
 impl Recent {
-    fn push(&self, index: u64, proposal: Bytes) {
+    fn push(&self, entry: wire::Entry) {
         let mut ring = self.entries.lock().unwrap_or_else(PoisonError::into_inner);
-        if ring.entries.back().is_some_and(|(last, _)| last + 1 != index) {
+        if ring.entries.back().is_some_and(|last| last.index + 1 != entry.index) {
             *ring = Ring::default();
         }
-        ring.bytes += proposal.len();
-        ring.entries.push_back((index, proposal));
+        ring.bytes += entry.proposal.len();
+        ring.entries.push_back(entry);
         while ring.entries.len() > RECENT || ring.bytes > RECENT_BYTES {
-            let Some((_, dropped)) = ring.entries.pop_front() else { break };
-            ring.bytes -= dropped.len();
+            let Some(dropped) = ring.entries.pop_front() else { break };
+            ring.bytes -= dropped.proposal.len();
         }
     }
 
@@ -573,10 +575,9 @@ impl Recent {
     }
 
     /// Returns the entries after `index`; `None` if some of them are gone.
-    pub(crate) fn after(&self, index: u64) -> Option<Vec<(u64, Bytes)>> {
+    pub(crate) fn after(&self, index: u64) -> Option<Vec<wire::Entry>> {
         let ring = self.entries.lock().unwrap_or_else(PoisonError::into_inner);
-        let (first, _) = ring.entries.front()?;
-        let skip = (index + 1).checked_sub(*first)?;
+        let skip = (index + 1).checked_sub(ring.entries.front()?.index)?;
         let skip = usize::try_from(skip).ok()?;
         (skip <= ring.entries.len()).then(|| ring.entries.iter().skip(skip).cloned().collect())
     }
@@ -637,7 +638,9 @@ impl Applied {
         if header.sha256 != hex(&Sha256::digest(body)) {
             return Err("the snapshot's digest does not match".to_owned());
         }
-        serde_json::from_slice(body).map_err(|error| format!("snapshot: {error}"))
+        let mut applied: Self = serde_json::from_slice(body).map_err(|error| format!("snapshot: {error}"))?;
+        Arc::make_mut(&mut applied.state).share_programs();
+        Ok(applied)
     }
 
     fn meta(&self) -> SnapshotMeta<RaftId, Peer> {
@@ -720,25 +723,27 @@ impl RaftStateMachine<Types> for Machine {
         let state = Arc::make_mut(&mut self.applied.state);
         for entry in entries {
             let index = entry.log_id.index;
-            let (answer, proposal) = match &entry.payload {
+            let mut for_watchers = wire::Entry { index, ..wire::Entry::default() };
+            let answer = match &entry.payload {
                 EntryPayload::Normal(Request { term: Some(term), .. }) if *term != entry.log_id.leader_id.term => {
-                    (Answer::OtherTerm, Bytes::new())
+                    Answer::OtherTerm
                 }
-                EntryPayload::Normal(Request { proposal: None, .. }) => (Answer::Nothing, Bytes::new()),
+                EntryPayload::Normal(Request { proposal: None, .. }) | EntryPayload::Blank => Answer::Nothing,
                 EntryPayload::Normal(Request { proposal: Some(proposal), .. }) => {
-                    let encoded = serde_json::to_vec(proposal)
+                    let (abridged, same_as) = state.abridge(proposal).unzip();
+                    for_watchers.same_program_as = same_as.map(String::from).unwrap_or_default();
+                    for_watchers.proposal = serde_json::to_vec(abridged.as_ref().unwrap_or(proposal))
                         .map_err(|error| StorageIOError::apply(entry.log_id, AnyError::new(&error)))?;
-                    (Answer::Applied(state.apply(index, proposal)), encoded.into())
+                    Answer::Applied(state.apply(index, proposal))
                 }
-                EntryPayload::Blank => (Answer::Nothing, Bytes::new()),
                 EntryPayload::Membership(membership) => {
                     self.applied.membership = StoredMembership::new(Some(entry.log_id), membership.clone());
-                    (Answer::Nothing, Bytes::new())
+                    Answer::Nothing
                 }
             };
             state.index = index;
             self.applied.last = Some(entry.log_id);
-            self.recent.push(index, proposal);
+            self.recent.push(for_watchers);
             answers.push(answer);
         }
         publish(&self.states, &self.applied.state);

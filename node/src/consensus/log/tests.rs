@@ -8,7 +8,11 @@ use std::{
     time::Duration,
 };
 
-use outpost_proto::id::{ModuleName, Timestamp};
+use futures_util::StreamExt as _;
+use outpost_proto::{
+    cluster::v1::{WatchRequest, placement_server::Placement as _, watch_response::Change},
+    id::{ModuleName, Timestamp},
+};
 use tempfile::TempDir;
 use tokio::{
     net::TcpListener,
@@ -24,7 +28,10 @@ use tower::Service as _;
 use super::*;
 use crate::{
     membership::{Lifecycle, Member},
-    placement::{AssignmentChange, Node},
+    placement::{
+        AssignmentChange, Kind, Node,
+        scheduler::world::{declared, module},
+    },
 };
 
 /// The longest time that a fact may take to become true.
@@ -159,7 +166,7 @@ impl<'a> Setup<'a> {
             cluster: log.cluster().borrow().clone(),
             ..Member::new(self.generation, address)
         };
-        gossip.change(|members| drop(members.insert(node.clone(), member)));
+        gossip.change(|members| drop(members.insert(node.clone(), Arc::new(member))));
         let stop = CancellationToken::new();
         let mut tasks = JoinSet::new();
         let (mut consensus, mut placement) = log.services();
@@ -172,7 +179,7 @@ impl<'a> Setup<'a> {
         tasks.spawn(until(stop.clone(), async move {
             loop {
                 let found = cluster.borrow_and_update().clone();
-                told.change(|members| members.get_mut(&me).unwrap().cluster = found);
+                told.change(|members| Arc::make_mut(members.get_mut(&me).unwrap()).cluster = found);
                 if cluster.changed().await.is_err() {
                     return;
                 }
@@ -190,7 +197,7 @@ impl Running {
         while self.tasks.join_next().await.is_some() {}
         self.gossip.change(|members| {
             if let Some(member) = members.get_mut(&self.node) {
-                member.alive = false;
+                Arc::make_mut(member).alive = false;
             }
         });
     }
@@ -244,7 +251,7 @@ impl Running {
             application: "test".to_owned(),
             version: "1".to_owned(),
             version_since: 0,
-            modules: BTreeMap::new().into(),
+            modules: BTreeMap::from([(module("cart"), declared(Kind::Exclusive, false))]).into(),
             cordoned: false,
             draining: false,
             lets_go: false,
@@ -397,6 +404,28 @@ async fn watcher_follows_the_state_and_can_propose() {
     };
     w.propose(assignment).await;
     assert_eq!(w.state().assignments.len(), 1);
+
+    let late = Setup { seeds: true, ..Setup::new("late", 22) }.start(&gossip).await;
+    wait("a late watcher has the state", &[&a, &late], || a.state() == late.state()).await;
+    assert_eq!(late.state().programs().count(), 1, "the program was sent once for both nodes");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn known_program_is_left_out_only_for_watchers_that_read_that() {
+    let a = Setup::new("a", 11).start(&Gossip::default()).await;
+    let after = a.register(1).await;
+    a.register(2).await;
+    let service = service::Service { shared: Arc::clone(&a.log.inner.shared) };
+    let first_change = async |reads_packed| {
+        let request = WatchRequest { cluster: a.state().cluster.clone(), after, reads_packed };
+        let mut changes = service.watch(tonic::Request::new(request)).await.unwrap().into_inner();
+        changes.next().await.unwrap().unwrap().change.unwrap()
+    };
+    let Change::Entry(entry) = first_change(true).await else { panic!("no entry") };
+    assert_eq!(entry.same_program_as, "a");
+    assert!(!String::from_utf8(entry.proposal).unwrap().contains("cart"));
+    let Change::State(whole) = first_change(false).await else { panic!("no plain state") };
+    assert_eq!(serde_json::from_slice::<State>(&whole).unwrap(), *a.state());
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -500,7 +529,7 @@ async fn growing_from_one_to_five_voters_loses_no_entries() {
 
     // The leader and the heir are no majority of five: the others have to forget the leader first.
     let goes = leader_of(&all).unwrap();
-    gossip.change(|members| members.get_mut(&goes.node).unwrap().lifecycle = Lifecycle::Draining);
+    gossip.change(|members| Arc::make_mut(members.get_mut(&goes.node).unwrap()).lifecycle = Lifecycle::Draining);
     wait("five others vote", &all, || {
         let voters = voters(goes);
         voters.len() == 5 && !voters.contains(&goes.node.to_string()) && goes.leadership().leader.is_some()
@@ -591,7 +620,7 @@ async fn draining_leader_hands_over_and_is_replaced() {
     let nodes = cluster(&gossip, &dirs).await;
     let all: Vec<&Running> = nodes.iter().collect();
     let leads = leader_of(&all).unwrap();
-    gossip.change(|members| members.get_mut(&leads.node).unwrap().lifecycle = Lifecycle::Draining);
+    gossip.change(|members| Arc::make_mut(members.get_mut(&leads.node).unwrap()).lifecycle = Lifecycle::Draining);
     wait("another leads, and it votes no more", &all, || {
         let voters = voters(leads);
         voters.len() == 3 && !voters.contains(&leads.node.to_string()) && leads.leadership().leader.is_some()
@@ -611,7 +640,7 @@ async fn the_only_voter_of_two_nodes_hands_over_when_it_drains() {
     let nodes = [&a, &b];
     a.register(1).await;
     b.register(1).await;
-    gossip.change(|members| members.get_mut(&a.node).unwrap().lifecycle = Lifecycle::Draining);
+    gossip.change(|members| Arc::make_mut(members.get_mut(&a.node).unwrap()).lifecycle = Lifecycle::Draining);
     wait("b leads", &nodes, || b.leadership().is_me && voters(&b) == ["b"]).await;
     a.kill().await;
     b.cordon(true).await;

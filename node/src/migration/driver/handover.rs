@@ -267,7 +267,7 @@ impl Driver {
         let mut sealing = CallPath::NONE;
         let known = self.deps.offers.now();
         let mut offers: BTreeMap<ModuleName, Arc<Offer>> = BTreeMap::new();
-        for (module, assignment) in &state.assignments {
+        for (module, assignment) in self.moving.1.iter().filter_map(|it| state.assignments.get_key_value(it)) {
             let Hosting::Exclusive { owner, from, .. } = &assignment.hosting else { continue };
             let Some(movement) = assignment.movement() else { continue };
             let travels = self.travels(module);

@@ -1,4 +1,7 @@
 //! Proposes the changes of a driver to the log. The changes of shards that come up during one proposal share the next.
+//!
+//! **Invariant:** only a few proposals of a node are on their way at a time. The log writes one entry after the other. In a
+//! long queue, proposals would time out and come again, and leases would wait behind them.
 
 use futures_util::FutureExt as _;
 use outpost_proto::{id::ModuleName, shard::abbreviate};
@@ -9,6 +12,9 @@ use crate::{
     machine::clock,
     placement::{AssignmentChange, Command, Proposal, Version},
 };
+
+/// The most proposals of a driver that wait for the log.
+pub(super) const IN_FLIGHT: usize = 4;
 
 impl Driver {
     pub(super) fn propose(&mut self, module: ModuleName, expect: Version, change: AssignmentChange, why: String) {
@@ -32,9 +38,11 @@ impl Driver {
             _ => None,
         });
         let modules: Vec<ModuleName> = modules.collect();
+        let turns = self.proposing.clone();
         let ask = async move {
+            let turn = turns.acquire().await;
             let proposed = log.propose(Proposal::new(clock::wall(), by, command)).await;
-            drop(counted);
+            drop((turn, counted));
             let module = abbreviate(modules.iter().map(ModuleName::as_str));
             match proposed {
                 Ok(Ok(index)) => log.tell_loss(index),

@@ -1,6 +1,10 @@
 //! Sets the slots of each module: to an instance here, to other nodes, to a pool, or to an external service.
 
-use std::{collections::BTreeMap, net::SocketAddr, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    net::SocketAddr,
+    sync::Arc,
+};
 
 use outpost_proto::id::{ModuleName, NodeId};
 
@@ -11,7 +15,7 @@ use crate::{
     membership::{Members, Reach},
     migration::{
         core::InstanceId,
-        destination::{Destination, Own, Preference, destination},
+        destination::{Destination, Own, Preference, affected, destination},
     },
     placement::{Hosting, State},
     supervision::Supervisor,
@@ -26,7 +30,32 @@ pub(super) struct Route {
     is_pool: bool,
 }
 
+/// The facts that the routes were last set from.
+#[derive(Debug)]
+pub(super) struct Routed {
+    state: Arc<State>,
+    members: Arc<Members>,
+}
+
 impl Driver {
+    /// Sets the slots of each module whose destination has changed. The work grows with the changes and with the modules of
+    /// this node, and hardly with those of the cluster.
+    pub(super) fn route_changed(&mut self, state: &Arc<State>, members: &Arc<Members>) {
+        let before = self.routed.replace(Routed { state: Arc::clone(state), members: Arc::clone(members) });
+        let mut modules: BTreeSet<ModuleName> = std::mem::take(&mut self.volatile);
+        match before.filter(|before| before.state.spec().0 == state.spec().0 && self.routes.len() == self.modules.len())
+        {
+            Some(before) => {
+                modules.extend(affected((&before.state, &before.members), (state, members)).into_iter().cloned());
+                modules.extend(self.core.instances().into_keys());
+            }
+            None => modules.extend(self.modules.keys().cloned()),
+        }
+        for module in modules {
+            self.route(&module, state, members);
+        }
+    }
+
     /// Sets the slots of a module or a shard, if its destination has changed.
     pub(super) fn route(&mut self, module: &ModuleName, state: &State, members: &Members) {
         let Some(runnable) = self.modules.get(module) else { return };
@@ -35,6 +64,9 @@ impl Driver {
             Some((id, own)) => (own, Some(id).filter(|id| self.instances.contains_key(id))),
         };
         let (me, hint) = (&self.deps.me, runnable.shard.hint());
+        if hint.is_some() || self.core.instance_of(module).is_some() {
+            self.volatile.insert(module.clone());
+        }
         let assignment = state.assignments.get(module);
         if let Some(assignment) = assignment {
             runnable.shard.is_at(assignment.epoch);

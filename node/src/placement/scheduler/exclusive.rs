@@ -55,10 +55,21 @@ pub(crate) fn decide<'a>(survey: &Survey<'a>, targets: &mut Targets<'a>) {
     }
 }
 
+/// Returns whether a module stays where it is, whatever happens to other modules. Most modules do, and need no search
+/// over all nodes.
+fn stays(survey: &Survey<'_>, module: &ModuleName) -> bool {
+    let may_stay = match survey.place(module) {
+        Place::At(node) => survey.obstacle_now(module, node).is_none(),
+        Place::Fixed(_) => true,
+        Place::Nowhere | Place::Among(_) => false,
+    };
+    may_stay && !survey.is_tied(module) && !survey.keeps_apart(module)
+}
+
 fn groups<'a>(survey: &Survey<'a>) -> Vec<Group<'a>> {
     let mut groups = Vec::new();
     let mut seen = BTreeSet::new();
-    for module in survey.rules.keys().filter(|module| survey.exclusive(module)) {
+    for module in survey.rules.keys().filter(|module| survey.exclusive(module) && !stays(survey, module)) {
         let mut members = Vec::new();
         let mut next = vec![*module];
         while let Some(member) = next.pop() {

@@ -314,7 +314,7 @@ proptest! {
             world.happens(happening);
         }
         // Every owner can be asked, or no longer serves.
-        for (name, record) in world.state.nodes.clone() {
+        for (name, record) in BTreeMap::clone(&world.state.nodes) {
             for generation in 1..=record.generation {
                 let silent = world.observed[&name].standing == Standing::Silent;
                 if generation < record.generation || silent {

@@ -1,13 +1,47 @@
-//! Looks up the modules that the nodes' programs declare.
+//! Looks up the modules that the nodes' programs declare, and lets nodes with equal programs share one copy.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
 };
 
-use outpost_proto::id::ModuleName;
+use outpost_proto::id::{ModuleName, NodeId};
+use serde::{Deserialize, Serialize};
 
-use super::{Declarations, Declared, Node, State, StateClass};
+use super::{Command, Declarations, Declared, Node, Proposal, State, StateClass};
+
+/// A state in which each program is written once. A plain state grows with nodes times modules.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct Packed {
+    state: State,
+    /// For each node whose modules are left out, a node that has the same ones.
+    same_as: BTreeMap<NodeId, NodeId>,
+}
+
+impl From<State> for Packed {
+    fn from(mut state: State) -> Self {
+        state.share_programs();
+        let (mut first, mut same_as) = (BTreeMap::new(), BTreeMap::new());
+        for (name, node) in &mut *state.nodes {
+            let first = first.entry(Arc::as_ptr(&node.modules)).or_insert(name);
+            if *first != name {
+                same_as.insert(name.clone(), (*first).clone());
+                node.modules = Declarations::default();
+            }
+        }
+        Self { state, same_as }
+    }
+}
+
+impl Packed {
+    /// Returns the state; `None` if it lacks a node that it refers to.
+    pub(crate) fn unpack(mut self) -> Option<State> {
+        for (name, other) in &self.same_as {
+            self.state.nodes.get_mut(name)?.modules = Arc::clone(&self.state.nodes.get(other)?.modules);
+        }
+        Some(self.state)
+    }
+}
 
 impl State {
     /// Returns the declaration of a module, or of a shard's module, as in [`State::declared`].
@@ -38,8 +72,24 @@ impl State {
         all.filter(move |program| seen.insert(Arc::as_ptr(program)))
     }
 
+    /// Returns a registration without its modules, and a node that has the same modules. Returns `None` for a new program,
+    /// and for any other proposal.
+    pub(crate) fn abridge(&self, proposal: &Proposal) -> Option<(Proposal, NodeId)> {
+        let mut abridged = matches!(proposal.command, Command::Register { .. }).then(|| proposal.clone())?;
+        let program = std::mem::take(program_of(&mut abridged)?);
+        let (same, _) = self.nodes.iter().find(|(_, node)| node.modules == program)?;
+        Some((abridged, same.clone()))
+    }
+
+    /// Undoes [`State::abridge`]. Returns `None` if the state lacks the node, or if the proposal is no registration.
+    pub(crate) fn complete(&self, mut proposal: Proposal, same_as: &str) -> Option<Proposal> {
+        let (_, same) = self.nodes.iter().find(|(name, _)| name.as_str() == same_as)?;
+        *program_of(&mut proposal)? = Arc::clone(&same.modules);
+        Some(proposal)
+    }
+
     /// Lets nodes with equal programs share one map.
-    pub(super) fn share_programs(&mut self) {
+    pub(crate) fn share_programs(&mut self) {
         let mut distinct: Vec<Declarations> = Vec::new();
         for node in self.nodes.values_mut() {
             match distinct.iter().find(|known| **known == node.modules) {
@@ -47,5 +97,12 @@ impl State {
                 None => distinct.push(Arc::clone(&node.modules)),
             }
         }
+    }
+}
+
+fn program_of(proposal: &mut Proposal) -> Option<&mut Declarations> {
+    match &mut proposal.command {
+        Command::Register { record, .. } => Some(&mut record.modules),
+        _ => None,
     }
 }

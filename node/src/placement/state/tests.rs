@@ -80,6 +80,19 @@ impl World {
 }
 
 #[test]
+fn packed_state_has_each_program_once() {
+    let mut world = World::default();
+    for (name, module) in [("a", "old-cart"), ("b", "new-cart"), ("c", "old-cart"), ("d", "new-cart")] {
+        world.register(name, "1", &[], &[(module, StateClass::None)], 0).unwrap();
+    }
+    // No nodes share a program after this.
+    let plain: State = serde_json::from_slice(&serde_json::to_vec(&world.0).unwrap()).unwrap();
+    let packed = serde_json::to_string(&Packed::from(plain)).unwrap();
+    assert_eq!((packed.matches("old-cart").count(), packed.matches("new-cart").count()), (1, 1));
+    assert_eq!(serde_json::from_str::<Packed>(&packed).unwrap().unpack(), Some(world.0));
+}
+
+#[test]
 fn start_from_a_copied_data_directory_is_refused() {
     let mut world = World::default();
     world.register("a", "1", &[], &[], 0).unwrap();

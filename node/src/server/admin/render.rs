@@ -35,7 +35,7 @@ pub(crate) fn cluster(view: &View, state: &State, members: &Members, leadership:
     }
     // Shards move in rounds. Between two rounds, their module is not at rest.
     let is_due = |shard: &ModuleName| shard.is_shard() && plan.changes.iter().any(|planned| planned.module == *shard);
-    let declared = state.declared();
+    let (declared, mut troubles) = (state.declared(), troubles(members));
     let modules: BTreeSet<&ModuleName> = declared
         .keys()
         .copied()
@@ -94,7 +94,7 @@ pub(crate) fn cluster(view: &View, state: &State, members: &Members, leadership:
                 expires_ms: pin.expires.map_or(0, |expires| expires.0),
             }),
             problems: problems.remove(module).unwrap_or_default(),
-            troubles: troubles(module, members),
+            troubles: troubles.remove(module).unwrap_or_default(),
             lost: assignment
                 .and_then(|assignment| assignment.lost.as_ref())
                 .filter(|lost| now.0.saturating_sub(lost.at.0) < TOLD_MS)
@@ -131,21 +131,24 @@ pub(crate) fn cluster(view: &View, state: &State, members: &Members, leadership:
             && !state.assignments.values().any(|assignment| assignment.names(name))
     };
     let crashed = names.iter().filter(is_crashed).map(ToString::to_string).collect();
+    let mut assigned: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
+    for module in &modules {
+        for host in module.hosts.iter().filter(|host| !module.shards.is_empty() || host.state == "serving") {
+            assigned.entry(&host.node).or_default().insert(&module.name);
+        }
+    }
     let nodes = names.into_iter().map(|name| {
         let role = match leader.as_ref() == Some(name) {
             true => "leader",
             false if votes.contains(name) => "voter",
             false => "watcher",
         };
-        let hosts = |module: &&proto::ClusterModule| {
-            !module.shards.is_empty() && module.hosts.iter().any(|host| host.node == name.as_str())
-        };
         node(
             name,
             state.nodes.get(name),
-            members.get(name),
+            members.get(name).map(AsRef::as_ref),
             role,
-            modules.iter().filter(hosts).map(|module| &*module.name).collect(),
+            assigned.remove(name.as_str()).unwrap_or_default(),
         )
     });
     let mut faults = Vec::new();
@@ -174,16 +177,17 @@ pub(crate) fn cluster(view: &View, state: &State, members: &Members, leadership:
     }
 }
 
-/// Returns what live nodes report about the failures and stalls of a module.
-fn troubles(module: &ModuleName, members: &Members) -> Vec<String> {
-    let alive = members.iter().filter(|(_, member)| member.alive);
-    let troubles = alive.flat_map(|(node, member)| {
-        let texts = member.troubles.get(module).into_iter().flat_map(|trouble| &trouble.texts);
-        texts
-            .chain(member.pools.get(module).and_then(|load| load.problem.as_ref()))
-            .map(move |text| format!("on {node}, {text}"))
-    });
-    troubles.collect()
+/// Returns what live nodes report about the failures and stalls of each module.
+fn troubles(members: &Members) -> BTreeMap<&ModuleName, Vec<String>> {
+    let mut troubles: BTreeMap<_, Vec<_>> = BTreeMap::new();
+    for (node, member) in members.iter().filter(|(_, member)| member.alive) {
+        let own = member.troubles.iter().flat_map(|(module, it)| it.texts.iter().map(move |text| (module, text)));
+        let of_hooks = member.pools.iter().filter_map(|(module, load)| Some((module, load.problem.as_ref()?)));
+        for (module, text) in own.chain(of_hooks) {
+            troubles.entry(module).or_default().push(format!("on {node}, {text}"));
+        }
+    }
+    troubles
 }
 
 fn voter(raft_id: RaftId, node: &NodeId, leadership: &Leadership, members: &Members) -> proto::Voter {
@@ -197,7 +201,7 @@ fn voter(raft_id: RaftId, node: &NodeId, leadership: &Leadership, members: &Memb
     proto::Voter { node: node.to_string(), raft_id, state: state.to_owned() }
 }
 
-/// Describes a node. `modules` names the sharded modules on it, which gossip does not list.
+/// Describes a node. `modules` names the modules that the log places on it, since gossip does not list all.
 fn node<'a>(
     name: &NodeId,
     record: Option<&Node>,
@@ -248,29 +252,31 @@ fn node<'a>(
 }
 
 fn hosts(module: &ModuleName, assignment: &Assignment, members: &Members) -> Vec<proto::ModuleHost> {
+    let is_exclusive = matches!(assignment.hosting, Hosting::Exclusive { .. });
     let hosts = assignment.hosts().into_iter().map(|node| {
         let member = members.get(node);
         let hosted = member.filter(|member| member.alive).and_then(|member| member.hosting.get(module));
         let down = member.and_then(|member| member.troubles.get(module)).filter(|trouble| trouble.down);
-        let state =
-            match hosted.map(|hosted| hosted.state) {
-                Some(Instance::Starting) | None if down.is_some() => "restarting",
-                Some(Instance::Starting) => "starting",
-                Some(Instance::Failed) => "failed",
-                Some(Instance::Serving) => "serving",
-                Some(Instance::Draining) => "draining",
-                // Gossip is late: the assignment already says that the node serves the module.
-                Some(Instance::Ready) | None
-                    if assignment.is_settled() && member.is_some_and(|member| member.alive) =>
-                {
-                    "serving"
+        let state = match hosted.map(|hosted| hosted.state) {
+            Some(Instance::Starting) | None if down.is_some() => "restarting",
+            Some(Instance::Starting) => "starting",
+            Some(Instance::Failed) => "failed",
+            Some(Instance::Serving) => "serving",
+            Some(Instance::Draining) => "draining",
+            // Gossip is late: the assignment already says that the node serves the module.
+            Some(Instance::Ready) | None if assignment.is_settled() && member.is_some_and(|member| member.alive) => {
+                "serving"
+            }
+            Some(Instance::Ready) => "ready",
+            None if is_exclusive && member.is_some_and(|member| member.alive) => {
+                if assignment.source().is_some() {
+                    "draining"
+                } else {
+                    "starting"
                 }
-                Some(Instance::Ready) => "ready",
-                None if module.is_shard() && member.is_some_and(|member| member.alive) => {
-                    if assignment.source().is_some() { "draining" } else { "starting" }
-                }
-                None => "unknown",
-            };
+            }
+            None => "unknown",
+        };
         let error = hosted.and_then(|hosted| hosted.error.clone()).unwrap_or_default();
         proto::ModuleHost { node: node.to_string(), state: state.to_owned(), error }
     });
@@ -376,7 +382,7 @@ pub(crate) fn explanation(
     let concerns =
         |other: &ModuleName| other == module || other.module() == module.as_str() || other.as_str() == module.module();
     let about = state.events.iter().filter(|event| event.module.as_ref().is_some_and(concerns));
-    let mut events: Vec<proto::Event> = about.rev().take(EVENTS).map(event).collect();
+    let mut events: Vec<proto::Event> = about.rev().take(EVENTS).map(|it| event(it)).collect();
     events.reverse();
     let verdicts = explained.nodes.into_iter().map(|verdict| proto::NodeVerdict {
         node: verdict.node.to_string(),

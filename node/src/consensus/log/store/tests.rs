@@ -92,8 +92,8 @@ async fn a_proposal_for_another_term_changes_nothing() {
     let answers = machine.apply([entry(1, Some(2)), entry(2, Some(3))]).await.unwrap();
     assert_eq!(answers, [Answer::OtherTerm, Answer::Applied(Ok(2))]);
     let recent = machine.recent.after(0).unwrap();
-    assert!(recent[0].1.is_empty(), "watchers must not apply it either");
-    assert!(!recent[1].1.is_empty());
+    assert!(recent[0].proposal.is_empty(), "watchers must not apply it either");
+    assert!(!recent[1].proposal.is_empty());
 }
 
 #[test]
@@ -147,13 +147,13 @@ fn recent_entries_are_given_without_holes() {
     let recent = Recent::default();
     assert_eq!(recent.after(0), None);
     for index in 5..5 + RECENT as u64 + 10 {
-        recent.push(index, Bytes::new());
+        recent.push(wire::Entry { index, ..wire::Entry::default() });
     }
     assert_eq!(recent.after(3), None, "some are gone");
     assert_eq!(recent.after(14).unwrap().len(), RECENT);
     assert_eq!(recent.after(5 + RECENT as u64 + 9).unwrap().len(), 0);
     assert_eq!(recent.after(5 + RECENT as u64 + 10), None, "it is ahead of this");
-    recent.push(9999, Bytes::new());
+    recent.push(wire::Entry { index: 9999, ..wire::Entry::default() });
     assert_eq!(recent.after(9998).unwrap().len(), 1);
     assert_eq!(recent.after(20), None);
 }
