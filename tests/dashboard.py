@@ -141,6 +141,8 @@ def browse(stack, shop, pictures):
     expect(page.locator("#slowest")).to_contain_text(re.compile("payment on node-3.*Payment/Charge.*concurrency = 1"))
     check("key" not in page.url, "the address no longer has the key")
     light = picture("cluster")
+    page.reload()
+    expect(page.locator("#slowest"), "the key outlives a reload").to_contain_text("payment")
 
     step("the graph, by the keyboard")
     page.keyboard.press("g")
@@ -194,17 +196,28 @@ def browse(stack, shop, pictures):
     check(not errors, f"no script has failed: {errors}")
 
 
-def measure(stack, tool, node):
+def measure(stack, tool, node, pictures):
+    """Loads each page in full, without a snapshot that the tool could serve again. The first page is the tool's first."""
     _, url, page = open_dashboard(stack, tool, "--node", node, "--context=none")
-    for address, shown in [(url, "#slowest"), (url.split("#")[0] + "#graph", ".graph")]:
+    site = url.split("#")[0]
+    painted = "it => document.querySelector(it) && new Promise(done => requestAnimationFrame(() => setTimeout(done, 0, true)))"
+    for address, shown in [(url, "#slowest"), (f"{site}#graph", ".graph"), (f"{site}#module/echo", "main section")]:
+        page.goto("about:blank")
+        time.sleep(2)
         began = time.monotonic()
         page.goto(address)
-        page.wait_for_function("it => document.querySelector(it)", arg=shown)
-        opened = time.monotonic()
-        for _ in range(10):
+        page.wait_for_function(painted, arg=shown)
+        opened, updates = time.monotonic(), []
+        for _ in range(16):
             page.wait_for_event("requestfinished")
-        period = (time.monotonic() - opened) / 10
-        print(f"{page.inner_text('h1')}: opens in {opened - began:.2f} s, and updates each {period:.2f} s")
+            updates.append(time.monotonic())
+        gaps = [after - before for before, after in zip(updates, updates[1:])]
+        print(
+            f"{page.inner_text('h1')}: opens in {opened - began:.2f} s, "
+            f"and updates each {sum(gaps) / len(gaps):.2f} s, {max(gaps):.2f} s at most"
+        )
+        if pictures:
+            page.screenshot(path=pictures / f"many-{page.evaluate('location.hash').strip('#').split('/')[0]}.png")
 
 
 def main():
@@ -216,7 +229,7 @@ def main():
     arguments = parser.parse_args()
     with tempfile.TemporaryDirectory() as folder, contextlib.ExitStack() as stack:
         if arguments.measure:
-            return measure(stack, arguments.built / "outpost", arguments.measure)
+            return measure(stack, arguments.built / "outpost", arguments.measure, arguments.pictures)
         collector = Collector()
         shop = Shop(stack, arguments.built, Path(folder), collector)
         trace_an_order(shop, collector, Path(folder))

@@ -43,7 +43,8 @@ pub(super) fn cluster(snapshot @ Snapshot { cluster, rates, .. }: &Snapshot) -> 
     let profiles = profiles(rates);
     let slowest = profiles.iter().max_by(|a, b| a.1.own.total_cmp(&b.1.own)).filter(|(_, profile)| profile.own > 0.0);
     let nodes = cluster.nodes.iter().filter(|it| it.state != "left" && !cluster.crashed.contains(&it.name)).map(|it| {
-        json!({"name": it.name, "state": it.state, "role": it.role, "cordoned": it.cordoned, "version": it.version, "cpu": rates.cpu.get(&it.name)})
+        json!({"name": it.name, "state": it.state, "role": it.role, "cordoned": it.cordoned, "version": it.version,
+            "modules": it.modules.len(), "cpu": rates.cpu.get(&it.name)})
     });
     let modules = cluster.modules.iter().map(|it| {
         json!({"name": it.name, "kind": it.kind, "state": it.state, "hosts": hosts(it), "problems": problems(it), "profile": profiles.get(&*it.name)})

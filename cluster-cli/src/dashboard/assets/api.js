@@ -1,7 +1,7 @@
 // Asks the tool that serves these pages.
 
 async function request(path, options) {
-  const headers = { authorization: `Bearer ${localStorage.key}` };
+  const headers = { authorization: `Bearer ${localStorage.getItem("key")}` };
   const response = await fetch(`api/${path}`, { headers, ...options }).catch(() => {
     throw new Error("`outpost dashboard` does not answer; start it again");
   });
@@ -14,7 +14,7 @@ export const ask = async (path, method = "GET") => (await request(path, { method
 // Takes the key out of the address, so that no bookmark or shared screen has it.
 export function logIn() {
   if (!location.hash.startsWith("#key=")) return;
-  localStorage.key = location.hash.slice("#key=".length);
+  localStorage.setItem("key", location.hash.slice("#key=".length));
   history.replaceState(null, "", "#cluster");
 }
 

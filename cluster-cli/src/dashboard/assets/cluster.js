@@ -1,9 +1,12 @@
 // The page of the cluster: what is wrong, the slowest module, modules by nodes, and the load of the nodes.
 
-import { bar, count, figures, h, hosts, legend, link, problems, quiet, state, table } from "./view.js";
+import { ROWS, bar, count, figures, h, hosts, legend, link, problems, quiet, state, table } from "./view.js";
 
 // With more nodes than this, one column names the hosts.
 const COLUMNS = 8;
+
+// node-2 comes before node-10.
+const byName = new Intl.Collator("en", { numeric: true }).compare;
 
 function hostColumns(nodes) {
   if (nodes.length > COLUMNS) return [["Hosts", (module) => hosts(module.hosts)]];
@@ -18,16 +21,21 @@ function slowest({ slowest, modules }) {
   return h("section", { class: "card", id: "slowest" }, h("h2", {}, title), slowest?.why.map((text) => h("p", {}, text)));
 }
 
-function node({ name, state: word, role, cordoned, version, cpu }) {
+function node({ name, state: word, role, cordoned, version, modules, cpu }) {
   const load = cpu != null && [h("meter", { value: cpu, high: 0.7, "aria-label": "CPU" }), ` ${Math.round(cpu * 100)} % CPU`];
   const title = [h("strong", {}, name), " ", state(word), cordoned && [" ", state("cordoned")]];
-  return h("div", { class: "card" }, title, quiet(`${role}, version ${version}`), load);
+  return h("div", { class: "card" }, title, quiet(`${role}, ${count(modules, "module")}, version ${version}`), load);
 }
 
 export function clusterPage(data, matches) {
   const wrong = [...data.problems, ...data.modules.flatMap((it) => it.problems.map((text) => [link(it.name), `: ${text}`]))];
   const modules = data.modules.filter((it) => matches(it.name) || it.hosts.some((host) => matches(host.node)));
-  modules.sort((a, b) => !a.problems.length - !b.problems.length);
+  // A table that is cut off must show the modules that matter.
+  const own = (module) => (modules.length > ROWS ? (module.profile?.own ?? 0) : 0);
+  modules.sort((a, b) => !a.problems.length - !b.problems.length || own(b) - own(a));
+  const shown = new Set(modules.flatMap((it) => it.hosts.map((host) => host.node)));
+  const nodes = data.nodes.filter((it) => matches(it.name) || shown.has(it.name));
+  nodes.sort((a, b) => (a.state === "ready") - (b.state === "ready") || byName(a.name, b.name));
   const longest = Math.max(...modules.map((it) => it.profile?.mean_seconds ?? 0));
   const columns = [
     ["Module", (it) => link(it.name)],
@@ -43,6 +51,6 @@ export function clusterPage(data, matches) {
     table(columns, modules, "No module matches the filter."),
     quiet("Time in:", legend(), ". Figures with ~ are estimated from a sample of direct calls. Streams have no time."),
     h("h2", {}, "Nodes"),
-    h("div", { class: "nodes" }, data.nodes.map(node)),
+    h("div", { class: "nodes" }, nodes.map(node)),
   ];
 }

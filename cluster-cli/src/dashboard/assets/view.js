@@ -2,7 +2,7 @@
 
 const SVG = "http://www.w3.org/2000/svg";
 // The most rows of a table. The filter finds the others.
-const ROWS = 100;
+export const ROWS = 100;
 
 const present = (children) => children.flat(Infinity).filter((child) => child != null && child !== false);
 
@@ -66,7 +66,7 @@ export function table(columns, rows, none = "None.") {
   const line = (row) => h("tr", {}, columns.map(([, cell, kind]) => h("td", { class: kind }, cell(row))));
   const head = h("thead", {}, h("tr", {}, columns.map(([title, , kind]) => h("th", { class: kind }, title))));
   const body = rows.length ? h("table", {}, head, h("tbody", {}, rows.slice(0, ROWS).map(line))) : quiet(none);
-  return h("div", { class: "scroll" }, body, rows.length > ROWS && quiet(`The first ${ROWS} of ${rate(rows.length)}.`));
+  return h("div", { class: "scroll" }, body, rows.length > ROWS && quiet(`The first ${ROWS} of ${rate(rows.length)}; the filter finds the others.`));
 }
 
 // Returns the columns for the figures that `of` finds in a row.
