@@ -197,23 +197,30 @@ def browse(stack, shop, pictures):
 
 
 def measure(stack, tool, node, pictures):
-    """Loads each page in full, without a snapshot that the tool could serve again. The first page is the tool's first."""
+    """Loads each page five times in full, without a snapshot that the tool could serve again.
+
+    The very first time includes what happens only once: the browser starts its first page, and the node connects to all others.
+    """
     _, url, page = open_dashboard(stack, tool, "--node", node, "--context=none")
     site = url.split("#")[0]
     painted = "it => document.querySelector(it) && new Promise(done => requestAnimationFrame(() => setTimeout(done, 0, true)))"
-    for address, shown in [(url, "#slowest"), (f"{site}#graph", ".graph"), (f"{site}#module/echo", "main section")]:
+
+    def time_to_open(address, shown):
         page.goto("about:blank")
         time.sleep(2)
         began = time.monotonic()
         page.goto(address)
         page.wait_for_function(painted, arg=shown)
-        opened, updates = time.monotonic(), []
+        return time.monotonic() - began
+
+    for address, shown in [(url, "#slowest"), (f"{site}#graph", ".graph"), (f"{site}#module/echo", "main section")]:
+        opened, updates = [f"{time_to_open(address, shown):.2f}" for _ in range(5)], []
         for _ in range(16):
             page.wait_for_event("requestfinished")
             updates.append(time.monotonic())
         gaps = [after - before for before, after in zip(updates, updates[1:])]
         print(
-            f"{page.inner_text('h1')}: opens in {opened - began:.2f} s, "
+            f"{page.inner_text('h1')}: opens in {', '.join(opened)} s, "
             f"and updates each {sum(gaps) / len(gaps):.2f} s, {max(gaps):.2f} s at most"
         )
         if pictures:

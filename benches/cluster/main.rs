@@ -78,6 +78,8 @@ const OPTIONS: &str = "\
   --moves N           how often a module with state moves (50)
   --sealed            gossip of `many` has a key
   --modules N         of the program of `many` (1)
+  --at-once N         nodes of `many` that start at the same time (all)
+  --set KEY=VALUE     a setting of the nodes of `many`; can be repeated
   --hold N            seconds for which `many` keeps its cluster at the end, for a dashboard (0)
   --json FILE         keeps what is found for machines
   --plots FOLDER      draws ratios
@@ -98,6 +100,9 @@ struct Plan {
     /// The modules of the part `many`, and the time for which it keeps its cluster.
     modules: usize,
     hold: Duration,
+    /// The number of nodes of the part `many` that start at the same time, and their further settings.
+    at_once: usize,
+    settings: Vec<(String, String)>,
 }
 
 fn main() {
@@ -114,6 +119,8 @@ fn main() {
         sealed: false,
         modules: 1,
         hold: Duration::ZERO,
+        at_once: usize::MAX,
+        settings: Vec::new(),
     };
     let mut words = env::args().skip(1);
     while let Some(word) = words.next() {
@@ -142,6 +149,12 @@ fn main() {
             part if PARTS.iter().any(|(known, _)| *known == part) => parts.push(word),
             "--sealed" => plan.sealed = true,
             "--modules" => plan.modules = number(words.next()),
+            "--at-once" => plan.at_once = number::<usize>(words.next()).max(1),
+            "--set" => {
+                let setting = words.next().unwrap_or_default();
+                let (key, value) = setting.split_once('=').unwrap_or_else(|| misuse("--set takes KEY=VALUE"));
+                plan.settings.push((key.to_owned(), value.to_owned()));
+            }
             "--hold" => plan.hold = Duration::from_secs(number(words.next())),
             "--moves" => plan.moves = number(words.next()),
             "--load" => {

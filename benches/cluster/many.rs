@@ -2,16 +2,23 @@
 
 use std::{fs, path::Path, sync::Arc, time::Duration};
 
-use futures_util::stream::{self, FuturesUnordered, StreamExt as _};
-use outpost::{BoxError, Module, Node, Sources, measure::Nothing};
+use futures_util::stream::{self, StreamExt as _};
+use outpost::{Context, Module, Node, Sources, measure::renamed};
 use outpost_proto::admin::v1::{Cluster, MoveRequest, TrafficRequest, WatchRequest, admin_client::AdminClient};
 use outpost_tests::{
     authority::gossip_keys,
-    measure::{Echo, cpu_of, echo_app, median, resident_kib_of, runtime},
+    measure::{Echo, ask, cpu_of, echo_app, median, resident_kib_of, runtime},
+    v1::{relay_client::RelayClient, relay_server::RelayServer},
 };
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tokio::time::{Instant, interval, sleep, timeout};
-use tonic::transport::{Channel, Endpoint};
+use tonic::{
+    body::Body,
+    service::LayerExt as _,
+    transport::{Channel, Endpoint},
+};
+use tower::{ServiceExt as _, util::MapRequestLayer};
+use tracing_subscriber::EnvFilter;
 
 use crate::{
     MODULE, Plan,
@@ -26,9 +33,16 @@ const MOVES: usize = 5;
 const LIMIT: Duration = Duration::from_secs(120);
 /// The number of nodes that are asked at the same time.
 const ASKED: usize = 16;
+/// The service of [`MODULE`].
+const RELAY: &str = "kinds.v1.Relay";
+/// The pause between two calls of each further module.
+const CALL_EVERY: Duration = Duration::from_secs(5);
 
 pub(crate) fn run(sizes: &[usize], plan: &Plan, report: &mut Report) {
     report.part("many", "many nodes in one process");
+    if let Ok(filter) = EnvFilter::try_from_default_env() {
+        tracing_subscriber::fmt().with_env_filter(filter).with_writer(std::io::stderr).init();
+    }
     // Each node has four sockets, and connections to others.
     let files = getrlimit(Resource::Nofile);
     let most = Rlimit { current: files.maximum, ..files };
@@ -45,15 +59,16 @@ pub(crate) fn run(sizes: &[usize], plan: &Plan, report: &mut Report) {
         "nodes",
         "started",
         "start of the first to all serving, s",
+        "to an even spread, s",
         "to all seeing all, s",
         "a move: request to the leader's view, median ms",
         "to every view, median ms",
         "to every view, most ms",
-        "CPU idle, % of a core a node",
+        "CPU at rest, % of a core a node",
         "with a dashboard",
         "resident KiB a node",
     ];
-    report.table("Gossip every 500 ms, three nodes with their log on disk, the others in memory", &columns, rows);
+    report.table("Three nodes with their log on disk, the others in memory", &columns, rows);
 }
 
 async fn measure(count: usize, plan: &Plan, report: &mut Report) -> Vec<Cell> {
@@ -65,12 +80,15 @@ async fn measure(count: usize, plan: &Plan, report: &mut Report) -> Vec<Cell> {
     if let Some(keys) = &keys {
         fs::write(keys, gossip_keys(&[7])).expect("a place for the keys");
     }
-    let (nodes, refused) = start(count, plan.modules, folder.path(), keys.as_deref()).await;
+    let (nodes, refused) = start(count, plan, folder.path(), keys.as_deref()).await;
     let started = began.elapsed();
+    eprintln!("{started:.0?}: started; outpost status --node {}", nodes[0].admin_address().expect("it is on"));
     if !refused.is_empty() {
         report.say(&format!("**{} of {count} nodes did not start; the first: {}**", refused.len(), refused[0]));
     }
     let admins: Vec<Admin> = nodes.iter().filter_map(|node| Some(admin(node.admin_address()?))).collect();
+    let spread = timeout(LIMIT * 5, until_even(&admins[0])).await.map(|()| began.elapsed());
+    eprintln!("{:.0?}: the modules are spread", began.elapsed());
     let missing = until_all(&admins, |view| ready(view) == nodes.len()).await;
     let seen = began.elapsed();
     if missing > 0 {
@@ -113,6 +131,7 @@ async fn measure(count: usize, plan: &Plan, report: &mut Report) -> Vec<Cell> {
         whole(count as f64),
         whole(nodes.len() as f64),
         tenths(started.as_secs_f64()),
+        spread.map_or(Cell::from("never".to_owned()), |spread| tenths(spread.as_secs_f64())),
         if missing == 0 { tenths(seen.as_secs_f64()) } else { Cell::from(format!("{missing} never did")) },
         whole(median(one.iter().copied())),
         whole(median(all.iter().copied())),
@@ -122,7 +141,9 @@ async fn measure(count: usize, plan: &Plan, report: &mut Report) -> Vec<Cell> {
         whole(memory),
     ];
     if !plan.hold.is_zero() {
-        eprintln!("for {:?}: outpost dashboard --node {}", plan.hold, nodes[0].admin_address().expect("it is on"));
+        // This node has not asked the others for their figures yet.
+        let address = nodes.last().and_then(Node::admin_address).expect("it is on");
+        eprintln!("for {:?}: outpost dashboard --node {address}", plan.hold);
         sleep(plan.hold).await;
     }
     drop(nodes);
@@ -146,15 +167,14 @@ fn admin(address: std::net::SocketAddr) -> Admin {
     AdminClient::new(Endpoint::try_from(format!("http://{address}")).expect("a URI").connect_lazy())
 }
 
-/// Starts the first node, and then all others at once. Returns the nodes, and the errors of those that did not start.
-async fn start(count: usize, modules: usize, folder: &Path, keys: Option<&Path>) -> (Vec<Node>, Vec<String>) {
+/// Starts the first node, and then the others. Returns the nodes, and the errors of those that did not start.
+async fn start(count: usize, plan: &Plan, folder: &Path, keys: Option<&Path>) -> (Vec<Node>, Vec<String>) {
+    let further = (1..plan.modules).map(|index| &*format!("many.v1.Service{index}").leak());
+    let services: Vec<&'static str> = [RELAY].into_iter().chain(further).collect();
     let start = |number: usize, sources: Sources| {
         let app = echo_app(Echo { number: number as i64, ..Echo::default() });
-        // The other modules serve nothing. Their dependencies form a tree.
-        let app = (1..modules).fold(app, |app, index| {
-            let module = Module::new(&format!("m{index}"), async || Ok::<_, BoxError>(Nothing)).stateless();
-            app.with(module.depends_on(&if index < 4 { MODULE.to_owned() } else { format!("m{}", index / 4) }))
-        });
+        let app = (1..plan.modules).fold(app, |app, index| app.with(branch(&services, index)));
+        let sources = plan.settings.iter().fold(sources, |sources, (key, value)| sources.set(key, value));
         let sources = match number <= VOTERS {
             true => sources.set("node.data_dir", &folder.join(number.to_string()).display().to_string()),
             false => sources,
@@ -174,7 +194,7 @@ async fn start(count: usize, modules: usize, folder: &Path, keys: Option<&Path>)
         let starting = start(number, Sources::on_free_ports().set("cluster.seeds", &seed));
         timeout(LIMIT, starting)
     });
-    let mut starting: FuturesUnordered<_> = others.collect();
+    let mut starting = stream::iter(others).buffer_unordered(plan.at_once);
     while let Some(started) = starting.next().await {
         match started {
             Ok(Ok(node)) => nodes.push(node),
@@ -183,6 +203,39 @@ async fn start(count: usize, modules: usize, folder: &Path, keys: Option<&Path>)
         }
     }
     (nodes, refused)
+}
+
+/// Returns a further module. The modules form a tree with [`MODULE`] as its root, and each calls its parent.
+fn branch(services: &[&'static str], index: usize) -> Module {
+    let to = |service: &str| {
+        let path: http::Uri = format!("/{service}/Unary").parse().expect("a path");
+        move |mut request: http::Request<Body>| {
+            request.uri_mut().clone_from(&path);
+            request
+        }
+    };
+    let (to_parent, to_relay) = (to(services[index / 4]), MapRequestLayer::new(to(RELAY)));
+    let module = renamed(&format!("m{index}"), services[index], move |context: Context| {
+        let parent = RelayClient::new(context.channel().map_request(to_parent.clone()));
+        context.every("call", CALL_EVERY, move || {
+            let mut parent = parent.clone();
+            // The dashboard shows the calls that fail.
+            async move { drop(parent.unary(ask(100)).await) }
+        });
+        to_relay.named_layer(RelayServer::new(Echo::default()))
+    });
+    module.stateless().depends_on(&if index < 4 { MODULE.to_owned() } else { format!("m{}", index / 4) })
+}
+
+/// Waits until each module serves, and no node has two modules more than another one.
+async fn until_even(admin: &Admin) {
+    let is_even = |view: Cluster| {
+        let loads = || view.nodes.iter().map(|node| node.modules.len());
+        view.modules.iter().all(|module| module.state == "serving") && loads().max() <= loads().min().map(|it| it + 1)
+    };
+    while !view(admin).await.is_some_and(is_even) {
+        sleep(Duration::from_secs(2)).await;
+    }
 }
 
 /// Polls the view of each node until the view shows a fact. Returns the number of nodes that never showed it.

@@ -15,9 +15,8 @@ use outpost_proto::{
 use prost::Message as _;
 
 pub use crate::call::figures::sample::sample_as_at_full_speed;
-pub use crate::module::factory::Nothing;
 use crate::{
-    Node,
+    Context, Module, Node, ServiceSet,
     call::{
         context::call_path::{CallPath, Sealing},
         counters::Origin,
@@ -32,12 +31,37 @@ use crate::{
     },
     config::{CallerSettings, UnmarkedModules},
     machine::{clock::Coarse, lease_end::LeaseEnd},
+    module::Built,
     security::{
         TrustError,
         callers::{CallPolicy, CallingModule},
     },
     server::ingress::Front,
 };
+
+/// Returns a module whose one service has the name `service`. So a program can have many services of one type.
+pub fn renamed<S: ServiceSet>(
+    name: &str,
+    service: &'static str,
+    factory: impl Fn(Context) -> S + Send + Sync + 'static,
+) -> Module {
+    let factory = move |context| std::future::ready(Ok::<_, crate::BoxError>(Renamed(service, factory(context))));
+    let mut module = Module::new(name, factory);
+    module.services = vec![service];
+    module
+}
+
+struct Renamed<S>(&'static str, S);
+
+impl<S: ServiceSet> ServiceSet for Renamed<S> {
+    fn names() -> Vec<&'static str> {
+        Vec::new()
+    }
+
+    fn into_built(self) -> Vec<Built> {
+        self.1.into_built().into_iter().map(|built| Built { service: self.0, ..built }).collect()
+    }
+}
 
 /// A gate that is open while a lease holds.
 #[derive(Debug)]
