@@ -1,12 +1,9 @@
 // The page of the cluster: what is wrong, the slowest module, modules by nodes, and the load of the nodes.
 
-import { ROWS, bar, count, figures, h, hosts, legend, link, problems, quiet, state, table } from "./view.js";
+import { ROWS, bar, byName, count, figures, h, hosts, legend, link, problems, quiet, state, table } from "./view.js";
 
 // With more nodes than this, one column names the hosts.
 const COLUMNS = 8;
-
-// node-2 comes before node-10.
-const byName = new Intl.Collator("en", { numeric: true }).compare;
 
 function hostColumns(nodes) {
   if (nodes.length > COLUMNS) return [["Hosts", (module) => hosts(module.hosts)]];
@@ -48,7 +45,7 @@ export function clusterPage(data, matches) {
     h("h1", {}, `${count(data.modules.length, "module")} on ${count(data.nodes.length, "node")}`),
     problems(wrong),
     slowest(data),
-    table(columns, modules, "No module matches the filter."),
+    table(columns, modules, { none: "No module matches the filter." }),
     quiet("Time in:", legend(), ". Figures with ~ are estimated from a sample of direct calls. Streams have no time."),
     h("h2", {}, "Nodes"),
     h("div", { class: "nodes" }, nodes.map(node)),

@@ -103,6 +103,6 @@ export function graphPage({ graph, hosts: where }, matches) {
       graph.cycles.slice(0, 3).map((cycle) => h("span", { class: "warn" }, ` Circle: ${cycle.join(" → ")}.`)),
     ),
     h("div", { class: "scroll" }, drawn.length > 0 && picture(drawn, where)),
-    table([["From", (it) => link(it.from)], ["To", (it) => link(it.to)], ...figures((it) => it.measured)], edges, "No edges."),
+    table([["From", (it) => link(it.from)], ["To", (it) => link(it.to)], ...figures((it) => it.measured)], edges, { none: "No edges." }),
   ];
 }

@@ -1,7 +1,10 @@
 // The page of a module: its time, its calls, why it is where it is, its supervision and its events.
 
 import { offerMove } from "./move.js";
-import { bar, count, events, figures, h, hosts, legend, link, problems, quiet, rate, state, table, time } from "./view.js";
+import { bar, byName, count, events, figures, h, hosts, legend, link, problems, quiet, rate, state, table, time } from "./view.js";
+
+// The most nodes in the table of the placement. The tables below it must stay within reach.
+const NODES = 10;
 
 const lines = (items) => items.map((item) => h("div", {}, item));
 
@@ -25,7 +28,10 @@ function placement({ module, rules, nodes }, matches) {
     ["Why", (it) => it.reason],
     ["Action", (it) => mayMove(it) && button(it), "number"],
   ];
-  return [quiet(`Rules: ${rules.join("; ")}`), table(columns, nodes.filter((it) => it.host || matches(it.node)))];
+  // The filter comes first: it must find each node, even if the module has many hosts.
+  const rows = nodes.filter((it) => it.host || matches(it.node));
+  rows.sort((a, b) => matches(b.node) - matches(a.node) || b.host - a.host || byName(a.node, b.node));
+  return [quiet(`Rules: ${rules.join("; ")}`), table(columns, rows, { most: NODES })];
 }
 
 function supervision(all) {

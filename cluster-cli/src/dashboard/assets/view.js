@@ -4,6 +4,9 @@ const SVG = "http://www.w3.org/2000/svg";
 // The most rows of a table. The filter finds the others.
 export const ROWS = 100;
 
+// node-2 comes before node-10.
+export const byName = new Intl.Collator("en", { numeric: true }).compare;
+
 const present = (children) => children.flat(Infinity).filter((child) => child != null && child !== false);
 
 function fill(element, attributes, children) {
@@ -62,11 +65,11 @@ export function hosts(all, most = 3) {
 }
 
 // A column is a title, a function from a row to its cell, and an optional class.
-export function table(columns, rows, none = "None.") {
+export function table(columns, rows, { none = "None.", most = ROWS } = {}) {
   const line = (row) => h("tr", {}, columns.map(([, cell, kind]) => h("td", { class: kind }, cell(row))));
   const head = h("thead", {}, h("tr", {}, columns.map(([title, , kind]) => h("th", { class: kind }, title))));
-  const body = rows.length ? h("table", {}, head, h("tbody", {}, rows.slice(0, ROWS).map(line))) : quiet(none);
-  return h("div", { class: "scroll" }, body, rows.length > ROWS && quiet(`The first ${ROWS} of ${rate(rows.length)}; the filter finds the others.`));
+  const body = rows.length ? h("table", {}, head, h("tbody", {}, rows.slice(0, most).map(line))) : quiet(none);
+  return h("div", { class: "scroll" }, body, rows.length > most && quiet(`The first ${most} of ${rate(rows.length)}; the filter finds the others.`));
 }
 
 // Returns the columns for the figures that `of` finds in a row.
