@@ -208,6 +208,8 @@ impl Leader {
             by_silent.entry(silent(state, members, &command)).or_default().push(command);
         }
         let others = Command::batched(by_silent.remove(&BTreeSet::new()).unwrap_or_default());
+        // Another leader makes its own plan.
+        let others = others.into_iter().take_while(|_| self.log.leadership().borrow().is_me);
         stream::iter(others).map(|command| self.propose_one(command, None)).buffer_unordered(IN_FLIGHT).count().await;
         let mut take_overs = Vec::new();
         for (silent, commands) in by_silent {

@@ -8,7 +8,8 @@
 //! it leads. A later leader therefore begins after that, and waits for a whole lease: longer than the node may go on.
 //! Before a take-over, the silent node is *held*: it gets no grant until the entry of the take-over was applied. The next
 //! grant has that entry's index, which the node has to apply first. A leader that loses its place in between can't finish
-//! the take-over, since its proposal is bound to its term.
+//! the take-over, since its proposal is bound to its term. A leader that leads again in the same term may go on with the
+//! take-over, so a hold lasts for the whole term.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -24,20 +25,20 @@ pub(crate) struct Leases {
     /// The term in which this node leads, and the time since when it does.
     leads: Option<(u64, Instant)>,
     nodes: BTreeMap<Incarnation, Seen>,
+    /// The nodes that are being taken over from, each with the term in which it gets no grant.
+    held: BTreeMap<Incarnation, u64>,
 }
 
 #[derive(Debug, Clone, Copy)]
 struct Seen {
     at: Instant,
     applied: u64,
-    /// The node gets no grant, since it is being taken over from.
-    held: bool,
 }
 
 impl Leases {
     /// Creates a table. Nobody takes over from a node before `lease` has passed since the node's last request.
     pub(crate) fn new(lease: Duration) -> Self {
-        Self { lease, leads: None, nodes: BTreeMap::new() }
+        Self { lease, leads: None, nodes: BTreeMap::new(), held: BTreeMap::new() }
     }
 
     /// Notes that this node leads from now on. Forgets what it knew of another term.
@@ -56,7 +57,7 @@ impl Leases {
 
     /// Notes that a node asked at `asked`, and has applied `applied`. Returns whether the node gets a grant.
     pub(crate) fn renew(&mut self, incarnation: &Incarnation, asked: Instant, applied: u64) -> bool {
-        if self.leads.is_none() {
+        if self.leads.is_none_or(|(term, _)| self.held.get(incarnation) == Some(&term)) {
             return false;
         }
         // An older process of this name may still run, and serves until its own lease has ended.
@@ -65,10 +66,7 @@ impl Leases {
             let older = known.node == incarnation.node && known.generation < incarnation.generation;
             !older || asked.saturating_duration_since(seen.at) < lease
         });
-        let seen = self.nodes.entry(incarnation.clone()).or_insert(Seen { at: asked, applied, held: false });
-        if seen.held {
-            return false;
-        }
+        let seen = self.nodes.entry(incarnation.clone()).or_insert(Seen { at: asked, applied });
         seen.at = seen.at.max(asked);
         seen.applied = seen.applied.max(applied);
         true
@@ -77,7 +75,7 @@ impl Leases {
     /// Notes that a node is about to join, so that it does not count as silent before its first request.
     pub(crate) fn joins(&mut self, incarnation: &Incarnation, now: Instant) {
         if self.leads.is_some() {
-            self.nodes.entry(incarnation.clone()).or_insert(Seen { at: now, applied: 0, held: false });
+            self.nodes.entry(incarnation.clone()).or_insert(Seen { at: now, applied: 0 });
         }
     }
 
@@ -105,21 +103,18 @@ impl Leases {
     /// Begins to take over from a node whose lease has ended. The node gets no grant until [`Leases::release`]. Returns the
     /// term that the proposals have to be bound to; `None` if the lease has not ended.
     pub(crate) fn hold(&mut self, now: Instant, incarnation: &Incarnation) -> Option<u64> {
-        let (term, since) = self.leads?;
+        let (term, _) = self.leads?;
         if !self.expired(now, incarnation) {
             return None;
         }
-        let seen = self.nodes.entry(incarnation.clone()).or_insert(Seen { at: since, applied: 0, held: false });
-        seen.held = true;
+        self.held.insert(incarnation.clone(), term);
         Some(term)
     }
 
     /// Ends a take-over that was applied here, or was given up.
     pub(crate) fn release(&mut self, incarnation: &Incarnation) {
         // The node was silent before, and still counts as silent until it asks again.
-        if let Some(seen) = self.nodes.get_mut(incarnation) {
-            seen.held = false;
-        }
+        self.held.remove(incarnation);
     }
 
     /// Returns the index that a node last reported as applied; 0 if it has reported nothing to this leader.
@@ -196,6 +191,21 @@ mod tests {
         let unheard = incarnation("b", 1);
         assert_eq!(leases.hold(later, &unheard), Some(3));
         assert!(!leases.renew(&unheard, later, 1));
+    }
+
+    #[test]
+    fn hold_lasts_for_its_whole_term() {
+        let (now, a) = (Instant::now(), incarnation("a", 1));
+        let (mut leases, later) = (Leases::new(LEASE), now + LEASE);
+        leases.lead(3, now);
+        assert_eq!(leases.hold(later, &a), Some(3));
+        assert!(leases.renew(&incarnation("a", 2), later, 1));
+        assert!(!leases.renew(&a, later, 1), "a newer process of the node ends no hold");
+        leases.step_down();
+        leases.lead(3, later);
+        assert!(!leases.renew(&a, later, 1), "take-overs that waited for their turn can still be proposed");
+        leases.lead(4, later);
+        assert!(leases.renew(&a, later, 1), "take-overs of an earlier term change nothing");
     }
 
     #[test]
