@@ -28,6 +28,8 @@ const HOSTING_MAX: usize = 24 << 10;
 const RESERVED: usize = 256;
 /// The most bytes of an instance's error that other nodes see. The node's own log has the rest.
 const ERROR_MAX: usize = 200;
+/// The most bytes of all errors together. Many failures must leave room for the instances that serve.
+const ERRORS_MAX: usize = 4 << 10;
 
 /// A description of this node that is larger than gossip can carry.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -120,8 +122,12 @@ fn shortened(hosted: &Hosted) -> Hosted {
 pub(crate) fn fit(hosting: &mut BTreeMap<ModuleName, Hosted>) -> Result<(), TooLarge> {
     let mut all: Vec<_> = std::mem::take(hosting).into_iter().collect();
     all.sort_by_key(|(_, hosted)| (hosted.error.is_none(), hosted.state != Instance::Serving));
+    let share = ERRORS_MAX / all.iter().filter(|(_, hosted)| hosted.error.is_some()).count().max(1);
     let (mut bytes, mut omitted) = (0, 0);
-    for (module, hosted) in all {
+    for (module, mut hosted) in all {
+        if let Some(error) = hosted.error.as_mut().filter(|_| share < ERROR_MAX) {
+            error.truncate(cut(error, share).len());
+        }
         bytes += json(&(&module, shortened(&hosted))).len();
         if bytes <= HOSTING_MAX {
             hosting.insert(module, hosted);
@@ -492,6 +498,19 @@ mod tests {
             assert_eq!(heard[&name(2000)], failed);
             assert!(heard.len() > 500, "{}", heard.len());
         }
+    }
+
+    #[test]
+    fn long_errors_leave_room_for_instances_that_serve() {
+        let serves = Hosted { epoch: Epoch(1), state: Instance::Serving, error: None, bytes: 0, inside: None };
+        let failed = Hosted { state: Instance::Failed, error: Some("no database; ".repeat(20)), ..serves.clone() };
+        let name = |number| ModuleName::parse(&format!("m{number:04}")).unwrap();
+        let hosted = |number| if number < 150 { failed.clone() } else { serves.clone() };
+        let mut hosting: BTreeMap<_, _> = (0..300).map(|number| (name(number), hosted(number))).collect();
+        assert_eq!(fit(&mut hosting), Ok(()));
+        let heard = decoded(&encode(&Member { hosting, ..full() }).unwrap()).unwrap().unwrap().hosting;
+        assert_eq!(heard.len(), 300);
+        assert!(heard[&name(0)].error.as_ref().unwrap().starts_with("no database"));
     }
 
     #[test]
