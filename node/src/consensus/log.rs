@@ -25,6 +25,7 @@ pub(crate) mod lease_table;
 pub(crate) mod lost_log;
 pub(crate) mod network;
 pub(crate) mod peers;
+mod recent;
 mod requests;
 #[cfg(feature = "simulation")]
 pub(crate) mod runtime;
@@ -73,7 +74,8 @@ use lease_table::Leases;
 pub(crate) use lost_log::Lost;
 use network::Network;
 use peers::Peers;
-use store::{Answer, Machine, Owner, Recent, Request, Store, StoreError, Types};
+use recent::Recent;
+use store::{Answer, Machine, Owner, Request, Store, StoreError, Types};
 
 /// The largest proposal, in bytes of JSON.
 pub(crate) const MAX_PROPOSAL: usize = 1 << 20;
@@ -799,8 +801,8 @@ async fn lead(shared: Arc<Shared>) {
             true => shared.leases().lead(seen.term, now),
             false => {
                 shared.leases().step_down();
-                // The held nodes are forgotten here. So the proposals to take over from them must be decided before a lease
-                // is granted again. The entry that proves the lead anew comes after these proposals.
+                // The planner may release held nodes now, before their take-overs are decided. So these must be decided
+                // before a lease is granted again. The entry that proves the lead anew comes after them.
                 if shared.leadership.borrow().is_me {
                     proven = None;
                 }

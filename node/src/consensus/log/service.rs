@@ -234,9 +234,9 @@ impl Watching {
         }
         if self.after > 0
             && let Some(entries) = self.shared.recent.after(self.after)
-            && (self.reads_packed || entries.iter().all(|entry| entry.same_program_as.is_empty()))
         {
             for entry in entries {
+                let entry = entry.into_wire(self.reads_packed).map_err(|error| Status::internal(error.to_string()))?;
                 self.after = entry.index;
                 self.queue.push_back(Change::Entry(entry));
             }

@@ -15,7 +15,6 @@
 mod tail;
 
 use std::{
-    collections::VecDeque,
     fmt::{self, Debug},
     io::{self, Cursor},
     ops::RangeBounds,
@@ -30,15 +29,13 @@ use openraft::{
     SnapshotMeta, StorageError, StorageIOError, StoredMembership, Vote,
     storage::{LogFlushed, RaftLogStorage, RaftStateMachine},
 };
-use outpost_proto::{
-    cluster::v1 as wire,
-    id::{NodeId, RaftId},
-};
+use outpost_proto::id::{NodeId, RaftId};
 use redb::{Builder, Database, DatabaseError, ReadableDatabase, ReadableTable, TableDefinition};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use sha2::{Digest, Sha256};
 use tokio::sync::watch;
 
+use super::recent::{Kept, Recent};
 #[cfg(feature = "simulation")]
 use super::runtime::Runtime;
 use crate::{
@@ -57,10 +54,6 @@ const ENTRIES: TableDefinition<'_, u64, &[u8]> = TableDefinition::new("entries")
 const META: TableDefinition<'_, &str, &[u8]> = TableDefinition::new("meta");
 /// The most bytes of entries that are read for one message.
 const READ_AT_ONCE: usize = 4 << 20;
-/// The most applied entries that are kept for watchers.
-const RECENT: usize = 1024;
-/// The most bytes of applied entries that are kept for watchers.
-const RECENT_BYTES: usize = 8 << 20;
 
 openraft::declare_raft_types!(
     /// The types that Raft has here.
@@ -543,46 +536,6 @@ impl RaftLogStorage<Types> for Store {
     }
 }
 
-/// The entries that were applied last, for watchers.
-#[derive(Debug, Default)]
-pub(crate) struct Recent {
-    entries: Mutex<Ring>,
-}
-
-#[derive(Debug, Default)]
-struct Ring {
-    /// The entries, without holes. An empty entry changed nothing.
-    entries: VecDeque<wire::Entry>,
-    bytes: usize,
-}
-
-impl Recent {
-    fn push(&self, entry: wire::Entry) {
-        let mut ring = self.entries.lock().unwrap_or_else(PoisonError::into_inner);
-        if ring.entries.back().is_some_and(|last| last.index + 1 != entry.index) {
-            *ring = Ring::default();
-        }
-        ring.bytes += entry.proposal.len();
-        ring.entries.push_back(entry);
-        while ring.entries.len() > RECENT || ring.bytes > RECENT_BYTES {
-            let Some(dropped) = ring.entries.pop_front() else { break };
-            ring.bytes -= dropped.proposal.len();
-        }
-    }
-
-    fn clear(&self) {
-        *self.entries.lock().unwrap_or_else(PoisonError::into_inner) = Ring::default();
-    }
-
-    /// Returns the entries after `index`; `None` if some of them are gone.
-    pub(crate) fn after(&self, index: u64) -> Option<Vec<wire::Entry>> {
-        let ring = self.entries.lock().unwrap_or_else(PoisonError::into_inner);
-        let skip = (index + 1).checked_sub(ring.entries.front()?.index)?;
-        let skip = usize::try_from(skip).ok()?;
-        (skip <= ring.entries.len()).then(|| ring.entries.iter().skip(skip).cloned().collect())
-    }
-}
-
 /// Publishes a state, unless a newer one is known.
 pub(crate) fn publish(states: &watch::Sender<Arc<State>>, state: &Arc<State>) {
     states.send_if_modified(|known| {
@@ -723,16 +676,14 @@ impl RaftStateMachine<Types> for Machine {
         let state = Arc::make_mut(&mut self.applied.state);
         for entry in entries {
             let index = entry.log_id.index;
-            let mut for_watchers = wire::Entry { index, ..wire::Entry::default() };
+            let mut for_watchers = Kept::empty(index);
             let answer = match &entry.payload {
                 EntryPayload::Normal(Request { term: Some(term), .. }) if *term != entry.log_id.leader_id.term => {
                     Answer::OtherTerm
                 }
                 EntryPayload::Normal(Request { proposal: None, .. }) | EntryPayload::Blank => Answer::Nothing,
                 EntryPayload::Normal(Request { proposal: Some(proposal), .. }) => {
-                    let (abridged, same_as) = state.abridge(proposal).unzip();
-                    for_watchers.same_program_as = same_as.map(String::from).unwrap_or_default();
-                    for_watchers.proposal = serde_json::to_vec(abridged.as_ref().unwrap_or(proposal))
+                    for_watchers = Kept::new(index, proposal, state)
                         .map_err(|error| StorageIOError::apply(entry.log_id, AnyError::new(&error)))?;
                     Answer::Applied(state.apply(index, proposal))
                 }

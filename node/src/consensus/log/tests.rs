@@ -416,16 +416,22 @@ async fn known_program_is_left_out_only_for_watchers_that_read_that() {
     let after = a.register(1).await;
     a.register(2).await;
     let service = service::Service { shared: Arc::clone(&a.log.inner.shared) };
-    let first_change = async |reads_packed| {
+    let first_change = async |reads_packed, after| {
         let request = WatchRequest { cluster: a.state().cluster.clone(), after, reads_packed };
         let mut changes = service.watch(tonic::Request::new(request)).await.unwrap().into_inner();
         changes.next().await.unwrap().unwrap().change.unwrap()
     };
-    let Change::Entry(entry) = first_change(true).await else { panic!("no entry") };
+    let Change::Entry(entry) = first_change(true, after).await else { panic!("no entry") };
     assert_eq!(entry.same_program_as, "a");
     assert!(!String::from_utf8(entry.proposal).unwrap().contains("cart"));
-    let Change::State(whole) = first_change(false).await else { panic!("no plain state") };
-    assert_eq!(serde_json::from_slice::<State>(&whole).unwrap(), *a.state());
+    let Change::Entry(whole) = first_change(false, after).await else { panic!("no entry") };
+    assert_eq!((whole.index, &*whole.same_program_as), (entry.index, ""));
+    let Command::Register { record, .. } = serde_json::from_slice::<Proposal>(&whole.proposal).unwrap().command else {
+        panic!("no registration")
+    };
+    assert_eq!(record, a.record(2));
+    let Change::State(plain) = first_change(false, 0).await else { panic!("no plain state") };
+    assert_eq!(serde_json::from_slice::<State>(&plain).unwrap(), *a.state());
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

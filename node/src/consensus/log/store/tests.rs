@@ -91,7 +91,7 @@ async fn a_proposal_for_another_term_changes_nothing() {
     let mut machine = machine(&store);
     let answers = machine.apply([entry(1, Some(2)), entry(2, Some(3))]).await.unwrap();
     assert_eq!(answers, [Answer::OtherTerm, Answer::Applied(Ok(2))]);
-    let recent = machine.recent.after(0).unwrap();
+    let recent: Vec<_> = machine.recent.after(0).unwrap().into_iter().map(|it| it.into_wire(true).unwrap()).collect();
     assert!(recent[0].proposal.is_empty(), "watchers must not apply it either");
     assert!(!recent[1].proposal.is_empty());
 }
@@ -140,20 +140,4 @@ fn a_snapshot_with_another_digest_is_refused() {
     assert!(Applied::decode(&snapshot).is_ok());
     *snapshot.last_mut().unwrap() = b' ';
     assert_eq!(Applied::decode(&snapshot).unwrap_err(), "the snapshot's digest does not match");
-}
-
-#[test]
-fn recent_entries_are_given_without_holes() {
-    let recent = Recent::default();
-    assert_eq!(recent.after(0), None);
-    for index in 5..5 + RECENT as u64 + 10 {
-        recent.push(wire::Entry { index, ..wire::Entry::default() });
-    }
-    assert_eq!(recent.after(3), None, "some are gone");
-    assert_eq!(recent.after(14).unwrap().len(), RECENT);
-    assert_eq!(recent.after(5 + RECENT as u64 + 9).unwrap().len(), 0);
-    assert_eq!(recent.after(5 + RECENT as u64 + 10), None, "it is ahead of this");
-    recent.push(wire::Entry { index: 9999, ..wire::Entry::default() });
-    assert_eq!(recent.after(9998).unwrap().len(), 1);
-    assert_eq!(recent.after(20), None);
 }

@@ -1,0 +1,108 @@
+//! Keeps the entries that were applied last, so that a watcher can catch up without the whole state.
+
+use std::{
+    collections::VecDeque,
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+};
+
+use outpost_proto::cluster::v1 as wire;
+
+use crate::placement::{Proposal, State};
+
+/// The most entries that are kept.
+const MAX_ENTRIES: usize = 1024;
+/// The most bytes of entries that are kept.
+const MAX_BYTES: usize = 8 << 20;
+
+/// An applied entry, as watchers get it.
+#[derive(Debug, Clone)]
+pub(crate) struct Kept {
+    abridged: wire::Entry,
+    /// The proposal, if `abridged` leaves out its program. The state shares the program.
+    whole: Option<Arc<Proposal>>,
+}
+
+impl Kept {
+    /// Creates an entry that has changed nothing.
+    pub(super) fn empty(index: u64) -> Self {
+        Self { abridged: wire::Entry { index, ..wire::Entry::default() }, whole: None }
+    }
+
+    /// Creates the entry of a proposal. `before` is the state that the proposal is applied to.
+    pub(super) fn new(index: u64, proposal: &Proposal, before: &State) -> serde_json::Result<Self> {
+        let (abridged, same_as) = before.abridge(proposal).unzip();
+        let same_program_as = same_as.map(String::from).unwrap_or_default();
+        let proposal = serde_json::to_vec(abridged.as_ref().unwrap_or(proposal))?;
+        let whole = abridged.and_then(|abridged| before.complete(abridged, &same_program_as)).map(Arc::new);
+        Ok(Self { abridged: wire::Entry { index, proposal, same_program_as }, whole })
+    }
+
+    /// Returns the entry for a watcher. A watcher of an earlier version needs the program in each registration.
+    pub(super) fn into_wire(self, reads_packed: bool) -> serde_json::Result<wire::Entry> {
+        let Some(whole) = self.whole.filter(|_| !reads_packed) else { return Ok(self.abridged) };
+        let proposal = serde_json::to_vec(&*whole)?;
+        Ok(wire::Entry { proposal, same_program_as: String::new(), ..self.abridged })
+    }
+}
+
+/// The entries that were applied last.
+#[derive(Debug, Default)]
+pub(crate) struct Recent(Mutex<Ring>);
+
+#[derive(Debug, Default)]
+struct Ring {
+    /// The entries, without holes.
+    entries: VecDeque<Kept>,
+    bytes: usize,
+}
+
+impl Recent {
+    fn ring(&self) -> MutexGuard<'_, Ring> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(super) fn push(&self, entry: Kept) {
+        let mut ring = self.ring();
+        if ring.entries.back().is_some_and(|last| last.abridged.index + 1 != entry.abridged.index) {
+            *ring = Ring::default();
+        }
+        ring.bytes += entry.abridged.proposal.len();
+        ring.entries.push_back(entry);
+        while ring.entries.len() > MAX_ENTRIES || ring.bytes > MAX_BYTES {
+            let Some(dropped) = ring.entries.pop_front() else { break };
+            ring.bytes -= dropped.abridged.proposal.len();
+        }
+    }
+
+    pub(super) fn clear(&self) {
+        *self.ring() = Ring::default();
+    }
+
+    /// Returns the entries after `index`; `None` if some of them are gone.
+    pub(super) fn after(&self, index: u64) -> Option<Vec<Kept>> {
+        let ring = self.ring();
+        let skip = (index + 1).checked_sub(ring.entries.front()?.abridged.index)?;
+        let skip = usize::try_from(skip).ok()?;
+        (skip <= ring.entries.len()).then(|| ring.entries.iter().skip(skip).cloned().collect())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn recent_entries_are_given_without_holes() {
+        let (recent, last) = (Recent::default(), 14 + MAX_ENTRIES as u64);
+        let count_after = |index| recent.after(index).map(|entries| entries.len());
+        assert_eq!(count_after(0), None);
+        (5..=last).for_each(|index| recent.push(Kept::empty(index)));
+        assert_eq!(count_after(3), None, "some are gone");
+        assert_eq!(count_after(14), Some(MAX_ENTRIES));
+        assert_eq!(count_after(last), Some(0));
+        assert_eq!(count_after(last + 1), None, "the watcher is ahead");
+        recent.push(Kept::empty(9999));
+        assert_eq!(count_after(9998), Some(1));
+        assert_eq!(count_after(20), None);
+    }
+}
