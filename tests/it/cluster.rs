@@ -270,7 +270,7 @@ async fn hundreds_of_modules_on_one_node_overflow_neither_gossip_nor_the_log() {
     // The fillers declare no state, so they stay on the first node.
     let cluster = nodes(2).voters(1).start(program).await;
     // Only gossip says that a replica serves.
-    cluster.apply("module.relay.replicas = 2").await;
+    cluster.apply("module.relay = { kind = \"replicated\", replicas = 2 }").await;
     cluster.hosts_of("relay", 2).await;
     let lists_all = |view: &admin::Cluster| {
         let listed = view.nodes[0].modules.iter().filter(|module| module.starts_with("m0")).count();
