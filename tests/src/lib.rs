@@ -336,17 +336,22 @@ impl Everywhere for Obedient {
 #[must_use]
 pub fn fleet() -> App {
     let everywhere = || async { Ok::<_, BoxError>(EverywhereServer::new(Obedient::default())) };
-    app(Obedient::default()).with(Module::new("everywhere", everywhere).on_every_node())
+    // Raise the version when the services change. Else `tests/upgrade.sh` can't roll back to an earlier commit.
+    app_of_version("1.1.0", Obedient::default()).with(Module::new("everywhere", everywhere).on_every_node())
 }
 
 /// Returns an application with the modules `kinds` and `relay`.
 #[must_use]
 pub fn app(kinds: Obedient) -> App {
+    app_of_version("1.0.0", kinds)
+}
+
+fn app_of_version(version: &'static str, kinds: Obedient) -> App {
     let kinds = move || {
         let kinds = kinds.clone();
         async move { Ok::<_, BoxError>(KindsServer::new(kinds)) }
     };
-    App::new("kinds", "1.0.0")
+    App::new("kinds", version)
         .with(Module::new("kinds", kinds).stateless())
         .with(Module::new("relay", relay).stateless())
 }
