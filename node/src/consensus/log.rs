@@ -793,6 +793,7 @@ async fn lead(shared: Arc<Shared>) {
         };
         let leads_for = leads.map_or(Duration::ZERO, |(_, since)| now.saturating_duration_since(since));
         let seen = shared.observe(leads_for, proven);
+        let leads_without_vote = state == ServerState::Leader && seen.role == Role::Learner;
         if seen.own {
             shared.own_term.store(seen.term, Ordering::Relaxed);
             shared.heard.send_if_modified(|heard| heard.take().is_some());
@@ -817,7 +818,9 @@ async fn lead(shared: Arc<Shared>) {
             *known = seen;
             changed
         });
-        if state == ServerState::Leader && proven != Some(term) && shared.prove(term).await {
+        if leads_without_vote {
+            autopilot::resign(&shared).await;
+        } else if state == ServerState::Leader && proven != Some(term) && shared.prove(term).await {
             proven = Some(term);
             continue;
         }

@@ -27,7 +27,7 @@
 //! group of three. In a group of five, the others vote as soon as they have not heard from the leader for `election_max`.
 //! If nobody else is elected, the leader goes on leading.
 //!
-//! A leader has to remove itself in one case: the swap of a single voter for another. If it crashes after it has written
+//! A leader has to remove itself in one case: the swap of a single voter for others. If it crashes after it has written
 //! the second half of the change, but before the new voter has, neither can win an election. The window is one message
 //! long, and without the swap the cluster would end with the voter in any case.
 
@@ -412,6 +412,21 @@ async fn perform(shared: &Shared, facts: &Facts, step: &Step) -> Result<(), Stri
         Step::Wait(_) => {}
     }
     Ok(())
+}
+
+/// Removes a leader that has lost its vote from the log. openraft lets a learner go on leading, also after a restart, and
+/// its heartbeats keep the voters from electing one of their own.
+pub(super) async fn resign(shared: &Shared) {
+    let metrics = shared.raft.metrics().borrow().clone();
+    // Raft takes no further change until the change of the voters is committed.
+    if metrics.last_applied < *metrics.membership_config.log_id() {
+        return;
+    }
+    let remove = ChangeMembers::RemoveNodes(BTreeSet::from([shared.me()]));
+    if !matches!(timeout(shared.timing.election_max, shared.raft.change_membership(remove, true)).await, Ok(Ok(_))) {
+        // Even a refused change wakes the caller, which would try again at once.
+        sleep(shared.timing.heartbeat).await;
+    }
 }
 
 /// Hands over the lead: falls silent, so that another voter is elected.

@@ -653,6 +653,22 @@ async fn the_only_voter_of_two_nodes_hands_over_when_it_drains() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn only_voter_that_gives_its_vote_to_three_others_stops_leading() {
+    let (gossip, dirs) = (Gossip::default(), dirs::<3>().await);
+    // A log in memory gives way to three logs on disk.
+    let a = Setup::new("a", 11).start(&gossip).await;
+    a.register(1).await;
+    let mut others = Vec::new();
+    for ((node, raft_id), dir) in [("b", 12), ("c", 13), ("d", 14)].into_iter().zip(&dirs) {
+        others.push(Setup { dir: Some(dir.path()), seeds: true, ..Setup::new(node, raft_id) }.start(&gossip).await);
+    }
+    let all: Vec<&Running> = others.iter().chain([&a]).collect();
+    let leads = |node: &Running| node.leadership().is_me && voters(node) == ["b", "c", "d"];
+    wait("one of the three leads", &all, || others.iter().any(leads)).await;
+    a.cordon(true).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_take_over_is_fenced_against_a_late_renewal() {
     let gossip = Gossip::default();
     let a = Setup::new("a", 11).start(&gossip).await;
