@@ -235,8 +235,13 @@ impl Watching {
         if self.after > 0
             && let Some(entries) = self.shared.recent.after(self.after)
         {
-            for entry in entries {
+            // Registrations grow for a watcher of an earlier version. So the next call queues the rest.
+            let (mut entries, mut bytes) = (entries.into_iter(), 0);
+            while bytes < MAX_PROPOSAL
+                && let Some(entry) = entries.next()
+            {
                 let entry = entry.into_wire(self.reads_packed).map_err(|error| Status::internal(error.to_string()))?;
+                bytes += entry.proposal.len();
                 self.after = entry.index;
                 self.queue.push_back(Change::Entry(entry));
             }
