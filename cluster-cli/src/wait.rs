@@ -166,7 +166,8 @@ fn settled(cluster: &Cluster, targets: &[Target], firm: bool) -> Progress {
 }
 
 fn is_settled(module: &ClusterModule) -> bool {
-    module.state == "serving" && module.moving_to.is_empty()
+    // A problem of a store says nothing about where the module is.
+    matches!(&*module.state, "serving" | "impaired") && module.moving_to.is_empty()
 }
 
 /// Formats a module's state: `cart moving to node-2`, `orders unplaced (no node has zone = a)`.

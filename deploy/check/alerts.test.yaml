@@ -12,6 +12,7 @@ tests:
       - {series: 'outpost_lease_held{namespace="a",job="shop",instance="a"}', values: 1x60}
       - {series: 'outpost_placement_voters{namespace="a",job="shop",instance="a",state="unreachable"}', values: 0x60}
       - {series: 'outpost_module_instance{namespace="a",job="shop",instance="a",module="cart",state="serving"}', values: 1x60}
+      - {series: 'outpost_module_problems{namespace="a",job="shop",instance="a",module="cart",kind="store"}', values: 1x2 0x58}
       - {series: 'outpost_module_calls_total{namespace="a",job="shop",instance="a",module="cart",from="client"}', values: 0+3000x60}
       - {series: 'outpost_module_call_errors_total{namespace="a",job="shop",instance="a",module="cart",code="INTERNAL"}', values: 0+30x60}
       - {series: 'outpost_module_call_errors_total{namespace="a",job="shop",instance="a",module="cart",code="ABORTED"}', values: 0+2000x60}
@@ -30,6 +31,7 @@ tests:
       - {eval_time: 25m, alertname: OutpostLeaseLost}
       - {eval_time: 25m, alertname: OutpostVoterUnreachable}
       - {eval_time: 25m, alertname: OutpostModuleFailed}
+      - {eval_time: 25m, alertname: OutpostModuleImpaired}
       - {eval_time: 25m, alertname: OutpostModuleErrors}
       - {eval_time: 25m, alertname: OutpostPanics}
       - {eval_time: 25m, alertname: OutpostMoveStuck}
@@ -49,6 +51,7 @@ tests:
       - {series: 'outpost_lease_held{namespace="a",job="shop",instance="a"}', values: 0x60}
       - {series: 'outpost_placement_voters{namespace="a",job="shop",instance="a",state="unreachable"}', values: 1x60}
       - {series: 'outpost_module_instance{namespace="a",job="shop",instance="a",module="cart",state="failed"}', values: 1x60}
+      - {series: 'outpost_module_problems{namespace="a",job="shop",instance="a",module="cart",kind="store"}', values: 3x60}
       - {series: 'outpost_module_calls_total{namespace="a",job="shop",instance="a",module="cart",from="client"}', values: 0+3000x60}
       - {series: 'outpost_module_call_errors_total{namespace="a",job="shop",instance="a",module="cart",code="INTERNAL"}', values: 0+300x60}
       - {series: 'outpost_module_panics_total{namespace="a",job="shop",instance="a",module="cart"}', values: 0+1x60}
@@ -115,6 +118,13 @@ tests:
             exp_annotations:
               summary: module cart does not start on a
               description: Its factory fails again and again. The node's log has the error, and so has `outpost status`.
+      - eval_time: 25m
+        alertname: OutpostModuleImpaired
+        exp_alerts:
+          - exp_labels: {namespace: a, job: shop, module: cart, kind: store, severity: critical}
+            exp_annotations:
+              summary: "module cart has a problem: store"
+              description: Its state is not saved, or a part of it can't be used. `outpost status` has the error.
       - eval_time: 25m
         alertname: OutpostModuleErrors
         exp_alerts:

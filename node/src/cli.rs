@@ -39,6 +39,8 @@ mod exit {
     pub(crate) const CUT_OFF: u8 = 5;
     /// A module was stuck.
     pub(crate) const STUCK: u8 = 6;
+    /// The node stopped when asked to, and could not save all state.
+    pub(crate) const STATE_LOST: u8 = 7;
     /// The offset that is added to a signal's number, as in shells.
     pub(crate) const SIGNAL: u8 = 128;
 }
@@ -69,7 +71,7 @@ Examples:
 
 Exit codes: 0 stopped when asked to; 1 failed while running; 2 wrong arguments or settings;
 3 did not start; 4 another process took the node's name; 5 its gossip or its placement log ended; 6 a module was stuck;
-128 + N ended by signal N while starting, or by a second signal N.";
+7 stopped, and could not save all state; 128 + N ended by signal N while starting, or by a second signal N.";
 
 #[derive(Debug, Subcommand)]
 enum Verb {
@@ -343,6 +345,10 @@ async fn run(app: App, program: Program, loaded: Loaded) -> Result<ExitCode, Sta
             return Ok(ended_by(code));
         }
     };
+    if stopped.states_lost > 0 {
+        tracing::error!(stopped.states_lost, stopped.calls_cut, stopped.tasks_cut, "stopped, and has lost state");
+        return Ok(ExitCode::from(exit::STATE_LOST));
+    }
     if stopped.calls_cut > 0 || stopped.tasks_cut > 0 {
         tracing::warn!(stopped.calls_cut, stopped.tasks_cut, "stopped at the deadline (node.stop_timeout)");
     } else {

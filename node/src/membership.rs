@@ -142,6 +142,8 @@ pub(crate) struct Hosted {
 pub(crate) struct Trouble {
     /// Texts for people, the worst first.
     pub(crate) texts: Vec<String>,
+    /// The kinds of the problems that the module has now, such as `checkpoint`.
+    pub(crate) problems: Vec<String>,
     /// Whether the module waits for its restart.
     pub(crate) down: bool,
     /// The reason why the module should be on another node.

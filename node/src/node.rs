@@ -92,13 +92,15 @@ const VOTERS_TIMEOUT: Duration = Duration::from_secs(30);
 /// The most events of supervision that wait for the placement log.
 const NOTICES: usize = 64;
 
-/// The calls and tasks that stopping a node has cut off.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+/// What stopping a node has cut off or lost. The default is a clean stop.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Stopped {
     /// Calls in flight at the deadline.
     pub calls_cut: usize,
     /// Modules' tasks that still ran at the deadline.
     pub tasks_cut: usize,
+    /// Modules and shards whose state should have been saved, and was not. The log names each.
+    pub states_lost: usize,
 }
 
 /// The error for a service that no module of this program serves.
@@ -447,6 +449,7 @@ impl Node {
     /// Dropping the future ends everything at once, as dropping the node does.
     pub async fn stop(mut self) -> Stopped {
         let deadline = Instant::now() + self.settings.node.stop_timeout.get();
+        let lost_before = self.facts.losses();
         self.facts.stopping.set(()).ok();
         self.phase.send_replace(Phase::Stopping);
         self.cluster.go();
@@ -483,7 +486,7 @@ impl Node {
         if let Some(traces) = self.traces {
             traces.finish().await;
         }
-        Stopped { calls_cut, tasks_cut }
+        Stopped { calls_cut, tasks_cut, states_lost: self.facts.losses() - lost_before }
     }
 }
 

@@ -2,7 +2,8 @@
 //!
 //! ```text
 //! tasks, health check, panics, factory ─▶ supervisor ─▶ escalation (pure): task, module, other node, not ready
-//! marks of threads ─▶ stalls (pure) ─────────┘  └─▶ history: events, `outpost tree`, metrics, gossip
+//! marks of threads ─▶ stalls (pure) ────────┤   ├─▶ history (pure): what has happened; events, `outpost tree`
+//! stores, checkpoints ──────────────────────┘   └─▶ problems (pure): what fails now; gossip, `outpost status`, metrics
 //! ```
 //! `module::tasks` runs the tasks, `migration::driver::restart` restarts modules, and `node::monitor` samples threads.
 //!
@@ -11,9 +12,11 @@
 
 mod escalation;
 mod history;
+mod problems;
 mod stalls;
 mod supervisor;
 
 pub(crate) use history::{Incident, TaskState};
+pub(crate) use problems::Problem;
 pub(crate) use stalls::{SAMPLE_INTERVAL, Stall, Stalls};
 pub(crate) use supervisor::Supervisor;

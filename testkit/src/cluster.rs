@@ -301,7 +301,7 @@ fn document(text: &str) -> Document {
 /// Returns a module that serves, while no part of it moves.
 fn at_rest<'a>(view: &'a Cluster, name: &str) -> Result<&'a ClusterModule, String> {
     match view::module(view, name)? {
-        module if module.state == "serving" && module.movement.is_none() => Ok(module),
+        module if matches!(&*module.state, "serving" | "impaired") && module.movement.is_none() => Ok(module),
         module => Err(format!("{name} is {}", module.state)),
     }
 }

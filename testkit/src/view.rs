@@ -20,7 +20,7 @@ pub fn serves(view: &Cluster, name: &str, count: usize) -> Result<Vec<String>, S
     let module = module(view, name)?;
     let serving = module.hosts.iter().filter(|host| host.state == "serving");
     let serving: Vec<String> = serving.map(|host| host.node.clone()).collect();
-    match module.state == "serving" && serving.len() == count && module.hosts.len() == count {
+    match matches!(&*module.state, "serving" | "impaired") && serving.len() == count && module.hosts.len() == count {
         true => Ok(serving),
         false => Err(format!("{name} is {} on {:?}", module.state, module.hosts)),
     }
@@ -33,7 +33,7 @@ pub fn serves(view: &Cluster, name: &str, count: usize) -> Result<Vec<String>, S
 pub fn settled(view: &Cluster, name: &str) -> Result<(String, u64), String> {
     let module = module(view, name)?;
     match module.hosts.as_slice() {
-        [host] if module.state == "serving" => Ok((host.node.clone(), module.epoch)),
+        [host] if matches!(&*module.state, "serving" | "impaired") => Ok((host.node.clone(), module.epoch)),
         hosts => Err(format!("{name} is {} on {hosts:?}", module.state)),
     }
 }

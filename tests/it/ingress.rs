@@ -581,7 +581,7 @@ async fn health_covers_every_service_and_reports_the_stop() {
     drop(tx);
     // The watches are still open: they do not hold up the stop.
     let stopped = within("the stop", stopping.join_next()).await.unwrap().unwrap();
-    assert_eq!(stopped, Stopped { calls_cut: 0, tasks_cut: 0 });
+    assert_eq!(stopped, Stopped::default());
 }
 
 #[tokio::test]

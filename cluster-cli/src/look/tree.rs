@@ -94,12 +94,19 @@ fn module(module: &SupervisedModule, history: bool) -> Branch {
         let (stalls, longest) = (count(stall.count as usize, "stall"), Duration::from_millis(stall.longest_ms));
         format!("{stalls} of a shared thread, up to {longest:.1?}: {}", stall.by)
     });
+    let present = module.problems.iter().filter(|problem| problem.shards > 0);
+    let problems: Vec<String> = present.map(|problem| format!("{}: {}", problem.kind, problem.text)).collect();
     let incidents = module.history.iter().filter(|_| history).map(|it| format!("{} {}", time(it.at_ms), it.text));
     Branch {
         name: module.name.clone(),
         facts: [module.state.clone()].into_iter().chain(counted(counts)).chain(module.budget.clone()).collect(),
-        notes: labelled("last error", &module.last_error).chain(stalls).chain(incidents).collect(),
-        fails: fails(&module.state),
+        fails: fails(&module.state) || !problems.is_empty(),
+        notes: problems
+            .into_iter()
+            .chain(labelled("last error", &module.last_error))
+            .chain(stalls)
+            .chain(incidents)
+            .collect(),
         children: module.tasks.iter().map(task).collect(),
     }
 }

@@ -28,6 +28,7 @@ pub(crate) use crate::{
     call::Dedupe,
     machine::{clock, disk},
     module::{Held, Ownership, SnapshotReader, SnapshotWriter, StartError},
+    supervision::{Problem, Supervisor},
 };
 
 /// The mark of a checkpoint that was written whole. It stands between the content and the digest of the content.
@@ -187,6 +188,7 @@ impl Checkpoints {
         replies: Arc<Dedupe>,
         ownership: Ownership,
         every: Duration,
+        supervisor: Arc<Supervisor>,
     ) {
         let mut ticks = interval(every.max(Duration::from_millis(10)));
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -194,10 +196,13 @@ impl Checkpoints {
         loop {
             ticks.tick().await;
             match self.write(&module, &state, &replies, &ownership, last).await {
-                Ok(written) => last = Some(written),
+                Ok(written) => {
+                    last = Some(written);
+                    supervisor.problem_ends(Problem::Checkpoint, &module);
+                }
                 Err(error) => {
-                    let error = with_causes(&*error);
-                    tracing::error!(%module, error, "a checkpoint was not written: a crash loses what has come since the last");
+                    let text = format!("a checkpoint was not written: {}", with_causes(&*error));
+                    supervisor.problem_begins(Problem::Checkpoint, &module, &text);
                 }
             }
         }

@@ -408,7 +408,7 @@ impl Driver {
         if let Event::Failed { module, error, .. } = &event
             && let Some(runnable) = self.modules.get(module)
         {
-            runnable.supervisor.report_failure(&format!("can't start: {error}"));
+            runnable.supervisor.start_failed(module, error);
         }
         self.core.on_event(self.now(), event, &state)
     }
@@ -647,15 +647,15 @@ impl Driver {
             let last = (instance.checkpoints.take().is_some() && holding.contains(&module))
                 || self.core.lacks_checkpoint(&module);
             let checkpoints = self.deps.checkpoints.clone();
+            let supervisor = self.modules.get(&module).map(|runnable| Arc::clone(&runnable.supervisor));
             ends.spawn(async move {
                 let (state, ownership) = (instance.running.state.clone(), instance.running.ownership.clone());
                 let left = instance.running.stop(grace).await;
                 // No other node has this state. With a last checkpoint, the next start loses nothing.
-                if let Some(state) = state.filter(|_| last) {
-                    match timeout(grace, checkpoints.write(&module, &state, &instance.kept, &ownership, None)).await {
-                        Ok(Ok(_)) => {}
-                        Ok(Err(error)) => tracing::error!(%module, error, "the last checkpoint was not written"),
-                        Err(_) => tracing::error!(%module, "the last checkpoint was not written in time"),
+                if let Some((state, supervisor)) = state.filter(|_| last).zip(supervisor) {
+                    let written = timeout(grace, checkpoints.write(&module, &state, &instance.kept, &ownership, None));
+                    if let Err(error) = written.await.unwrap_or_else(|late| Err(late.into())) {
+                        supervisor.state_lost(&module, &format!("the last checkpoint was not written: {error}"));
                     }
                 }
                 left

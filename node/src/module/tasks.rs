@@ -96,7 +96,7 @@ struct Shared {
 
 impl Tasks {
     pub(crate) fn new(shard: ModuleName, supervisor: Arc<Supervisor>, gate: Arc<Gate>) -> Self {
-        supervisor.instance_begins();
+        supervisor.instance_begins(&shard);
         let runs = TaskTracker::new();
         // A closed tracker still takes runs, and `wait` returns whenever it has none.
         runs.close();

@@ -201,7 +201,7 @@ pub(crate) struct Event {
 impl Event {
     /// Returns whether the event comes from a [`Notice`].
     pub(crate) fn is_notice(&self) -> bool {
-        self.kind.starts_with("task-") || self.kind.starts_with("module-")
+        ["task-", "module-", "problem-", "state-lost"].iter().any(|prefix| self.kind.starts_with(prefix))
     }
 }
 

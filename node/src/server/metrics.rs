@@ -347,7 +347,7 @@ impl Joined {
         let modules: BTreeMap<&str, usize> = count(cluster.modules.iter().map(|module| &*module.state));
         page.gauge(
             About("cluster_modules", "Modules of the cluster, as this node sees them."),
-            ["serving", "starting", "moving", "degraded", "unplaced"]
+            ["serving", "impaired", "starting", "moving", "degraded", "unplaced"]
                 .map(|state| ([("state", state)], modules.get(state).copied().unwrap_or(0))),
         )?;
         let nodes: BTreeMap<&str, usize> = count(listed(&cluster).map(|node| &*node.state));

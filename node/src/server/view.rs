@@ -100,6 +100,11 @@ impl Facts {
         self.modules.iter().map(|module| &module.supervisor)
     }
 
+    /// Returns how many instances have lost state on this node.
+    pub(crate) fn losses(&self) -> usize {
+        self.supervisors().map(|supervisor| supervisor.losses()).sum()
+    }
+
     /// Describes the modules that run on this node or have a history here, in the order of their names.
     pub(crate) fn supervised(&self) -> Vec<admin::SupervisedModule> {
         let hosting = self.hosted_modules();

@@ -15,8 +15,8 @@ const KEPT: usize = 20;
 const MAX_TEXT: usize = 400;
 /// The cluster hears of a repeated incident once within this time. Its list of events is short.
 const REPEAT_AFTER: Duration = Duration::from_secs(60);
-/// How long `outpost status` shows a trouble that is over.
-const SHOWN_FOR: Duration = Duration::from_secs(300);
+/// A trouble that comes in bursts, such as a stall, has no end of its own. It is over when it has not come for this long.
+const OVER_AFTER: Duration = Duration::from_secs(10);
 
 /// The kinds of events that supervision reports.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -29,6 +29,9 @@ pub(crate) enum Incident {
     ModuleEscalated,
     ModuleStalled,
     ModuleStuck,
+    ProblemBegan,
+    ProblemEnded,
+    StateLost,
 }
 
 impl Incident {
@@ -43,6 +46,9 @@ impl Incident {
             Self::ModuleEscalated => "module-escalated",
             Self::ModuleStalled => "module-stalled",
             Self::ModuleStuck => "module-stuck",
+            Self::ProblemBegan => "problem-began",
+            Self::ProblemEnded => "problem-ended",
+            Self::StateLost => "state-lost",
         }
     }
 }
@@ -110,7 +116,9 @@ pub(super) struct History {
     pub(super) tasks: BTreeMap<&'static str, Task>,
     pub(super) restarts: u64,
     /// The module's last failure, with what followed.
-    pub(super) last_failure: Option<(Tick, String)>,
+    pub(super) last_failure: String,
+    /// The last failure that no restart has followed. Its reporter repeats it while it lasts.
+    pub(super) unmended: Option<(Tick, String)>,
     stalls: BTreeMap<String, Stalled>,
     incidents: VecDeque<(Timestamp, Incident, String)>,
     announced: BTreeMap<(Incident, String), Tick>,
@@ -139,14 +147,14 @@ impl History {
         (stalled.longest, stalled.last) = (stalled.longest.max(stall.held), now);
     }
 
-    /// Returns what operators should know about the module and its tasks, the worst first.
+    /// Returns the present troubles of the module and its tasks, the worst first.
     pub(super) fn troubles(&self, now: Tick) -> impl Iterator<Item = String> {
-        let is_recent = move |at: &Tick| now - *at < SHOWN_FOR;
-        let failure = self.last_failure.iter().filter(move |(at, _)| is_recent(at)).map(|(_, text)| text.clone());
+        let is_recent = move |at: &Tick| now - *at < OVER_AFTER;
+        let failure = self.unmended.iter().filter(move |(at, _)| is_recent(at)).map(|(_, text)| text.clone());
         let tasks = self.tasks.iter().filter_map(move |(name, task)| match (task.state(), &task.last_error) {
             (TaskState::Failed, Some((_, error))) => Some(format!("task `{name}` has failed for good: {error}")),
             (TaskState::Stopped, _) => Some(format!("task `{name}` is stopped (`stopped_tasks` of the placement)")),
-            (_, Some((at, error))) if is_recent(at) => {
+            (state, Some((at, error))) if state == TaskState::Restarting || is_recent(at) => {
                 Some(format!("task `{name}` has failed {}: {error}", times(task.failures)))
             }
             (TaskState::Ended, _) if task.end.is_some() => Some(format!("task `{name}` has ended without an error")),
@@ -167,7 +175,7 @@ impl History {
 
     /// Describes the method or task that has held shared threads for the longest time, if that was recently.
     pub(super) fn worst_stall(&self, now: Tick) -> Option<String> {
-        let recent = self.stalls.iter().filter(|(_, stalled)| now - stalled.last < SHOWN_FOR);
+        let recent = self.stalls.iter().filter(|(_, stalled)| now - stalled.last < OVER_AFTER);
         let (by, stalled) = recent.max_by_key(|(_, stalled)| stalled.total)?;
         Some(format!("{by} has held a shared thread {}, for up to {:.1?}", times(stalled.count), stalled.longest))
     }
@@ -199,7 +207,7 @@ impl History {
         });
         admin::SupervisedModule {
             restarts: self.restarts,
-            last_error: self.last_failure.as_ref().map(|(_, text)| text.clone()).unwrap_or_default(),
+            last_error: self.last_failure.clone(),
             tasks: tasks.collect(),
             stalls: stalls.collect(),
             history: history.collect(),
@@ -215,4 +223,22 @@ pub(super) fn clip(error: &str) -> String {
 
 pub(super) fn times(count: u64) -> String {
     if count == 1 { "once".to_owned() } else { format!("{count} times") }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn task_that_runs_again_is_no_trouble() {
+        let mut history = History::default();
+        let last_error = Some((Tick::ZERO, "no feed".to_owned()));
+        let live = BTreeMap::from([(TaskState::Restarting, 1)]);
+        history.tasks.insert("rates", Task { failures: 1, last_error, live, ..Task::default() });
+        let later = Duration::from_secs(20);
+        assert_eq!(history.troubles(later).collect::<Vec<_>>(), ["task `rates` has failed once: no feed"]);
+        history.tasks.get_mut("rates").unwrap().live = BTreeMap::from([(TaskState::Running, 1)]);
+        assert_eq!(history.troubles(later).count(), 0);
+        assert_eq!(history.report().tasks[0].last_error, "no feed");
+    }
 }

@@ -4,7 +4,10 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    sync::{Arc, Mutex, MutexGuard, PoisonError, atomic::Ordering},
+    sync::{
+        Arc, Mutex, MutexGuard, PoisonError,
+        atomic::{AtomicU32, Ordering},
+    },
     time::Duration,
 };
 
@@ -15,9 +18,10 @@ use tokio::{
 };
 
 use super::{
-    Incident, Stall, TaskState,
+    Incident, Problem, Stall, TaskState,
     escalation::{Escalation, Tick},
     history::{History, clip, times},
+    problems::Problems,
 };
 use crate::{
     call::{Executor, Limiter, ModuleFacts, Patience, Pool, Shard, Site},
@@ -46,6 +50,8 @@ pub(crate) struct Supervisor {
     registered: Budget,
     terms: watch::Sender<Terms>,
     record: Mutex<Record>,
+    /// The kinds of the present problems, as bits. So a success takes no lock while all is well.
+    present: AtomicU32,
     notices: mpsc::Sender<Notice>,
     /// Wakes the driver, which restarts modules.
     pub(crate) driver: Arc<Notify>,
@@ -55,6 +61,9 @@ pub(crate) struct Supervisor {
 #[derive(Debug, Default)]
 struct Record {
     history: History,
+    problems: Problems,
+    /// The number of instances that have lost state here.
+    losses: usize,
     /// The standing of the module, and of each of its shards.
     standings: BTreeMap<ModuleName, Standing>,
     /// The start of the minute in which stalls are added up, and their sum.
@@ -66,6 +75,8 @@ struct Standing {
     escalation: Escalation,
     /// Whether the instance waits for its restart.
     down: bool,
+    /// The reason why the instance does not serve, if it has failed or can't start.
+    failure: Option<String>,
     /// The reason why the instance should be on another node.
     avoided_for: String,
 }
@@ -73,6 +84,19 @@ struct Standing {
 impl Record {
     fn of(&mut self, shard: &ModuleName) -> &mut Standing {
         self.standings.entry(shard.clone()).or_default()
+    }
+
+    /// Says in one line why instances among the `hosted` do not serve. Forgets the failures of the others.
+    fn failure(&mut self, hosted: &[&ModuleName]) -> Option<String> {
+        for (shard, standing) in &mut self.standings {
+            standing.failure.take_if(|_| hosted.binary_search(&shard).is_err());
+        }
+        let mut failures = self.standings.values().filter_map(|standing| standing.failure.as_ref());
+        let first = failures.next()?;
+        Some(match failures.count() {
+            0 => first.clone(),
+            others => format!("{} shards do not serve; {first}", others + 1),
+        })
     }
 }
 
@@ -88,7 +112,7 @@ impl Supervisor {
         driver: Arc<Notify>,
     ) -> Arc<Self> {
         let (terms, record, began) = (watch::Sender::default(), Mutex::default(), Instant::now());
-        Arc::new(Self { facts, class, registered, terms, record, notices, driver, began })
+        Arc::new(Self { facts, class, registered, terms, record, present: AtomicU32::new(0), notices, driver, began })
     }
 
     /// Returns a supervisor outside of any node. It restarts tasks, and no module.
@@ -170,7 +194,13 @@ impl Supervisor {
     /// Keeps an incident in the history, and tells the cluster unless it has just heard of the same `subject`. Returns
     /// whether the incident is news.
     pub(crate) fn note(&self, incident: Incident, subject: &str, text: &str) -> bool {
-        let ((mut record, now), text) = (self.record(), clip(text));
+        let (mut record, now) = self.record();
+        self.note_in(&mut record, now, incident, subject, text)
+    }
+
+    /// Does the work of [`Supervisor::note`] under the caller's lock, so that events keep their order.
+    fn note_in(&self, record: &mut Record, now: Tick, incident: Incident, subject: &str, text: &str) -> bool {
+        let text = clip(text);
         let is_news = record.history.add(now, clock::wall(), incident, subject, &text);
         if is_news {
             // The queue is full while the log has no leader. The history and the metrics still have the incident.
@@ -222,8 +252,68 @@ impl Supervisor {
     }
 
     /// Notes that a new instance begins, with new tasks.
-    pub(crate) fn instance_begins(&self) {
-        self.record().0.history.tasks.values_mut().for_each(|task| task.end = None);
+    pub(crate) fn instance_begins(&self, shard: &ModuleName) {
+        let (mut record, _) = self.record();
+        record.problems.inherit(shard);
+        for task in record.history.tasks.values_mut() {
+            task.end = None;
+        }
+    }
+
+    /// Notes that an instance serves. What has kept it from that is over, and so are the problems of earlier instances.
+    pub(crate) fn instance_serves(&self, shard: &ModuleName) {
+        if let Some(standing) = self.record().0.standings.get_mut(shard) {
+            standing.failure = None;
+        }
+        self.end_problems(|problems, _| problems.end_inherited(shard));
+    }
+
+    /// Reports that a shard has a problem now, and counts a failure. A later call replaces the text.
+    ///
+    /// The problem lasts until [`Supervisor::problem_ends`], until the shard leaves the node, or until a new instance serves
+    /// that has not reported it. So it outlasts an activation that fails and is tried again.
+    pub(crate) fn problem_begins(&self, problem: Problem, shard: &ModuleName, text: &str) {
+        let (mut record, now) = self.record();
+        if !record.problems.begin(now, problem, shard, text) {
+            return;
+        }
+        self.present.store(record.problems.mask(), Ordering::Relaxed);
+        let line = format!("{}: {}", problem.kind(), record.problems.line(problem).unwrap_or_default());
+        if self.note_in(&mut record, now, Incident::ProblemBegan, problem.kind(), &line) {
+            tracing::error!(module = %shard, problem = problem.kind(), "{text}");
+        }
+    }
+
+    /// Reports that a shard does not have a problem. If no shard has it, this is one atomic load.
+    pub(crate) fn problem_ends(&self, problem: Problem, shard: &ModuleName) {
+        if self.present.load(Ordering::Relaxed) & problem.bit() != 0 {
+            self.end_problems(|problems, _| problems.end(problem, shard));
+        }
+    }
+
+    /// Lets `end` end problems, and tells the cluster of the kinds that it returns.
+    fn end_problems(&self, end: impl FnOnce(&mut Problems, Tick) -> Vec<Problem>) {
+        let (mut record, now) = self.record();
+        for problem in end(&mut record.problems, now) {
+            self.present.store(record.problems.mask(), Ordering::Relaxed);
+            let text = format!("{}: the problem has ended on this node", problem.kind());
+            if self.note_in(&mut record, now, Incident::ProblemEnded, problem.kind(), &text) {
+                tracing::info!(module = %self.module(), "{text}");
+            }
+        }
+    }
+
+    /// Reports that an instance ends without having saved state that its class promises to keep. If the node is stopping,
+    /// its process exits with a code that says so.
+    pub(crate) fn state_lost(&self, shard: &ModuleName, text: &str) {
+        tracing::error!(module = %shard, "state is lost: {text}");
+        self.record().0.losses += 1;
+        self.note(Incident::StateLost, "", &format!("{} has lost state: {text}", subject(shard)));
+    }
+
+    /// Returns how often [`Supervisor::state_lost`] was called.
+    pub(crate) fn losses(&self) -> usize {
+        self.record().0.losses
     }
 
     /// Returns the reason why the module has failed, if most of its recent calls have panicked.
@@ -245,18 +335,30 @@ impl Supervisor {
         restarts
     }
 
-    /// Reports a failure of the module. `text` follows the words "the module".
-    pub(crate) fn report_failure(&self, text: &str) {
+    /// Reports a failure of the module that no restart follows. `text` follows the words "the module".
+    fn report_failure(&self, text: &str) {
         self.report(Incident::ModuleFailed, "", &format!("the module {text}"));
     }
 
-    /// Reports an incident that `outpost status` shows too.
+    /// Reports an incident that no restart follows. `outpost status` shows it as long as it is repeated.
     pub(crate) fn report(&self, incident: Incident, subject: &str, text: &str) {
+        self.note_failure(incident, subject, text);
+        let (mut record, now) = self.record();
+        record.history.unmended = Some((now, clip(text)));
+    }
+
+    fn note_failure(&self, incident: Incident, subject: &str, text: &str) {
         if self.note(incident, subject, text) {
             tracing::error!(module = %self.module(), "{text}");
         }
-        let (mut record, now) = self.record();
-        record.history.last_failure = Some((now, clip(text)));
+        self.record().0.history.last_failure = clip(text);
+    }
+
+    /// Reports that an instance can't start. `outpost status` shows that until the shard serves, or leaves the node.
+    pub(crate) fn start_failed(&self, shard: &ModuleName, error: &str) {
+        let text = format!("{} can't start: {error}", subject(shard));
+        self.note_failure(Incident::ModuleFailed, "", &text);
+        self.record().0.of(shard).failure = Some(clip(&text));
     }
 
     /// Counts a failure of the module, which is down now. Returns the pause before its restart.
@@ -273,7 +375,8 @@ impl Supervisor {
         drop(record);
         let loss = if self.class == StateClass::Fixed { ", and loses its memory" } else { "" };
         let text = format!("{subject} has failed {}{row}{loss}: {reason}", times(failures));
-        self.report(Incident::ModuleFailed, &failures.min(5).to_string(), &text);
+        self.note_failure(Incident::ModuleFailed, &failures.min(5).to_string(), &text);
+        self.record().0.of(shard).failure = Some(clip(&text));
         if failures == limit.max + 1 {
             self.note(
                 Incident::ModuleEscalated,
@@ -338,20 +441,28 @@ impl Supervisor {
         format!("set `threads = 1` in [module.{}] of the placement, or move the module", self.module())
     }
 
-    /// Returns what other nodes should know of the module and its shards. `hosted` names the instances here.
+    /// Returns what other nodes should know of the module and its shards. `hosted` names the instances here, in
+    /// order. The problems of other shards end.
     pub(crate) fn troubles(&self, hosted: &[&ModuleName]) -> Vec<(ModuleName, Trouble)> {
+        self.end_problems(|problems, now| problems.end_elsewhere(now, hosted));
         let stopped = self.terms.borrow().named_tasks.clone();
+        let wants_threads = self.terms.borrow().budget.threads.is_some_and(|count| count > 0);
         let (limit, shares, (mut record, now)) = (self.limit(), self.threads() == 0, self.record());
         let stall =
             record.history.worst_stall(now).filter(|_| shares).map(|stall| format!("{stall}; {}", self.advice()));
         let misspelt = stopped.iter().flatten().find_map(|name| record.history.unknown_task(name));
+        let threadless = (wants_threads && shares).then(|| "the module's own threads did not start".to_owned());
+        let failure = record.failure(hosted);
+        let present = record.problems.lines().chain(failure).chain(record.history.troubles(now));
         let mut texts: Vec<String> =
-            record.history.troubles(now).chain(stall).chain(misspelt).filter(|_| !hosted.is_empty()).collect();
+            present.chain(threadless).chain(stall).chain(misspelt).filter(|_| !hosted.is_empty()).collect();
+        let mut problems = record.problems.kinds();
         // The module sorts before its shards, and so gets the texts.
         record.of(self.module());
-        let troubles = record.standings.iter().filter_map(|(name, Standing { escalation, down, avoided_for })| {
+        let troubles = record.standings.iter().filter_map(|(name, Standing { escalation, down, avoided_for, .. })| {
             let trouble = Trouble {
                 texts: std::mem::take(&mut texts),
+                problems: std::mem::take(&mut problems),
                 down: *down,
                 avoid: escalation.is_avoided(now).then(|| avoided_for.clone()),
                 exhausted: escalation.is_exhausted(now, limit) && hosted.contains(&name),
@@ -397,6 +508,7 @@ impl Supervisor {
                 + terms.pool.map_or(0, |pool| pool.waiting() as u64),
             refused: self.facts.counts.over_budget.load(Ordering::Relaxed),
             shed: self.facts.counts.shed.load(Ordering::Relaxed),
+            problems: record.problems.report(self.class.is_some()),
             ..record.history.report()
         }
     }

@@ -203,7 +203,7 @@ async fn failed_health_checks_and_repeated_panics_restart_a_module() {
         (ward.script.starts.load(SeqCst) == 3).then_some(()).ok_or_else(String::new)
     })
     .await;
-    ward.why_says("calls have panicked").await;
+    ward.tree_shows("n1", |it| it.restarts == 2 && it.last_error.contains("calls have panicked")).await;
 }
 
 /// INV-11.

@@ -36,7 +36,7 @@ async function carryOut(move, show, signal) {
   show({ since: index });
   while (!signal.aborted) {
     const { state, hosts } = (await ask(`module/${module}`)).module;
-    if (state === "serving" && hosts.every((host) => host.node === node)) return show({ end: `${module} is served by ${node}.` });
+    if (["serving", "impaired"].includes(state) && hosts.every((host) => host.node === node)) return show({ end: `${module} is served by ${node}.` });
     const aborted = move.phases.find((it) => it.index > index && it.kind === "move-aborted" && it.module.split("/")[0] === module);
     if (aborted) throw new Error(`The move was given up: ${aborted.text}`);
     await new Promise((wake) => setTimeout(wake, PAUSE));

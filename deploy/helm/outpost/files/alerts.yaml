@@ -59,6 +59,13 @@ groups:
         annotations:
           summary: "module {{ $labels.module }} does not start on {{ $labels.instance }}"
           description: Its factory fails again and again. The node's log has the error, and so has `outpost status`.
+      - alert: OutpostModuleImpaired
+        expr: max by (job, namespace, module, kind) (outpost_module_problems) > 0
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "module {{ $labels.module }} has a problem: {{ $labels.kind }}"
+          description: Its state is not saved, or a part of it can't be used. `outpost status` has the error.
       - alert: OutpostModuleErrors
         expr: >-
           sum by (job, namespace, module) (

@@ -137,6 +137,7 @@ impl Driver {
             if let Some(runnable) = self.modules.get(module) {
                 let census = instance.running.state.as_ref().and_then(|state| state.census.clone());
                 runnable.shard.usage().served_by(Some(&instance.running.gate), census);
+                runnable.supervisor.instance_serves(module);
             }
             instance.running.tasks.serve();
             tracing::debug!(%module, %epoch, "module is served here");
@@ -152,6 +153,7 @@ impl Driver {
                     Arc::clone(&instance.kept),
                     ownership,
                     every,
+                    Arc::clone(&runnable.supervisor),
                 );
                 instance.checkpoints = Some(AbortOnDropHandle::new(Handle::current().spawn(keep.boxed())));
             }

@@ -109,10 +109,8 @@ pub(crate) fn cluster(view: &View, state: &State, members: &Members, leadership:
             ..describe(shard)
         });
         let shards = shards.collect();
-        summary::module(
-            external::describe(describe(module), module, declared.get(module).copied(), state, members),
-            shards,
-        )
+        let whole = external::describe(describe(module), module, declared.get(module).copied(), state, members);
+        with_problems(summary::module(whole, shards), module, members)
     });
     let modules: Vec<_> = modules.collect();
     let voters = leadership.voters.iter().map(|(id, node)| voter(*id, node, leadership, members)).collect();
@@ -175,6 +173,19 @@ pub(crate) fn cluster(view: &View, state: &State, members: &Members, leadership:
         problems: faults,
         crashed,
     }
+}
+
+/// Adds the kinds of the problems that a module's live hosts report. With one of them, the module does not just serve.
+fn with_problems(mut module: proto::ClusterModule, name: &ModuleName, members: &Members) -> proto::ClusterModule {
+    let hosts =
+        members.iter().filter(|(node, it)| it.alive && module.hosts.iter().any(|host| host.node == node.as_str()));
+    let kinds: BTreeSet<&String> =
+        hosts.filter_map(|(_, it)| it.troubles.get(name)).flat_map(|it| &it.problems).collect();
+    module.impaired_by = kinds.into_iter().cloned().collect();
+    if module.state == "serving" && !module.impaired_by.is_empty() {
+        "impaired".clone_into(&mut module.state);
+    }
+    module
 }
 
 /// Returns what live nodes report about the failures and stalls of each module.

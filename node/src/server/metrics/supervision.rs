@@ -1,4 +1,4 @@
-//! Writes the metrics of supervision: restarts, tasks, budgets and stalls.
+//! Writes the metrics of supervision: restarts, problems, tasks, budgets and stalls.
 
 use std::fmt;
 
@@ -19,6 +19,16 @@ pub(super) fn write(page: &mut Page<'_>, modules: &[SupervisedModule]) -> fmt::R
                 .map(|(reason, calls)| ([("module", &*it.name), ("reason", reason)], calls))
         }),
     )?;
+
+    let problems = || {
+        modules.iter().flat_map(|module| {
+            module.problems.iter().map(|problem| ([("module", &*module.name), ("kind", &*problem.kind)], problem))
+        })
+    };
+    let about = About("module_problems", "Shards of a module that have a problem now, by its kind.");
+    page.gauge(about, problems().map(|(labels, problem)| (labels, problem.shards)))?;
+    let about = About("module_problem_failures", "Failures that have begun or prolonged a problem.");
+    page.counter(about, problems().map(|(labels, problem)| (labels, problem.failures)))?;
 
     let tasks = || {
         modules.iter().flat_map(|it| it.tasks.iter().map(|task| ([("module", &*it.name), ("task", &*task.name)], task)))
