@@ -5,6 +5,7 @@
 //! **Invariant:** no other room reads a clock, opens a socket or blocks on the disk by itself.
 
 pub(crate) mod clock;
+pub(crate) mod cluster_clock;
 pub(crate) mod connection_task;
 pub(crate) mod disk;
 pub(crate) mod hardware;
@@ -23,6 +24,7 @@ pub(crate) mod watchdog;
 pub(crate) mod write_coalescing;
 
 pub(crate) use clock::Coarse;
+pub(crate) use cluster_clock::{ClockVerdict, ClusterClock};
 pub(crate) use connection_task::{ConnectionTask, PollLoop, StreamExecutor, YieldOnce};
 pub(crate) use lag::{Lag, requeue};
 pub(crate) use lease_end::LeaseEnd;

@@ -56,6 +56,8 @@ pub(crate) struct Member {
     pub(crate) persistent: bool,
     /// The id of the cluster that the node belongs to; empty before the node knows it.
     pub(crate) cluster: String,
+    /// The reason why the node does not trust its wall clock; empty if it does.
+    pub(crate) clock_problem: String,
     pub(crate) labels: BTreeMap<String, String>,
     /// The modules that the node hosts, each with the state of its instance. A shard is listed only if it has an error, or
     /// if its move takes long. Only a few exclusive modules that serve are listed. The log knows the others.
@@ -91,6 +93,7 @@ impl Member {
             raft_id: 0,
             persistent: false,
             cluster: String::new(),
+            clock_problem: String::new(),
             labels: BTreeMap::new(),
             hosting: BTreeMap::new(),
             troubles: BTreeMap::new(),

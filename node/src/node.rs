@@ -46,7 +46,7 @@ pub(crate) use crate::{
 };
 use crate::{
     call::{Contract, Export, Exporting, Externals, Variables},
-    machine::{Lag, Runtimes, Threads},
+    machine::{ClusterClock, Lag, Runtimes, Threads},
     placement::{Kind, Notice},
     security::ExternalTrust,
     server::ModuleEntry,
@@ -206,6 +206,7 @@ impl Node {
             facts: Arc::clone(&facts),
             runtimes: runtimes.clone(),
             obeyed: Arc::clone(&obeyed),
+            clock: ClusterClock::with_error(Arc::clone(&app.clock_error)),
         };
         let cluster = Cluster::join(joining).await?;
         phase.send_replace(Phase::Starting);

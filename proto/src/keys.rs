@@ -23,6 +23,8 @@ pub mod gossip {
     pub const PERSISTENT: &str = "persistent";
     /// The id of the cluster that the node belongs to.
     pub const CLUSTER: &str = "cluster";
+    /// The reason why the node does not trust its wall clock; empty if it does.
+    pub const CLOCK: &str = "clock";
     /// The node's labels: a JSON object.
     pub const LABELS: &str = "labels";
     /// The modules that the node hosts: a JSON object, from module to instance.

@@ -18,7 +18,6 @@ use super::{
     view::{self, LeaseView},
 };
 use crate::{
-    machine::clock,
     membership::{Instance, Lifecycle, Members},
     placement::{
         AssignmentChange, Command, Facts, Hosting, Limits, Node, Plan, Proposal, State, Versions, scheduler,
@@ -96,7 +95,7 @@ impl Leader {
 
     /// Removes a node that has left long ago, if nothing depends on it any more.
     async fn forget(&self, state: &State) {
-        let (now, after) = (clock::wall().0, self.forget_after.as_millis().max(u128::from(LEAVE_REPEATED_MS)));
+        let (now, after) = (self.log.clock().now().0, self.forget_after.as_millis().max(u128::from(LEAVE_REPEATED_MS)));
         if !state.nodes.values().all(|node| node.left || node.forgets) {
             return;
         }
@@ -110,7 +109,7 @@ impl Leader {
         });
         if let Some((name, node)) = long_gone {
             let command = Command::Leave(Incarnation { node: name.clone(), generation: node.generation });
-            let proposal = Proposal::new(clock::wall(), self.me.to_string(), command);
+            let proposal = Proposal::new(self.log.clock().now(), self.me.to_string(), command);
             if let Err(error) = self.log.propose(proposal).await {
                 tracing::debug!(node = %name, %error, "can't forget a node that has left");
             }
@@ -153,9 +152,14 @@ impl Leader {
             return;
         }
         let (_, spec) = state.spec();
+        // A clock that nobody has confirmed yet could end a pin early.
+        let mut pins = spec.modules.values().filter_map(|rules| rules.pin.as_ref());
+        if self.log.clock().agreed().is_none() && pins.any(|pin| pin.expires.is_some()) {
+            return;
+        }
         let heard = heard(&self.log, state);
         let late = self.late(state, moves);
-        let mut facts = view::facts(state, spec, members, &heard, &self.versions, clock::wall(), self.limits);
+        let mut facts = view::facts(state, spec, members, &heard, &self.versions, self.log.clock().now(), self.limits);
         let Plan { mut changes, .. } = scheduler::plan(&facts);
         moves.steer(&mut changes, &mut facts, Instant::now());
         changes.retain(|planned| {
@@ -256,7 +260,7 @@ impl Leader {
             Some(Command::Split(split)) => (split.module.clone(), "split".to_owned()),
             _ => return Decided::Yes,
         };
-        let proposal = Proposal::new(clock::wall(), self.me.to_string(), command);
+        let proposal = Proposal::new(self.log.clock().now(), self.me.to_string(), command);
         let proposed = match term {
             Some(term) => self.log.propose_in_term(term, proposal).await,
             None => self.log.propose(proposal).await,

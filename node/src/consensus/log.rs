@@ -20,6 +20,7 @@
 
 pub(crate) mod autopilot;
 pub(crate) mod bootstrap;
+mod clocks;
 pub(crate) mod follow;
 pub(crate) mod lease_table;
 pub(crate) mod lost_log;
@@ -65,7 +66,7 @@ use tracing::{error, info, warn};
 use wire::{consensus_server::ConsensusServer, placement_server::PlacementServer};
 
 use crate::{
-    machine::{Opaque, clock, disk},
+    machine::{ClusterClock, Opaque, disk},
     membership::{Identity, Members},
     placement::{AssignmentChange, Command, Outcome, Proposal, State},
     security::{Datagrams, NodeTls},
@@ -99,6 +100,8 @@ pub(crate) struct Options {
     pub(crate) max_voters: u32,
     /// The count of encrypted gossip, which knows whether nodes' clocks differ; `None` for plain gossip.
     pub(crate) datagrams: Option<Arc<Datagrams>>,
+    /// The clock that the log compares with those of other nodes.
+    pub(crate) clock: ClusterClock,
     pub(crate) timing: Timing,
 }
 
@@ -289,6 +292,9 @@ pub(crate) struct Shared {
     seeds: Option<watch::Receiver<Vec<SocketAddr>>>,
     max_voters: u32,
     datagrams: Option<Arc<Datagrams>>,
+    clock: ClusterClock,
+    /// The reason why the clock is not trusted, as a text for people.
+    clock_problem: watch::Sender<Option<String>>,
     timing: Timing,
     store: Store,
     /// The cluster that the store is bound to.
@@ -360,6 +366,7 @@ impl Log {
             mut initial_voters,
             max_voters,
             datagrams,
+            clock,
             timing,
         } = options;
         let named = initial_voters.len();
@@ -416,6 +423,8 @@ impl Log {
             seeds,
             max_voters,
             datagrams,
+            clock,
+            clock_problem: watch::Sender::default(),
             timing,
             store,
             peers,
@@ -432,6 +441,7 @@ impl Log {
         tasks.spawn(until(stop.clone(), follow::run(shared.clone())).boxed());
         tasks.spawn(until(stop.clone(), autopilot::run(shared.clone())).boxed());
         tasks.spawn(until(stop.clone(), lost_log::run(shared.clone())).boxed());
+        tasks.spawn(until(stop.clone(), clocks::run(shared.clone())).boxed());
         let (tasks, changed) = (AsyncMutex::new(tasks), Default::default());
         Ok(Self { inner: Opaque::new(Inner { shared, tasks, changed }) })
     }
@@ -467,6 +477,16 @@ impl Log {
     /// has to start anew.
     pub(crate) fn lost(&self) -> watch::Receiver<Option<Lost>> {
         self.inner.shared.lost.subscribe()
+    }
+
+    /// Returns the clock for all that acts on a time.
+    pub(crate) fn clock(&self) -> &ClusterClock {
+        &self.inner.shared.clock
+    }
+
+    /// Returns the reason why this node's clock is not trusted, if other nodes have another time.
+    pub(crate) fn clock_problem(&self) -> watch::Receiver<Option<String>> {
+        self.inner.shared.clock_problem.subscribe()
     }
 
     /// Returns the id of the cluster, for messages and for gossip. It is empty until this node has found a cluster, or has
@@ -754,7 +774,7 @@ impl Shared {
     async fn prove(&self, term: u64) -> bool {
         let founded = !self.states.borrow().cluster.is_empty();
         let found = || Proposal {
-            at: clock::wall(),
+            at: self.clock.now(),
             by: self.node.to_string(),
             asked: None,
             notice: None,

@@ -7,8 +7,8 @@ use outpost_proto::id::{Incarnation, ModuleName, NodeId, Timestamp};
 use crate::{
     membership::{Instance, Lifecycle, Member, Members},
     placement::{
-        Assignment, AssignmentChange, Command, Facts, Hosting, Limits, Observed, Proposal, ShardLoad, Spec, Standing,
-        State, Versions,
+        Assignment, AssignmentChange, Command, Facts, Hosting, Kind, Limits, Observed, Proposal, ShardLoad, Spec,
+        Standing, State, Versions,
         scheduler::{self, Reports},
     },
 };
@@ -74,7 +74,13 @@ pub(crate) fn facts<'a>(
         let failed =
             failed.map(|(module, hosted)| (module.clone(), hosted.error.clone().unwrap_or_default())).collect();
         let troubles = member.into_iter().flat_map(|member| &member.troubles);
-        let avoids = troubles.filter_map(|(module, trouble)| Some((module.clone(), trouble.avoid.clone()?))).collect();
+        let mut avoids: BTreeMap<ModuleName, String> =
+            troubles.filter_map(|(module, trouble)| Some((module.clone(), trouble.avoid.clone()?))).collect();
+        // Only the owner of a module acts on its times, so the owner needs the right clock.
+        if member.is_some_and(|member| !member.clock_problem.is_empty()) {
+            let exclusive = record.modules.iter().filter(|(_, declared)| declared.kind == Kind::Exclusive);
+            avoids.extend(exclusive.map(|(module, _)| (module.clone(), "the clock is wrong there".to_owned())));
+        }
         observed.insert(node.clone(), Observed { standing, ends, serves, failed, avoids, unfit: BTreeMap::new() });
     }
     // A node that is leaving or silent will hardly call the modules that move now, and its own modules need a place.

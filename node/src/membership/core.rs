@@ -79,6 +79,7 @@ pub(crate) fn encode(member: &Member) -> Result<Words, TooLarge> {
         (keys::INGRESS_TLS, member.ingress_tls.to_string()),
         (keys::ADMIN, member.admin.clone()),
         (keys::CLUSTER, member.cluster.clone()),
+        (keys::CLOCK, member.clock_problem.clone()),
     ]
     .map(|(key, value)| (key.to_owned(), value))
     .into();
@@ -249,6 +250,7 @@ pub(crate) fn decode<'a>(
             keys::ENDS => member.ends = value == "true",
             keys::BUDGETS => member.budgets = value == "true",
             keys::CLUSTER => value.clone_into(&mut member.cluster),
+            keys::CLOCK => value.clone_into(&mut member.clock_problem),
             keys::TRUST => member.trust = read_json(key, value)?,
             keys::LOAD => member.load = read_json::<Load>(key, value)?,
             key if part(key, keys::LABELS) => member.labels.extend(read_json::<BTreeMap<_, _>>(key, value)?),

@@ -326,6 +326,14 @@ impl Membership {
         self.change(|own| cluster.clone_into(&mut own.cluster))
     }
 
+    /// Reports why this node does not trust its clock. An empty text says that it does.
+    ///
+    /// # Errors
+    /// [`TooLarge`]. Other nodes keep the old value then.
+    pub(crate) fn set_clock_problem(&self, problem: String) -> Result<(), TooLarge> {
+        self.change(|own| own.clock_problem = problem)
+    }
+
     /// Reports where clients reach this node.
     ///
     /// # Errors

@@ -533,8 +533,15 @@ impl Driver {
         let channel = Channel::of_module(Arc::clone(&runnable.declared), Arc::clone(&self.deps.table));
         let context = Context::new(module.clone(), range, channel, running.tasks.clone(), running.ownership.clone());
         let (table, config, state) = (Arc::clone(&self.deps.table), runnable.config.clone(), running.state.clone());
-        let supply =
-            Supply { context, table, config, state, class: runnable.class, throttles: Arc::clone(&runnable.throttles) };
+        let supply = Supply {
+            context,
+            table,
+            config,
+            state,
+            class: runnable.class,
+            throttles: Arc::clone(&runnable.throttles),
+            clock: self.deps.log.clock().clone(),
+        };
         Ok((runnable.index, Arc::clone(&runnable.factory), supply, running))
     }
 

@@ -28,7 +28,7 @@ use std::{
 use tokio::sync::{Mutex, Semaphore};
 
 use super::{Context, Held, Needs, Parameter, Restart, State, Supply};
-use crate::placement::StateClass;
+use crate::{machine::ClusterClock, placement::StateClass};
 use alarm::Pace;
 pub use entity::{Entity, EntityState};
 pub use reminder::Reminder;
@@ -52,6 +52,7 @@ pub struct Entities<T> {
     max_loads: u16,
     reminder_rate: u32,
     throttles: Arc<OnceLock<Throttles>>,
+    clock: ClusterClock,
     /// Held while entities are evicted.
     evicting: Mutex<()>,
 }
@@ -83,6 +84,7 @@ impl<T: EntityState> Parameter for Entities<T> {
             max_loads: 64,
             reminder_rate: 1000,
             throttles: Arc::clone(&supply.throttles),
+            clock: supply.clock.clone(),
             evicting: Mutex::default(),
         }
     }
@@ -147,7 +149,15 @@ impl<T: EntityState> Entities<T> {
         context.supervise("eviction", Restart::Always, move || Arc::clone(&swept).sweep());
         context.supervise("reminders", Restart::Always, move || {
             let entities = Arc::clone(&reminded);
-            async move { alarm::ring(&entities.context, &entities.table.schedule, &entities.throttles().reminders).await }
+            async move {
+                alarm::ring(
+                    &entities.context,
+                    &entities.table.schedule,
+                    &entities.throttles().reminders,
+                    &entities.clock,
+                )
+                .await
+            }
         });
         Keyed { methods, entities }
     }

@@ -19,6 +19,7 @@ use crate::{
     BoxError,
     call::{Handle, Local, Route, Table, Tonic},
     config::ModuleConfig,
+    machine::ClusterClock,
     placement::StateClass,
 };
 
@@ -45,6 +46,7 @@ pub struct Supply {
     pub(crate) class: StateClass,
     /// The limits that the entities of all shards of the module share on this node.
     pub(crate) throttles: Arc<OnceLock<Throttles>>,
+    pub(crate) clock: ClusterClock,
 }
 
 /// A type that a factory may take as a parameter: a generated handle, [`Config`], [`State`],

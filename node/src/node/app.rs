@@ -1,6 +1,6 @@
 //! Defines `App`, which makes a program out of modules.
 
-use std::sync::Arc;
+use std::sync::{Arc, atomic::AtomicI64};
 
 use super::Node;
 use crate::{
@@ -32,6 +32,8 @@ pub struct App {
     pub(crate) modules: Vec<Module>,
     pub(crate) layers: Interceptors,
     pub(crate) switch: Option<Arc<dyn Switch>>,
+    /// The milliseconds by which a test sets the node's clock ahead.
+    pub(crate) clock_error: Arc<AtomicI64>,
 }
 
 impl App {
@@ -44,6 +46,7 @@ impl App {
             modules: Vec::new(),
             layers: Vec::new(),
             switch: None,
+            clock_error: Arc::default(),
         }
     }
 

@@ -31,7 +31,7 @@ pub(crate) use crate::{
         Leader, Leadership, Log, Lost, known_addresses, lease_renewal, log,
         log::autopilot::{odd, usual_voters},
     },
-    machine::{LeaseEnd, Runtimes, TcpListener, clock, disk, hardware, watchdog},
+    machine::{ClusterClock, LeaseEnd, Runtimes, TcpListener, clock, disk, hardware, watchdog},
     membership::{Identity, Lifecycle, Load, Member, Members, Membership, Options, Seeds, identity, own_address},
     migration::{Offers, Source},
     module::StartError,
@@ -130,6 +130,7 @@ pub(crate) struct Joining<'a> {
     pub(crate) runtimes: Runtimes,
     /// The last entry of the log that the gates reflect.
     pub(crate) obeyed: Arc<AtomicU64>,
+    pub(crate) clock: ClusterClock,
 }
 
 /// The membership of a node in its cluster.
@@ -199,6 +200,7 @@ impl Cluster {
             facts,
             runtimes,
             obeyed,
+            clock,
         } = joining;
         let (node, cluster) = (&settings.node, &settings.cluster);
         let data_dir = node.data_dir.clone();
@@ -290,6 +292,7 @@ impl Cluster {
             initial_voters: cluster.initial_voters.clone(),
             max_voters: cluster.max_voters,
             datagrams: seal.as_ref().map(|seal| Arc::clone(&seal.datagrams)),
+            clock,
             timing: log::Timing { lease: cluster.lease.get(), ..log::Timing::default() },
         })
         .await
@@ -330,6 +333,7 @@ impl Cluster {
             settled: settled_tx,
         };
         tasks.spawn(leader.run().boxed());
+        tasks.spawn(announce_clock(log.clock_problem(), membership.clone()).boxed());
         let id = joined(&log).await?;
         if let Err(error) = membership.set_cluster(&id) {
             tracing::warn!(%error, "can't publish this node's cluster by gossip");
@@ -704,7 +708,7 @@ impl Cluster {
     }
 
     fn proposal(&self, command: Command) -> Proposal {
-        Proposal::new(clock::wall(), self.me.node.to_string(), command)
+        Proposal::new(self.log.clock().now(), self.me.node.to_string(), command)
     }
 }
 
@@ -734,6 +738,19 @@ where
     B::Error: Into<crate::BoxError>,
 {
     Arc::new(Slot::built_in(S::NAME, Box::new(Tonic(server))))
+}
+
+/// Tells other nodes whether this node trusts its clock, for as long as the log runs.
+async fn announce_clock(mut problem: watch::Receiver<Option<String>>, membership: Membership) {
+    loop {
+        let text = problem.borrow_and_update().clone().unwrap_or_default();
+        if let Err(error) = membership.set_clock_problem(text) {
+            tracing::warn!(%error, "can't publish the problem of this node's clock by gossip");
+        }
+        if problem.changed().await.is_err() {
+            return;
+        }
+    }
 }
 
 /// Waits until this node belongs to a cluster, and logs what it waits for. Returns the cluster's id.
@@ -797,7 +814,7 @@ impl Newcomer<'_> {
             let (node, record) = (self.me.node.clone(), self.record.clone());
             let before = self.before.clone();
             let command = Command::Register { node, record, brings, compared, before };
-            let proposal = Proposal::new(clock::wall(), self.me.node.to_string(), command);
+            let proposal = Proposal::new(log.clock().now(), self.me.node.to_string(), command);
             let mut lost = log.lost();
             let proposed = tokio::select! {
                 proposed = log.propose(proposal) => proposed,

@@ -14,7 +14,7 @@ use super::stuck::{self, Evacuation};
 use crate::{
     call::{Site, Table, context::marks},
     config::SupervisionSettings,
-    machine::{Lag, Threads, clock},
+    machine::{Lag, Threads},
     membership::{Lifecycle, Membership, Trouble},
     module::{ACTIVATION, FACTORY},
     placement::{Notice, Proposal},
@@ -150,7 +150,7 @@ impl Monitor {
 /// Writes the supervisors' notices into the cluster's events, until the future is dropped.
 pub(super) async fn announce(view: View, mut notices: mpsc::Receiver<Notice>) {
     while let Some(notice) = notices.recv().await {
-        if let Err(error) = view.log.propose(Proposal::of_notice(clock::wall(), &view.me, notice)).await {
+        if let Err(error) = view.log.propose(Proposal::of_notice(view.log.clock().now(), &view.me, notice)).await {
             tracing::debug!(%error, "the placement log did not take an event");
         }
     }

@@ -13,7 +13,6 @@ use tokio_util::sync::CancellationToken;
 
 use crate::{
     consensus::{Leadership, view},
-    machine::clock,
     membership::{Lifecycle, Members},
     placement::{AssignmentChange, Command, Hosting, Proposal, State, scheduler},
     server::View,
@@ -55,7 +54,8 @@ impl Evacuation {
     fn successors(&self, state: &State, module: &ModuleName) -> BTreeMap<ModuleName, Incarnation> {
         let View { members, versions, limits, .. } = &self.view;
         let (members, leases) = (Arc::clone(&members.borrow()), self.view.heard(state));
-        let facts = view::facts(state, state.spec().1, &members, &leases, versions, clock::wall(), *limits);
+        let facts =
+            view::facts(state, state.spec().1, &members, &leases, versions, self.view.log.clock().now(), *limits);
         scheduler::successors(facts, &self.me, module)
     }
 
@@ -82,7 +82,7 @@ impl Evacuation {
                 Some(Command::Assignment { module: name.clone(), expect: assignment.version, change, why })
             });
             for command in Command::batched(commands.collect()) {
-                let proposal = Proposal::new(clock::wall(), self.me.node.to_string(), command);
+                let proposal = Proposal::new(self.view.log.clock().now(), self.me.node.to_string(), command);
                 if let Ok(Ok(index)) = self.view.log.propose(proposal).await {
                     self.view.log.tell_loss(index);
                 }

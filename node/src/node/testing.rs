@@ -1,6 +1,6 @@
 //! The hooks of the crate `outpost-testkit`. They are no part of the public API.
 
-use std::sync::Arc;
+use std::sync::{Arc, atomic::AtomicI64};
 
 use super::App;
 use crate::module::ServiceSet;
@@ -9,6 +9,11 @@ pub use crate::{machine::Switch, module::factory::Nothing};
 /// Puts a switch between the node and the other nodes.
 pub fn set_switch(app: &mut App, switch: Arc<dyn Switch>) {
     app.switch = Some(switch);
+}
+
+/// Sets the clock by which the node fires reminders and ends pins ahead, by a number of milliseconds that may change.
+pub fn set_clock_error(app: &mut App, error: Arc<AtomicI64>) {
+    app.clock_error = error;
 }
 
 /// Has each local call encoded and decoded.

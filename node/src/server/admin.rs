@@ -37,7 +37,6 @@ use super::{
 use crate::{
     call::Externals,
     consensus::{LeaseView, ProposeError, view},
-    machine::clock,
     membership::Member,
     placement::{
         Asked, Assignment, AssignmentChange, Command, CommandRejected, Count, Declared, Document, Format, Hosting,
@@ -78,11 +77,15 @@ impl Operators {
         Arc::clone(&self.view.log.state().borrow())
     }
 
+    fn now(&self) -> Timestamp {
+        self.view.log.clock().now()
+    }
+
     /// Runs `look` on the facts that the scheduler plans with. `spec` may differ from the one in force.
     fn with_facts<T>(&self, state: &State, spec: &Spec, look: impl FnOnce(&scheduler::Facts<'_>) -> T) -> T {
         let members = Arc::clone(&self.view.members.borrow());
         let heard = LeaseView { applied_by_all: state.index, ..self.view.heard(state) };
-        look(&view::facts(state, spec, &members, &heard, &self.view.versions, clock::wall(), self.view.limits))
+        look(&view::facts(state, spec, &members, &heard, &self.view.versions, self.now(), self.view.limits))
     }
 
     /// Proposes a command. `by` is the name that the tool claims. It counts only if the operator has not proved a name.
@@ -99,11 +102,7 @@ impl Operators {
                 return Err(AdminError::TooLong { what, bytes: text.len() });
             }
         }
-        Ok(self
-            .view
-            .log
-            .propose(Proposal { asked: Some(asked), ..Proposal::new(clock::wall(), by, command) })
-            .await??)
+        Ok(self.view.log.propose(Proposal { asked: Some(asked), ..Proposal::new(self.now(), by, command) }).await??)
     }
 
     fn module<'a>(&self, state: &'a State, name: &str) -> Result<(ModuleName, &'a Declared), AdminError> {
@@ -149,7 +148,7 @@ impl Operators {
         }
         let (_, spec) = state.spec();
         if let Some(pin) =
-            state.declaration(module).and_then(|declared| spec.effective(module, declared, clock::wall()).pin)
+            state.declaration(module).and_then(|declared| spec.effective(module, declared, self.now()).pin)
         {
             return Err(format!(
                 "it is pinned to {} ({}); use `outpost unpin {}` first",
@@ -393,6 +392,7 @@ impl Admin for Operators {
         let seen = (view.log.state(), view.members.clone(), after, None::<BTreeMap<ModuleName, proto::Event>>);
         let later = stream::unfold(seen, move |(mut state, mut members, after, phases)| {
             let leadership = view.log.leadership();
+            let clock = view.log.clock().clone();
             async move {
                 if phases.is_some() {
                     if !follow {
@@ -414,7 +414,7 @@ impl Admin for Operators {
                     now = render::phases(&known, &there, &leadership.borrow());
                     let before = phases.unwrap_or_default();
                     let new = now.iter().filter(|(module, phase)| before.get(*module) != Some(*phase));
-                    let (index, at_ms) = (known.index, clock::wall().0);
+                    let (index, at_ms) = (known.index, clock.now().0);
                     events.extend(new.map(|(_, phase)| proto::Event { index, at_ms, ..phase.clone() }));
                 }
                 Some((stream::iter(events.into_iter().map(Ok)), (state, members, after, Some(now))))
@@ -430,7 +430,7 @@ impl Admin for Operators {
         self.check(&state, &document)?;
         let members = Arc::clone(&self.view.members.borrow());
         let View { versions, limits, .. } = &self.view;
-        let (foreseen, rest) = view::foresee(&state, &document.spec, &members, versions, clock::wall(), *limits);
+        let (foreseen, rest) = view::foresee(&state, &document.spec, &members, versions, self.now(), *limits);
         Ok(Response::new(PlanResponse {
             index: version,
             rules: document::diff(spec, &document.spec),
@@ -502,7 +502,7 @@ impl Admin for Operators {
             return Err(AdminError::NoReason.into());
         }
         let expires =
-            (ttl_seconds > 0).then(|| Timestamp(clock::wall().0.saturating_add(ttl_seconds.saturating_mul(1000))));
+            (ttl_seconds > 0).then(|| Timestamp(self.now().0.saturating_add(ttl_seconds.saturating_mul(1000))));
         self.change(check_index, (&asker, by, format!("pin {module} to {node}: {reason}")), |state, mut spec| {
             let (module, _) = self.module(state, &module)?;
             asker.may_change(&module)?;

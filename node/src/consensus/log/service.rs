@@ -69,6 +69,8 @@ impl Placement for Service {
             cluster: shared.founded(),
             initial_voters: shared.initial_voters.iter().map(NodeId::to_string).collect(),
             leader: Some(self.leader()),
+            clock_ms: shared.clock.own().0,
+            trusts_clock: shared.clock.trusted().is_some(),
         }))
     }
 

@@ -143,6 +143,7 @@ impl<'a> Setup<'a> {
         let address = listener.local_addr().unwrap();
         let seeds = watch::Sender::new(Vec::new());
         let options = Options {
+            clock: ClusterClock::default(),
             identity: Identity::made_up(self.generation, self.raft_id, self.dir.is_some()),
             node: node.clone(),
             cluster_name: "test".to_owned(),

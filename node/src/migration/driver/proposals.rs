@@ -8,10 +8,7 @@ use outpost_proto::{id::ModuleName, shard::abbreviate};
 use tokio::time::sleep;
 
 use super::{Done, Driver, POLL_INTERVAL};
-use crate::{
-    machine::clock,
-    placement::{AssignmentChange, Command, Proposal, Version},
-};
+use crate::placement::{AssignmentChange, Command, Proposal, Version};
 
 /// The most proposals of a driver that wait for the log.
 pub(super) const IN_FLIGHT: usize = 4;
@@ -41,7 +38,7 @@ impl Driver {
         let turns = self.proposing.clone();
         let ask = async move {
             let turn = turns.acquire().await;
-            let proposed = log.propose(Proposal::new(clock::wall(), by, command)).await;
+            let proposed = log.propose(Proposal::new(log.clock().now(), by, command)).await;
             drop((turn, counted));
             let module = abbreviate(modules.iter().map(ModuleName::as_str));
             match proposed {

@@ -18,7 +18,7 @@ use super::schedule::{Alarm, Schedule};
 use crate::{
     BoxError,
     call::{Reply, link::frame},
-    machine::clock,
+    machine::{ClusterClock, clock},
     module::Context,
 };
 
@@ -63,22 +63,25 @@ pub(super) fn ring<'a>(
     context: &'a Context,
     schedule: &'a Schedule,
     pace: &'a Pace,
+    clock: &'a ClusterClock,
 ) -> BoxFuture<'a, Result<(), BoxError>> {
     Box::pin(async move {
-        let due = pin!(stream::repeat(()).then(|()| next(schedule, pace).boxed()).take_until(context.draining()));
+        let due =
+            pin!(stream::repeat(()).then(|()| next(schedule, pace, clock).boxed()).take_until(context.draining()));
         due.for_each_concurrent(AT_ONCE, |attempt| attempt.fire(context).boxed()).await;
         Ok(())
     })
 }
 
-/// Waits for the next reminder that is due. Cancel safe.
-async fn next<'a>(schedule: &'a Schedule, pace: &Pace) -> Attempt<'a> {
+/// Waits for the next reminder that is due by a trusted clock. Cancel safe.
+async fn next<'a>(schedule: &'a Schedule, pace: &Pace, clock: &ClusterClock) -> Attempt<'a> {
     loop {
-        match schedule.next().map(|at| Duration::from_millis(at.saturating_sub(clock::wall().0))) {
+        let now = clock.until_trusted().await;
+        match schedule.next().map(|at| Duration::from_millis(at.saturating_sub(now.0))) {
             None => schedule.changed.notified().await,
             Some(Duration::ZERO) => {
                 pace.turn().await;
-                if let Some((key, alarm)) = schedule.take_due(clock::wall().0) {
+                if let Some((key, alarm)) = clock.trusted().and_then(|now| schedule.take_due(now.0)) {
                     return Attempt { schedule, key, alarm, error: String::new() };
                 }
             }

@@ -10,7 +10,6 @@ use outpost_proto::{
 use super::{external, summary};
 use crate::{
     consensus::{Foreseen, Leadership, view},
-    machine::clock,
     membership::{Inside, Instance, Lifecycle, Member, Members},
     placement::{
         Assignment, Count, Event, Explanation, Hosting, Kind, Node, SpecVersion, State, Unmet, document, scheduler,
@@ -25,7 +24,7 @@ const EVENTS: usize = 20;
 
 pub(crate) fn cluster(view: &View, state: &State, members: &Members, leadership: &Leadership) -> proto::Cluster {
     let (placement, spec) = state.spec();
-    let now = clock::wall();
+    let now = view.log.clock().now();
     let heard = view.heard(state);
     let facts = view::facts(state, spec, members, &heard, &view.versions, now, view.limits);
     let plan = scheduler::plan(&facts);
@@ -157,6 +156,8 @@ pub(crate) fn cluster(view: &View, state: &State, members: &Members, leadership:
     }
     faults.extend(view.log.lost().borrow().as_ref().map(|lost| lost.reason.clone()));
     let alive = members.iter().filter(|(_, member)| member.alive);
+    let wrong_clocks = alive.clone().filter(|(_, member)| !member.clock_problem.is_empty());
+    faults.extend(wrong_clocks.map(|(name, member)| format!("on {name}, {}", member.clock_problem)));
     faults.extend(alive.flat_map(|(name, member)| member.trust.problems(name, now)));
     proto::Cluster {
         id: state.cluster.clone(),
