@@ -113,6 +113,7 @@ use slot::{Remote, Waiting};
 use startup::Edge;
 pub(crate) use startup::{Graph, Starting, StartupWaits};
 pub use stream::Streaming;
+pub(crate) use stream::received_body::ReceivedBody;
 use stream::{
     LocalStream,
     request_stream::{Ended, Ongoing},

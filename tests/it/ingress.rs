@@ -1,5 +1,6 @@
 //! The listener for clients: what it serves, and what no client can do to it.
 
+mod aborts;
 mod floods;
 mod grpc_web;
 mod stop;

@@ -72,12 +72,18 @@ pub fn frame(kind: u8, flags: u8, stream: u32, payload: &[u8]) -> Vec<u8> {
 /// Encodes the headers of a gRPC call, in HPACK without compression.
 #[must_use]
 pub fn grpc_headers(path: &str) -> Vec<u8> {
+    headers_of(path, "application/grpc")
+}
+
+/// Encodes the headers of a call with this type of content.
+#[must_use]
+pub fn headers_of(path: &str, content_type: &str) -> Vec<u8> {
     let fields = [
         (":method", "POST"),
         (":scheme", "http"),
         (":path", path),
         (":authority", "test"),
-        ("content-type", "application/grpc"),
+        ("content-type", content_type),
         ("te", "trailers"),
     ];
     let mut block = Vec::new();

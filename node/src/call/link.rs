@@ -359,7 +359,7 @@ impl Link {
             Ok(sender) => sender,
             Err(error) => return Err(Unanswered::NotSent(Box::new(request), error)),
         };
-        Ok(sender.try_send_request(request).await?.map(Body::new))
+        Ok(sender.try_send_request(request).await?.map(super::ReceivedBody::of_stream))
     }
 
     /// Updates the latency. A slow answer counts at once, a fast one only by an eighth: otherwise many callers, one after

@@ -1,5 +1,6 @@
 //! The stream of responses that a handle's streaming methods return.
 
+pub(crate) mod received_body;
 pub(crate) mod request_stream;
 pub(crate) mod resume;
 

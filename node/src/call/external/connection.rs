@@ -24,7 +24,8 @@ use super::Watcher;
 use crate::{
     BoxError,
     call::{
-        CONNECTION_WINDOW, MAX_FORGOTTEN, Request, Response, STREAM_WINDOW, Unanswered, dispatch::attempt::prepared,
+        CONNECTION_WINDOW, MAX_FORGOTTEN, ReceivedBody, Request, Response, STREAM_WINDOW, Unanswered,
+        dispatch::attempt::prepared,
     },
     machine::{CoalescedWrites, ConnectionTask, PollLoop, StreamExecutor, YieldOnce},
     security::ExternalTrust,
@@ -99,7 +100,7 @@ impl Connection {
             request.headers_mut().insert(header::AUTHORIZATION, token);
         }
         let answer = self.sender.clone().try_send_request(request).await;
-        answer.map(|response| response.map(Body::new)).map_err(|error| {
+        answer.map(|response| response.map(ReceivedBody::of_stream)).map_err(|error| {
             self.doubt.notify_one();
             match error.into() {
                 Unanswered::Broken(_) if self.abort.is_cancelled() => {

@@ -18,7 +18,7 @@ use bytes::Bytes;
 use http_body::{Frame, SizeHint};
 use tonic::{Status, body::Body};
 
-use crate::call::CallError;
+use crate::call::{CallError, stream::request_stream::broken_off};
 
 /// The most bytes of a request that are remembered. Larger requests and long streams can't be sent again once they have
 /// begun.
@@ -120,7 +120,7 @@ impl http_body::Body for Sending {
         let this = &mut *self;
         let mut inner = this.replay.lock();
         if inner.sending != this.sending {
-            return Poll::Ready(Some(Err(Status::cancelled("the request is sent elsewhere"))));
+            return Poll::Ready(Some(Err(broken_off("the request is sent elsewhere: what has come is not whole"))));
         }
         if let Some(data) = inner.sent.get(this.next) {
             this.next += 1;
@@ -154,7 +154,10 @@ impl http_body::Body for Sending {
 
     fn is_end_stream(&self) -> bool {
         let inner = self.replay.lock();
-        self.next >= inner.sent.len() && inner.ahead.is_none() && inner.rest.is_end_stream()
+        self.sending == inner.sending
+            && self.next >= inner.sent.len()
+            && inner.ahead.is_none()
+            && inner.rest.is_end_stream()
     }
 
     fn size_hint(&self) -> SizeHint {
@@ -186,7 +189,8 @@ mod tests {
         let mut first = replay.body().unwrap().into_data_stream();
         assert_eq!(first.next().await.unwrap().unwrap(), "one");
         let second = replay.body().unwrap();
-        assert!(first.next().await.unwrap().is_err(), "the first sending is over");
+        let over = first.next().await.unwrap().expect_err("the first sending is over");
+        assert_eq!(over.code(), tonic::Code::Aborted, "a tonic server takes CANCELLED for the end of a request");
         assert_eq!(read(second).await.unwrap(), b"onetwothree");
         assert_eq!(read(replay.body().unwrap()).await.unwrap(), b"onetwothree");
     }

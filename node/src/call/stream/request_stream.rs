@@ -54,11 +54,16 @@ impl Ended {
 }
 
 /// The error that a module reads from its stream of requests, once its caller has cancelled the call or has its answer.
+fn cancelled() -> Status {
+    broken_off("the caller has cancelled the call, or has its answer: the request is not whole")
+}
+
+/// Returns the error of a body that will never be whole.
 ///
 /// Its code is not CANCELLED: a tonic server takes an error of that code for the clean end of the stream, and the module would
 /// take what had come for the whole request.
-fn cancelled() -> Status {
-    let mut status = Status::aborted("the caller has cancelled the call, or has its answer: the request is not whole");
+pub(crate) fn broken_off(reason: &'static str) -> Status {
+    let mut status = Status::aborted(reason);
     // If the request goes on to another node, hyper resets it with this reason, which gRPC calls CANCELLED.
     status.set_source(Arc::new(h2::Error::from(h2::Reason::CANCEL)));
     status

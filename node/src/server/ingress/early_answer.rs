@@ -21,9 +21,10 @@ use bytes::Bytes;
 use http::{HeaderValue, Request, Response, Version, header};
 use http_body::{Body as _, Frame, SizeHint};
 use http_body_util::BodyExt as _;
-use hyper::body::Incoming;
 use tokio::{runtime::Handle, sync::Notify};
-use tonic::body::Body;
+use tonic::{Status, body::Body};
+
+use crate::call::ReceivedBody;
 
 /// Time for which the rest of a request is discarded after its answer.
 const DISCARD_TIME: Duration = Duration::from_millis(200);
@@ -52,7 +53,7 @@ struct Shared {
 }
 
 /// Returns a request that outlasts its answer.
-pub(super) fn watch(request: Request<Incoming>) -> (Request<Body>, Progress) {
+pub(super) fn watch(request: Request<ReceivedBody>) -> (Request<Body>, Progress) {
     let shared = Arc::new(Shared::default());
     let progress = Progress { version: request.version(), answered: Answered(Arc::clone(&shared)) };
     let request = request.map(|body| {
@@ -77,15 +78,15 @@ impl Progress {
 
 struct Watched {
     /// `None` once the rest is being discarded.
-    body: Option<Incoming>,
+    body: Option<ReceivedBody>,
     shared: Arc<Shared>,
 }
 
 impl http_body::Body for Watched {
     type Data = Bytes;
-    type Error = hyper::Error;
+    type Error = Status;
 
-    fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, hyper::Error>>> {
+    fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
         let Some(body) = &mut self.body else { return Poll::Ready(None) };
         let frame = Pin::new(&mut *body).poll_frame(cx);
         if matches!(frame, Poll::Ready(None | Some(Err(_)))) || body.is_end_stream() {
@@ -113,7 +114,7 @@ impl Drop for Watched {
     }
 }
 
-async fn discard(mut body: Incoming, shared: Arc<Shared>) {
+async fn discard(mut body: ReceivedBody, shared: Arc<Shared>) {
     let rest = async { while let Some(Ok(_)) = body.frame().await {} };
     let answered = async {
         shared.answered.notified().await;
@@ -133,9 +134,9 @@ struct Answer {
 
 impl http_body::Body for Answer {
     type Data = Bytes;
-    type Error = tonic::Status;
+    type Error = Status;
 
-    fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, tonic::Status>>> {
+    fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
         Pin::new(&mut self.body).poll_frame(cx)
     }
 

@@ -24,7 +24,7 @@ use super::{
     mux_server::Parcels,
 };
 use crate::{
-    call::{CARRY, CallError, CutOff, InFlight, Inside, Signal, Table, link::cluster_check},
+    call::{CARRY, CallError, CutOff, InFlight, Inside, ReceivedBody, Signal, Table, link::cluster_check},
     config::IngressSettings,
     machine::{StreamExecutor, YieldOnce},
     security::{Accepted, CallPolicy},
@@ -205,6 +205,8 @@ impl<I: Clone + Send + Sync + 'static> hyper::service::Service<Request<Incoming>
         if self.front.is_for_others(&request) {
             return Box::pin(ready(Ok(Status::from(CallError::OtherCluster).into_http())));
         }
+        let version = request.version();
+        let request = request.map(|body| ReceivedBody::new(body, version));
         // A node that forwards a call is not its caller.
         if self.front.callers() == Callers::Nodes {
             let mut request = request.map(Body::new);

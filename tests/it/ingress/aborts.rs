@@ -1,0 +1,115 @@
+//! Only a body that has really ended is whole.
+
+use outpost_testkit::TestCluster;
+use outpost_tests::frames::headers_of;
+
+use super::*;
+use crate::external::verdict;
+
+const UPLOAD: &str = "/kinds.v1.Kinds/ClientStream";
+const NO_ERROR: [u8; 4] = [0; 4];
+const CANCEL: [u8; 4] = [0, 0, 0, 8];
+/// An empty message in its envelope, as gRPC, gRPC-Web and Connect have it.
+const MESSAGE: [u8; 5] = [0; 5];
+const PROTOCOLS: [&str; 3] = ["application/grpc", "application/grpc-web", "application/connect+proto"];
+
+/// Starts two nodes, of which one hosts the module.
+async fn two_nodes() -> (TestCluster, Arc<Seen>) {
+    let kinds = Obedient::default();
+    let seen = Arc::clone(&kinds.seen);
+    let cluster = nodes(2).with("ingress.grpc_web", "true").start(move || app(kinds.clone())).await;
+    cluster.host_of("kinds").await;
+    (cluster, seen)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn upload_that_is_reset_is_not_whole_by_any_protocol_at_any_node() {
+    let (cluster, seen) = two_nodes().await;
+    let mut sent = 0;
+    let mut whole = 0;
+    for node in cluster.names() {
+        for content_type in PROTOCOLS {
+            let (mut raw, _) = Raw::connect(cluster.node(&node).ingress_address()).await.unwrap();
+            // The reset races with the end of the call, so each kind is tried several times. The last upload is whole.
+            let resets = [NO_ERROR, CANCEL].repeat(5).into_iter().map(Some).chain([None]);
+            for (stream, reset) in (1..).step_by(2).zip(resets) {
+                raw.send(&frame(kind::HEADERS, END_HEADERS, stream, &headers_of(UPLOAD, content_type))).await.unwrap();
+                raw.send(&frame(kind::DATA, 0, stream, &MESSAGE)).await.unwrap();
+                sent += 1;
+                seen.requests(sent).await;
+                let end = match reset {
+                    Some(reason) => frame(kind::RST_STREAM, 0, stream, &reason),
+                    None => frame(kind::DATA, END_STREAM, stream, &[]),
+                };
+                raw.send(&end).await.unwrap();
+                seen.running(0).await;
+                whole += usize::from(reset.is_none());
+                assert_eq!(seen.uploads(), whole, "{content_type} at {node}, reset with {reset:?}");
+            }
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn upload_by_http1_that_ends_early_is_not_whole() {
+    let (cluster, seen) = two_nodes().await;
+    let mut sent = 0;
+    for node in cluster.names() {
+        for content_type in &PROTOCOLS[1..] {
+            for framing in
+                ["content-length: 10\r\n\r\n\0\0\0\0\0", "transfer-encoding: chunked\r\n\r\n5\r\n\0\0\0\0\0\r\n"]
+            {
+                let mut socket = TcpStream::connect(cluster.node(&node).ingress_address()).await.unwrap();
+                let request =
+                    format!("POST {UPLOAD} HTTP/1.1\r\nhost: test\r\ncontent-type: {content_type}\r\n{framing}");
+                socket.write_all(request.as_bytes()).await.unwrap();
+                sent += 1;
+                seen.requests(sent).await;
+                socket.shutdown().await.unwrap();
+                seen.running(0).await;
+                assert_eq!(seen.uploads(), 0, "{content_type} at {node}: {framing:?}");
+            }
+        }
+    }
+}
+
+/// Answers each stream of `Kinds` with one message, and then resets it with NO_ERROR. It has no other service.
+async fn serve_halves(socket: TcpStream) -> Result<(), h2::Error> {
+    let mut connection = h2::server::handshake(socket).await?;
+    let mut open = None;
+    while let Some((request, mut respond)) = connection.accept().await.transpose()? {
+        let head = http::Response::builder().header(header::CONTENT_TYPE, "application/grpc");
+        if request.uri().path() == "/kinds.v1.Kinds/ServerStream" {
+            let stream = open.insert(respond.send_response(head.body(()).unwrap(), false)?);
+            stream.send_data(Bytes::from_static(&MESSAGE), false)?;
+            continue;
+        }
+        // A reset discards what has not left yet. So a second call asks for it, once the message has arrived.
+        if let Some(mut stream) = open.take_if(|_| request.uri().path() == "/kinds.v1.Kinds/Unary") {
+            stream.send_reset(h2::Reason::NO_ERROR);
+        }
+        respond.send_response(head.header("grpc-status", "12").body(()).unwrap(), true)?;
+    }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn response_that_an_external_server_resets_is_broken() {
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let address = format!("http://{}", listener.local_addr().unwrap());
+    let mut server = JoinSet::new();
+    server.spawn(async move {
+        let mut connections = JoinSet::new();
+        while let Ok((socket, _)) = listener.accept().await {
+            connections.spawn(serve_halves(socket));
+        }
+    });
+    let program = || App::new("kinds", "1.0.0").with(Module::external::<KindsHandle>("kinds"));
+    let cluster = nodes(1).with("external.kinds.address", &address).start(program).await;
+    let kinds: KindsHandle = cluster.handle("n1");
+    let mut answers = kinds.server_stream(Ask::default()).await.unwrap().into_inner();
+    answers.message().await.unwrap().unwrap();
+    kinds.unary(Ask::default()).await.unwrap_err();
+    let status = answers.message().await.unwrap_err();
+    assert_eq!(verdict(&status), (Code::Unavailable, "broken", "unknown"), "{status}");
+}
