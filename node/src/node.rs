@@ -453,7 +453,7 @@ impl Node {
         let lost_before = self.facts.losses();
         self.facts.stopping.set(()).ok();
         self.phase.send_replace(Phase::Stopping);
-        self.cluster.go();
+        let departure = self.cluster.go();
         // Half of the time: modules that can't be handed over must not use up the time that calls in flight need.
         let handed_over = Instant::now() + self.settings.node.stop_timeout.get() / 2;
         if timeout_at(handed_over, self.cluster.handed_over()).await.is_err() {
@@ -480,7 +480,7 @@ impl Node {
         let (done, answer) = oneshot::channel();
         let _ = self.orders.send(Order::Stop { grace, done }).await;
         let tasks_cut = answer.await.unwrap_or_default();
-        self.cluster.leave(deadline).await;
+        self.cluster.leave(departure, deadline).await;
         if let Some(admin) = self.admin {
             admin.stop(Instant::now()).await;
         }

@@ -201,6 +201,8 @@ pub(crate) struct Leadership {
     pub(crate) role: Role,
     /// The voters, as far as this node knows. While they change, these are the old and the new ones.
     pub(crate) voters: BTreeMap<RaftId, NodeId>,
+    /// A change of the voters is under way, and may need this node to end.
+    pub(crate) is_in_change: bool,
     /// This node knows this from its own membership, and not from watching another node.
     own: bool,
 }
@@ -208,7 +210,7 @@ pub(crate) struct Leadership {
 impl Leadership {
     pub(crate) fn nobody() -> Self {
         let voters = BTreeMap::new();
-        Self { term: 0, leader: None, is_me: false, role: Role::Watcher, voters, own: false }
+        Self { term: 0, leader: None, is_me: false, role: Role::Watcher, voters, is_in_change: false, own: false }
     }
 
     pub(crate) fn to_wire(&self, peers: &Peers) -> wire::Leader {
@@ -718,6 +720,10 @@ impl Shared {
             (_, _, true) => Role::Learner,
             (_, _, false) => Role::Watcher,
         };
+        let changes =
+            membership.get_joint_config().len() > 1 || metrics.last_applied < *metrics.membership_config.log_id();
+        // A leader that gives its own vote away still has to send that entry.
+        let is_in_change = changes && (leads || votes);
         // A leader that no majority answers may have been replaced without its knowledge.
         let silence = metrics.millis_since_quorum_ack.map_or(leads_for, Duration::from_millis);
         let backed = !leads || voters.len() == 1 || silence <= self.timing.election_max * 2;
@@ -727,7 +733,7 @@ impl Shared {
         {
             let term = metrics.current_term;
             let is_me = leads && raft_id == self.me() && proven == Some(term);
-            return Leadership { term, leader: Some((raft_id, node)), is_me, role, voters, own: true };
+            return Leadership { term, leader: Some((raft_id, node)), is_me, role, voters, is_in_change, own: true };
         }
         let term = metrics.current_term;
         match &*self.heard.borrow() {
@@ -737,9 +743,10 @@ impl Shared {
                 is_me: false,
                 role,
                 voters: heard.voters.clone(),
+                is_in_change: is_in_change && (leads || heard.voters.contains_key(&self.me())),
                 own: false,
             },
-            None => Leadership { term, leader: None, is_me: false, role, voters, own: false },
+            None => Leadership { term, leader: None, is_me: false, role, voters, is_in_change, own: false },
         }
     }
 

@@ -28,11 +28,11 @@ pub(crate) use crate::{
     call::{Slot, Table, Tonic},
     config::{IncompatibleVersions, Settings},
     consensus::{
-        Leader, Leadership, Log, Lost, known_addresses, lease_renewal, log,
+        Departure, Leader, Log, Lost, known_addresses, lease_renewal, log,
         log::autopilot::{odd, usual_voters},
     },
     machine::{ClusterClock, LeaseEnd, Runtimes, TcpListener, clock, disk, hardware, watchdog},
-    membership::{Identity, Lifecycle, Load, Member, Members, Membership, Options, Seeds, identity, own_address},
+    membership::{Identity, Lifecycle, Load, Member, Membership, Options, Seeds, identity, own_address},
     migration::{Offers, Source},
     module::StartError,
     placement::{
@@ -572,9 +572,10 @@ impl Cluster {
     }
 
     /// Announces that this node is about to end, so that its modules move to other nodes.
-    pub(crate) fn go(&self) {
+    pub(crate) fn go(&self) -> Departure {
         self.going.cancel();
         self.membership.set_ends();
+        Departure::begin(self.me.node.clone(), &self.membership.members().borrow())
     }
 
     /// Waits until as many nodes vote as should in a cluster of this size.
@@ -610,14 +611,14 @@ impl Cluster {
         }
     }
 
-    /// Waits until the cluster can go on without this node: this node hosts nothing that another one could host, the
-    /// other voters are a majority, and one of them leads. Returns at once if all other nodes end too, or if the log is lost.
+    /// Waits until this node hosts nothing that another one could host. Returns at once if all other nodes end too, or if
+    /// the log is lost.
     ///
     /// # Cancel safety
     /// Dropping the future changes nothing.
     pub(crate) async fn handed_over(&self) {
-        let (mut state, mut members, mut leadership) =
-            (self.log.state(), self.membership.members(), self.log.leadership());
+        let mut state = self.log.state();
+        let mut members = self.membership.members();
         let mut alone_since = None;
         while self.log.lost().borrow().is_none() {
             let (state_now, there) = (Arc::clone(&state.borrow_and_update()), Arc::clone(&members.borrow_and_update()));
@@ -626,9 +627,8 @@ impl Cluster {
             let takes = |member: &Arc<Member>| {
                 member.alive && !member.ends && matches!(member.lifecycle, Lifecycle::Joining | Lifecycle::Ready)
             };
-            let may_go = self.may_go(&there, &leadership.borrow_and_update());
             if others().all(|(node, _)| member(node).is_some_and(|member| member.ends))
-                || (self.kept(&state_now).next().is_none() && may_go)
+                || self.kept(&state_now).next().is_none()
             {
                 return;
             }
@@ -641,21 +641,9 @@ impl Cluster {
                 () = sleep_until(patience.unwrap_or_else(Instant::now)), if patience.is_some() => return,
                 Ok(()) = state.changed() => {}
                 Ok(()) = members.changed() => {}
-                Ok(()) = leadership.changed() => {}
                 else => return,
             }
         }
-    }
-
-    /// Whether the remaining nodes can decide without this node. It votes again when it is back.
-    fn may_go(&self, members: &Members, leadership: &Leadership) -> bool {
-        let node = &self.me.node;
-        let could = |member: &Arc<Member>| member.alive && member.persistent && member.lifecycle == Lifecycle::Ready;
-        let stays = |other: &NodeId| other != node && members.get(other).is_some_and(could);
-        let leads = leadership.leader.as_ref().is_some_and(|(_, leader)| leader == node);
-        let voters: Vec<&NodeId> = leadership.voters.values().collect();
-        let enough = voters.iter().filter(|voter| stays(voter)).count() > voters.len() / 2;
-        !voters.contains(&node) || (enough && !leads) || !members.keys().any(stays)
     }
 
     /// Returns the modules that this node still has to hand over: those that another node could host, and those whose
@@ -689,22 +677,42 @@ impl Cluster {
         calls.len()
     }
 
-    /// Leaves the cluster: reports the end to the log and to other nodes. Stops the listener once all answers have been
-    /// sent, or at the deadline.
-    pub(crate) async fn leave(self, deadline: Instant) {
+    /// Leaves the cluster: reports the end to the log and to other nodes. A voter that the others need stays until the
+    /// deadline. Stops the listener once all answers have been sent, or at the deadline.
+    pub(crate) async fn leave(self, mut departure: Departure, deadline: Instant) {
         self.ended.cancel();
-        if !self.is_alone() {
-            let proposal = self.proposal(Command::Leave(self.me.clone()));
-            match timeout(LEAVE_TIMEOUT, self.log.propose(proposal)).await {
-                Ok(Ok(_)) => {}
-                Ok(Err(error)) => tracing::warn!(%error, "can't tell the cluster that this node stops; it will notice"),
-                Err(_) => tracing::warn!("the cluster did not confirm in time that this node stops; it will notice"),
+        let mut told = self.tell_leave().await;
+        // The first look after the leave counts: it shows each voter that has left before.
+        let mut released = departure.released(&self.log, self.membership.members()).boxed();
+        if (&mut released).now_or_never().is_none() {
+            tracing::info!("waiting until the other nodes can decide without this one");
+            match tokio::time::timeout_at(deadline, released).await {
+                Ok(()) if told.is_err() => told = self.tell_leave().await,
+                Ok(()) => {}
+                Err(_) => tracing::error!(
+                    status = self.log.status(),
+                    "node.stop_timeout has passed, and the other nodes may need this one for a majority; if `outpost \
+                     status` shows no leader, start this node again with its data directory"
+                ),
             }
+        }
+        if let Err(error) = told {
+            tracing::warn!(error, "can't tell the cluster that this node stops; it will notice");
         }
         let _ = timeout(LEAVE_TIMEOUT, self.membership.leave()).await;
         let _ = timeout(LEAVE_TIMEOUT, self.log.shutdown()).await;
         // A large answer is still being sent after its call has ended: most of it may have to wait for the network.
         self.server.stop(deadline).await;
+    }
+
+    /// Writes to the log that this node serves nothing any more. The error is for people.
+    async fn tell_leave(&self) -> Result<(), String> {
+        if self.is_alone() {
+            return Ok(());
+        }
+        let proposal = self.proposal(Command::Leave(self.me.clone()));
+        let proposed = timeout(LEAVE_TIMEOUT, self.log.propose(proposal)).await;
+        proposed.map_err(|_| "no majority has confirmed it in time")?.map(drop).map_err(|error| error.to_string())
     }
 
     fn proposal(&self, command: Command) -> Proposal {

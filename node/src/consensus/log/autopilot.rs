@@ -11,7 +11,8 @@
 //! without it.** It will be back, and until then its log counts if another one is lost. A voter that an operator drains is
 //! replaced by a spare, and keeps its vote if there is none.
 //!
-//! A voter loses its vote before it ends only if too few voters would be left. Then any node that is ready takes its place.
+//! A voter loses its vote before it ends only if too few voters would be left. Then it does so at once, before its modules
+//! have moved, and any node that is ready takes its place.
 //! If there is none, the group shrinks to the next odd number, provided that all that remain are healthy and have the whole
 //! log. Apart from that, the group shrinks only when an operator says so.
 //!
@@ -50,8 +51,8 @@ use crate::{
 
 /// The most entries that a learner may lack when it begins to vote.
 const MAX_LAG: u64 = 16;
-/// The time for which a node that goes keeps its vote, so that its modules go first. While a module is moving, the node
-/// keeps its vote for longer.
+/// The time for which a node that goes keeps its vote and the lead, so that its modules go first. While a module is moving,
+/// the node keeps them for longer. A majority that is about to end does not wait: see [`Facts::hurry`].
 const HANDOVER_TIME: Duration = Duration::from_secs(2);
 
 /// The facts that the leader decides upon.
@@ -67,6 +68,23 @@ struct Facts {
     learners: BTreeSet<RaftId>,
     /// Every member, and every node that gossip knows.
     nodes: BTreeMap<RaftId, Facet>,
+}
+
+impl Facts {
+    /// Lets all nodes that end go now, if the other voters are no majority. Moves can outlast those nodes' time to stop.
+    fn hurry(&mut self) {
+        let stays = |raft_id: &&RaftId| self.nodes.get(raft_id).is_some_and(|facet| facet.alive && !facet.ends);
+        if self.configs.iter().any(|voters| voters.iter().filter(stays).count() <= voters.len() / 2) {
+            for facet in self.nodes.values_mut() {
+                facet.going |= facet.ends && facet.alive;
+            }
+        }
+    }
+
+    /// Returns whether a voter was asked to end, and still runs.
+    fn is_urgent(&self) -> bool {
+        self.configs.iter().flatten().filter_map(|raft_id| self.nodes.get(raft_id)).any(|it| it.ends && it.alive)
+    }
 }
 
 /// The facts about one node.
@@ -347,22 +365,25 @@ pub(crate) async fn run(shared: Arc<Shared>) {
         let mut since = Since::default();
         let mut members = shared.peers.watch();
         while leadership.borrow_and_update().is_me {
-            let facts = look(&shared, &mut since, Instant::now());
+            let mut facts = look(&shared, &mut since, Instant::now());
+            facts.hurry();
+            let soon = shared.timing.autopilot.min(shared.timing.heartbeat * 2);
+            let later = if facts.is_urgent() { soon } else { shared.timing.autopilot };
             let pause = match next(&facts) {
                 None => {
                     shared.autopilot.send_replace(String::new());
-                    shared.timing.autopilot
+                    later
                 }
                 Some(Step::Wait(why)) => {
                     shared.autopilot.send_replace(why);
-                    shared.timing.autopilot.min(shared.timing.heartbeat * 2)
+                    soon
                 }
                 Some(step) => match perform(&shared, &facts, &step).await {
                     // The new voters are known here a moment later.
                     Ok(()) => shared.timing.heartbeat / 2,
                     Err(error) => {
                         warn!(?step, error, "could not change who votes");
-                        shared.timing.autopilot
+                        later
                     }
                 },
             };
@@ -451,6 +472,10 @@ async fn hand_over(shared: &Shared, heir: RaftId) -> Result<(), String> {
     });
     // If the heir is slow, another voter may still win.
     drop(timeout(patience, caught_up).await);
+    // An election has begun by itself, after a pause for example. This node may be the only one that can win it.
+    if !metrics.borrow().state.is_leader() {
+        return Err("this node leads no more".to_owned());
+    }
     let silent = Silent(shared);
     shared.raft.runtime_config().heartbeat(false);
     shared.raft.runtime_config().elect(false);

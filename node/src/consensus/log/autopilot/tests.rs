@@ -356,3 +356,21 @@ proptest! {
         prop_assert!(settled, "it never settles: {facts:?}");
     }
 }
+
+/// Asks a node to end whose modules have yet to move.
+fn ask_to_end(facts: &mut Facts, raft_id: RaftId) {
+    let facet = facts.nodes.get_mut(&raft_id).unwrap();
+    facet.ends = true;
+    facet.spare = false;
+}
+
+#[test]
+fn votes_of_a_majority_that_ends_do_not_wait_for_its_moves() {
+    let mut facts = facts(&[1, 2, 3], 1..=3);
+    ask_to_end(&mut facts, 1);
+    facts.hurry();
+    assert_eq!(next(&facts), None, "two voters stay, so the modules go before the lead does");
+    ask_to_end(&mut facts, 2);
+    facts.hurry();
+    assert_eq!(settle(&mut facts)[..2], [Step::HandOver(3), Step::Vote(set(&[3]))]);
+}

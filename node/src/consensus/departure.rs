@@ -1,0 +1,82 @@
+//! Decides whether the log can go on without a node that stops.
+
+use std::{collections::BTreeSet, sync::Arc};
+
+use outpost_proto::id::NodeId;
+use tokio::sync::watch;
+
+use super::{Leadership, Log};
+use crate::{
+    membership::{Lifecycle, Member, Members},
+    placement::State,
+};
+
+/// The stop of this node, as the consensus sees it.
+#[derive(Debug)]
+pub(crate) struct Departure {
+    me: NodeId,
+    /// The nodes that could take this node's vote, at any time since the stop began. A pause of either node makes them
+    /// seem dead, and must not end the wait.
+    heirs: BTreeSet<NodeId>,
+}
+
+fn may_vote(member: &Member) -> bool {
+    member.alive && member.persistent && !member.ends && member.lifecycle == Lifecycle::Ready
+}
+
+impl Departure {
+    pub(crate) fn begin(me: NodeId, members: &Members) -> Self {
+        let mut departure = Self { me, heirs: BTreeSet::new() };
+        departure.note(members);
+        departure
+    }
+
+    fn note(&mut self, members: &Members) {
+        let others = members.iter().filter(|(node, member)| **node != self.me && may_vote(member));
+        self.heirs.extend(others.map(|(node, _)| node.clone()));
+    }
+
+    /// Returns whether a node that stays would lose its majority or its leader if this node ended now.
+    fn is_needed(&self, state: &State, members: &Members, leadership: &Leadership) -> bool {
+        // Two voters that stop together may not have heard of each other by gossip. The log orders their leaves.
+        let stays = |node: &&NodeId| {
+            self.heirs.contains(*node)
+                && state.incarnation(node).is_some()
+                && members.get(*node).is_some_and(|member| !member.ends)
+        };
+        if !self.heirs.iter().any(|heir| stays(&heir)) {
+            return false;
+        }
+        let voters = &leadership.voters;
+        let remaining = voters.values().filter(stays).filter(|node| may_vote(&members[*node])).count();
+        let votes = voters.values().any(|voter| *voter == self.me);
+        let leads = leadership.leader.as_ref().is_some_and(|(_, leader)| *leader == self.me);
+        leadership.is_in_change || (votes && (leads || remaining <= voters.len() / 2))
+    }
+
+    /// Waits until the other voters are a majority and this node does not lead. Returns at once if no node stays that could
+    /// vote, or if the log is lost.
+    ///
+    /// # Cancel safety
+    /// Dropping the future changes nothing.
+    pub(crate) async fn released(&mut self, log: &Log, mut members: watch::Receiver<Arc<Members>>) {
+        let mut states = log.state();
+        let mut leadership = log.leadership();
+        while log.lost().borrow().is_none() {
+            let state = Arc::clone(&states.borrow_and_update());
+            let there = Arc::clone(&members.borrow_and_update());
+            let leads = leadership.borrow_and_update().clone();
+            self.note(&there);
+            if !self.is_needed(&state, &there, &leads) {
+                return;
+            }
+            tokio::select! {
+                Ok(()) = states.changed() => {}
+                Ok(()) = members.changed() => {}
+                Ok(()) = leadership.changed() => {}
+                // All channels end with the node.
+                else => return,
+            }
+        }
+    }
+}
