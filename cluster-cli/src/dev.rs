@@ -202,7 +202,13 @@ impl Shell<'_> {
         let started: Vec<String> = (0..self.ports.len()).map(flags::name).collect();
         let others: Vec<&str> = known.iter().filter(|name| !started.contains(name)).map(String::as_str).collect();
         if !others.is_empty() {
-            lines.push(format!("note: {} took part earlier and is not started now; see --nodes", others.join(", ")));
+            lines.push(format!(
+                "note: not started, but part of this cluster: {}. If they are most of its voters, the cluster waits for them: \
+                 type `add` for each, or run with --nodes {}. For a new cluster, remove {}",
+                others.join(", "),
+                others.iter().filter_map(|name| name.strip_prefix("node-")?.parse::<u16>().ok()).max().unwrap_or_default(),
+                self.dir
+            ));
         }
         if self.trust.is_some() {
             lines.push(format!("nodes and operators need certificates, which are in {}/trust", self.dir));

@@ -26,7 +26,7 @@ use tokio::{
     task::JoinSet,
     time::{Instant, timeout, timeout_at},
 };
-use tokio_util::sync::CancellationToken;
+use tokio_util::{sync::CancellationToken, task::TaskTracker};
 use tonic_health::server::HealthReporter;
 
 pub(crate) use crate::{
@@ -49,7 +49,7 @@ use crate::{
     machine::{ClusterClock, Lag, Runtimes, Threads},
     placement::{Kind, Notice},
     security::ExternalTrust,
-    server::ModuleEntry,
+    server::{ModuleEntry, View},
     supervision::Supervisor,
 };
 pub use app::App;
@@ -144,7 +144,7 @@ impl Node {
         let export = Some(Variables(&loaded.otel)).filter(|variables| variables.export()).map(Export::new);
         let export = export.transpose().map_err(StartError::Traces)?;
         let listen = Bound::to(ingress.listen, origin("ingress.listen"))?;
-        let admin_listen = admin.enabled.then(|| Bound::to(admin.listen, origin("admin.listen"))).transpose()?;
+        let mut admin_listen = admin.enabled.then(|| Bound::to(admin.listen, origin("admin.listen"))).transpose()?;
         let cluster_listen = for_nodes(cluster.listen, &origin("cluster.listen")).await?;
         let health_listen = loaded.settings.health.listen;
         let health_listen = health_listen.map(|listen| Bound::to(listen, origin("health.listen"))).transpose()?;
@@ -191,7 +191,19 @@ impl Node {
             tasks.spawn(metrics::serve(listener, Arc::clone(&telemetry)).boxed());
         }
 
+        let ingress_calls = TaskTracker::new();
+        let serve_operators = |bound: Bound, view: View| {
+            let operators = admin_api::server(Arc::clone(&facts), view, Arc::clone(&externals));
+            let acceptor = Acceptor::for_operators(&trust, &admission);
+            let reflection = reflection.for_operators().map_err(|error| StartError::Descriptors(error.to_string()))?;
+            let services = guard::table(Tonic(operators), &table, reflection, &admission, &ingress_calls, &workers);
+            let front =
+                Front::new(Arc::new(services), &settings.private_listener(), CallPolicy::default(), TaskTracker::new());
+            Ok::<_, StartError>(Server::start(bound.listen()?, acceptor, front, &settings.private_listener(), None))
+        };
+        let (waiting, waits_for_cluster) = oneshot::channel();
         let joining = cluster::Joining {
+            waiting,
             application: &app.name,
             version: &app.version,
             declared,
@@ -208,7 +220,17 @@ impl Node {
             obeyed: Arc::clone(&obeyed),
             clock: ClusterClock::with_error(Arc::clone(&app.clock_error)),
         };
-        let cluster = Cluster::join(joining).await?;
+        // The admin API begins when the node serves. But an operator must be able to ask a node why it does not.
+        let mut admin = None;
+        let mut joining = Box::pin(Cluster::join(joining));
+        let cluster = tokio::select! {
+            joined = &mut joining => joined?,
+            Ok(view) = waits_for_cluster => {
+                admin = admin_listen.take().map(|bound| serve_operators(bound, view)).transpose()?;
+                (&mut joining).await?
+            }
+        };
+        drop(joining);
         phase.send_replace(Phase::Starting);
         let traces = export.map(|export| {
             let (tracer, exporting) = export.start(&app.name, &app.version, cluster.me().node.as_str());
@@ -305,25 +327,15 @@ impl Node {
         for slot in served.slots() {
             health.set_service_status(slot.service(), tonic_health::ServingStatus::Serving).await;
         }
-        let front = Front::new(Arc::clone(&served), &settings.ingress, callers)
+        let front = Front::new(Arc::clone(&served), &settings.ingress, callers, ingress_calls.clone())
             .with_json(reflection.known(), &settings.ingress);
         let listener = workers.enter(|| listen.listen())?;
         let ingress = workers.enter(|| Server::start(listener, tls, front.clone(), &settings.ingress, None));
         facts.serving(&ingress, front.calls().clone(), settings.ingress.tls.is_some());
         facts.cluster.set((cluster.me().node.to_string(), cluster.address())).ok();
-        let ingress_calls = front.calls();
-        let admin = match admin_listen {
-            Some(bound) => {
-                let operators = admin_api::server(Arc::clone(&facts), cluster.view(), externals);
-                let acceptor = Acceptor::for_operators(&trust, &admission);
-                let reflection =
-                    reflection.for_operators().map_err(|error| StartError::Descriptors(error.to_string()))?;
-                let services = guard::table(Tonic(operators), &table, reflection, &admission, ingress_calls, &workers);
-                let front = Front::new(Arc::new(services), &settings.private_listener(), CallPolicy::default());
-                Some(Server::start(bound.listen()?, acceptor, front, &settings.private_listener(), None))
-            }
-            None => None,
-        };
+        if let Some(bound) = admin_listen {
+            admin = Some(serve_operators(bound, cluster.view())?);
+        }
         let serving = cluster::Serving {
             ingress: (ingress.address, settings.ingress.tls.is_some()),
             admin: admin.as_ref().map(|server| server.address),

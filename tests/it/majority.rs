@@ -40,3 +40,17 @@ async fn two_of_three_voters_that_stop_through_a_pause_leave_a_majority() {
     let view = fleet.settled(stays, 1, START).await;
     assert_eq!(view.voters.len(), 1, "{:?}", view.voters);
 }
+
+#[tokio::test]
+async fn node_that_starts_without_its_majority_names_who_is_missing() {
+    let mut fleet = Fleet::started(PROGRAM, 3, &[]).await;
+    for index in 0..3 {
+        fleet.kill(index).await;
+    }
+    fleet.start(0);
+    let remedy = "missing: node-2, node-3. Start at least 1 of these with its data directory";
+    fleet.until(0, "the missing voters", START, |view| view.problems.iter().any(|it| it.contains(remedy))).await;
+    fleet.logs(0, remedy, START).await;
+    fleet.start(1);
+    fleet.until(0, "the node to serve", START, |view| view.nodes[0].state == "ready" && view.problems.is_empty()).await;
+}

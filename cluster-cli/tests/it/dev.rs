@@ -226,7 +226,8 @@ async fn dev_skips_used_ports_and_reuses_earlier_data() {
     let range = format!("node-1 has {}-{}, because of ports in use at {base}-{}", base + 10, base + 12, base + 2);
     line_with(&mut lines, &range).await;
     line_with(&mut lines, "from an earlier run").await;
-    line_with(&mut lines, "note: node-4 took part earlier").await;
+    line_with(&mut lines, "part of this cluster: node-4. If they are most of its voters, the cluster waits for them")
+        .await;
     line_with(&mut lines, &format!("export OUTPOST_CONTEXT=none OUTPOST_NODE=127.0.0.1:{}", base + 11)).await;
     let started = line_with(&mut lines, "node-1 | args ").await;
     assert!(started.contains("initial_voters=[\"node-1\"]"), "{started}");

@@ -23,6 +23,9 @@ use crate::{
     placement::State,
 };
 
+/// How often a node without a lease logs what it waits for.
+const REPORT_INTERVAL: Duration = Duration::from_secs(10);
+
 /// The result of a renewal.
 enum Answer {
     Granted,
@@ -48,7 +51,14 @@ pub(crate) async fn keep(
     let (every, usable) = (lease / 8, lease * 5 / 8);
     let (mut state, mut leadership) = (log.state(), log.leadership());
     let mut until: Option<Instant> = None;
+    let mut reported = Instant::now();
     loop {
+        if until.is_some() {
+            reported = Instant::now();
+        } else if reported.elapsed() >= REPORT_INTERVAL {
+            reported = Instant::now();
+            tracing::warn!(status = log.status(), "this node still has no lease");
+        }
         if until.is_some_and(|over| over <= Instant::now()) {
             lost(&held);
             until = None;

@@ -213,6 +213,25 @@ impl Leadership {
         Self { term: 0, leader: None, is_me: false, role: Role::Watcher, voters, is_in_change: false, own: false }
     }
 
+    /// Names the voters that are missing for a majority, and says what to do. Returns `None` if a majority runs.
+    pub(crate) fn missing_majority(&self, members: &Members) -> Option<String> {
+        let runs =
+            |raft_id: RaftId, node: &NodeId| members.get(node).is_some_and(|it| it.alive && it.raft_id == raft_id);
+        let missing = self.voters.iter().filter(|(raft_id, node)| !runs(**raft_id, node));
+        let mut missing: Vec<&str> = missing.map(|(_, node)| node.as_str()).collect();
+        missing.sort_unstable();
+        let all = self.voters.len();
+        let lacking = (all / 2 + 1).saturating_sub(all - missing.len());
+        (lacking > 0 && all > 0).then(|| {
+            format!(
+                "the cluster waits for a majority of its voters; missing: {}. Start at least {lacking} of these with its \
+                 data directory, or mend the network. To have fewer nodes, stop them while the others run. If their data is \
+                 gone for good, see \"A lost majority\" in docs/cluster.md",
+                missing.join(", ")
+            )
+        })
+    }
+
     pub(crate) fn to_wire(&self, peers: &Peers) -> wire::Leader {
         let voters = self.voters.iter();
         let voters = voters.map(|(raft_id, node)| wire::Voter { node: node.to_string(), raft_id: *raft_id }).collect();
@@ -683,10 +702,14 @@ impl Shared {
         {
             return difference.to_string();
         }
+        let leadership = self.leadership.borrow().clone();
+        if let Some(missing) = leadership.missing_majority(&self.peers.members()).filter(|_| !leadership.is_me) {
+            return missing;
+        }
         if self.cluster.borrow().is_empty() || self.states.borrow().cluster.is_empty() {
             return self.search.borrow().clone();
         }
-        let Leadership { leader, role, voters, term, .. } = self.leadership.borrow().clone();
+        let Leadership { leader, role, voters, term, .. } = leadership;
         let role = match role {
             Role::Leader => "leads",
             Role::Voter => "votes",

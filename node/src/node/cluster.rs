@@ -17,7 +17,7 @@ use outpost_proto::{
     id::{Epoch, Incarnation, ModuleName, NodeId, Timestamp},
 };
 use tokio::{
-    sync::watch,
+    sync::{oneshot, watch},
     task::JoinSet,
     time::{Instant, interval, sleep, sleep_until, timeout},
 };
@@ -28,7 +28,7 @@ pub(crate) use crate::{
     call::{Slot, Table, Tonic},
     config::{IncompatibleVersions, Settings},
     consensus::{
-        Departure, Leader, Log, Lost, known_addresses, lease_renewal, log,
+        Departure, Leader, Log, Lost, ProposeError, known_addresses, lease_renewal, log,
         log::autopilot::{odd, usual_voters},
     },
     machine::{ClusterClock, LeaseEnd, Runtimes, TcpListener, clock, disk, hardware, watchdog},
@@ -50,6 +50,8 @@ const RETURN_TIME: Duration = Duration::from_secs(3);
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(2);
 /// How often a node logs that it waits for a cluster.
 const REPORT_INTERVAL: Duration = Duration::from_secs(10);
+/// A node that has not joined after this time says what it waits for.
+const JOIN_TIME: Duration = Duration::from_secs(3);
 /// How often a node reports its load.
 const LOAD_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -131,6 +133,8 @@ pub(crate) struct Joining<'a> {
     /// The last entry of the log that the gates reflect.
     pub(crate) obeyed: Arc<AtomicU64>,
     pub(crate) clock: ClusterClock,
+    /// Gets the node's view of the cluster if the node has to wait for a leader, so that operators can ask why.
+    pub(crate) waiting: oneshot::Sender<View>,
 }
 
 /// The membership of a node in its cluster.
@@ -201,6 +205,7 @@ impl Cluster {
             runtimes,
             obeyed,
             clock,
+            waiting,
         } = joining;
         let (node, cluster) = (&settings.node, &settings.cluster);
         let data_dir = node.data_dir.clone();
@@ -334,6 +339,14 @@ impl Cluster {
         };
         tasks.spawn(leader.run().boxed());
         tasks.spawn(announce_clock(log.clock_problem(), membership.clone()).boxed());
+        let view = View {
+            me: me.node.clone(),
+            log: log.clone(),
+            members: membership.members(),
+            limits,
+            versions: Arc::clone(&versions),
+        };
+        let reporting = tasks.spawn(report_wait(view, waiting).boxed());
         let id = joined(&log).await?;
         if let Err(error) = membership.set_cluster(&id) {
             tracing::warn!(%error, "can't publish this node's cluster by gossip");
@@ -343,6 +356,7 @@ impl Cluster {
         let start = record.start.clone();
         let newcomer = Newcomer { me: &me, record, interfaces, incompatible, before };
         let joined_at = newcomer.register(&log, &versions).await?;
+        reporting.abort();
         if let Some(dir) = node.data_dir.clone() {
             let known =
                 known_addresses::keep(dir.clone(), me.node.clone(), remembered, log.state(), membership.members());
@@ -761,17 +775,24 @@ async fn announce_clock(mut problem: watch::Receiver<Option<String>>, membership
     }
 }
 
-/// Waits until this node belongs to a cluster, and logs what it waits for. Returns the cluster's id.
+/// Waits until this node belongs to a cluster. Returns the cluster's id.
 async fn joined(log: &Log) -> Result<String, StartError> {
     let mut cluster = log.cluster();
-    let mut news = interval(REPORT_INTERVAL);
-    news.tick().await;
+    tokio::select! {
+        id = cluster.wait_for(|id| !id.is_empty()) => Ok(id.map_err(cluster_error)?.clone()),
+        reason = log.ended() => Err(cluster_error(reason)),
+    }
+}
+
+/// Says what a node waits for that is slow to join: in its log, and by `operators`. Never returns.
+async fn report_wait(view: View, operators: oneshot::Sender<View>) {
+    sleep(JOIN_TIME).await;
+    let log = view.log.clone();
+    // Nobody listens once the start has ended.
+    let _ = operators.send(view);
     loop {
-        tokio::select! {
-            id = cluster.wait_for(|id| !id.is_empty()) => return Ok(id.map_err(cluster_error)?.clone()),
-            reason = log.ended() => return Err(cluster_error(reason)),
-            _ = news.tick() => tracing::info!(status = log.status(), "waiting for a cluster"),
-        }
+        tracing::warn!(status = log.status(), "this node has not joined its cluster yet");
+        sleep(REPORT_INTERVAL).await;
     }
 }
 
@@ -839,6 +860,8 @@ impl Newcomer<'_> {
                     continue;
                 }
                 Ok(Err(refused)) => return Err(cluster_error(refused)),
+                // `report_wait` has the reason.
+                Err(ProposeError::NoLeader { .. }) => {}
                 Err(error) => tracing::warn!(%error, "the cluster did not take this node yet"),
             }
             sleep(pause).await;

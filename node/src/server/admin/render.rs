@@ -149,10 +149,8 @@ pub(crate) fn cluster(view: &View, state: &State, members: &Members, leadership:
         )
     });
     let mut faults = Vec::new();
-    if leader.is_none() {
-        faults.push(
-            "nobody leads the placement log: nothing can be changed until most of its voters are back".to_owned(),
-        );
+    if leader.is_none() || (!leadership.is_me && leadership.missing_majority(members).is_some()) {
+        faults.push(format!("nobody leads the placement log, so nothing can be changed: {}", view.log.status()));
     }
     faults.extend(view.log.lost().borrow().as_ref().map(|lost| lost.reason.clone()));
     let alive = members.iter().filter(|(_, member)| member.alive);

@@ -68,10 +68,15 @@ impl Json {
 debug_fields!(Front {});
 
 impl Front {
-    /// `settings` has the limit for headers, and the origins that may call by gRPC-Web.
-    pub(crate) fn new(table: Arc<Table>, settings: &IngressSettings, policy: CallPolicy) -> Self {
+    /// `settings` has the limit for headers, and the origins that may call by gRPC-Web. `in_flight` counts the calls.
+    pub(crate) fn new(
+        table: Arc<Table>,
+        settings: &IngressSettings,
+        policy: CallPolicy,
+        in_flight: TaskTracker,
+    ) -> Self {
         let max_headers = usize::try_from(settings.max_header_list_size.bytes()).unwrap_or(usize::MAX);
-        let calls = Calls { policy, max_headers, ..Calls::of(table, Callers::Clients) };
+        let calls = Calls { policy, max_headers, in_flight, ..Calls::of(table, Callers::Clients) };
         let web_origins = settings.grpc_web.then_some(settings.grpc_web_origins.as_slice());
         let web = web_origins.map(|origins| (cors(origins), GrpcWebLayer::new()).layer(calls.clone()));
         Self { calls, web, json: None }
