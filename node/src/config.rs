@@ -118,7 +118,8 @@ pub struct ClusterSettings {
     pub move_timeout: Span,
     /// How long calls inside a module's old instance may continue after a move.
     pub drain_timeout: Span,
-    /// How long a call may wait for a module that is being placed.
+    /// How long a call may wait for a module that is being placed. A take-over needs `lease`, and five seconds more if
+    /// the leader has crashed.
     pub call_wait: Span,
     /// How long response streams may delay the move of their module. Then the node ends them, and callers can reopen
     /// them.
@@ -503,7 +504,7 @@ impl Default for ClusterSettings {
             seal_timeout: Span::seconds(2),
             handover_timeout: Span::seconds(4),
             max_state_size: Size::mebibytes(1024),
-            call_wait: Span::seconds(5),
+            call_wait: Span::seconds(20),
             max_waiting_calls: 10_000,
             max_waiting_bytes: Size::mebibytes(64),
             prefer_local: true,

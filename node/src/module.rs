@@ -302,7 +302,7 @@ impl Module {
         self
     }
 
-    /// Limits how long a call waits behind [`Module::concurrency`]. The default is `cluster.call_wait`.
+    /// Limits how long a call waits behind [`Module::concurrency`]. The default is 5 seconds.
     #[must_use]
     pub fn queue_timeout(mut self, timeout: Duration) -> Self {
         self.budget.queue_timeout = Some(timeout);

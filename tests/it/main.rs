@@ -24,6 +24,7 @@ mod shards;
 mod start;
 mod state;
 mod supervision;
+mod take_over;
 mod testkit;
 mod tidy;
 mod traces;

@@ -100,6 +100,9 @@ impl Record {
     }
 }
 
+/// The default time for which a call waits behind a budget. An overload may last, so this is shorter than a take-over.
+const QUEUE_TIMEOUT: Duration = Duration::from_secs(5);
+
 /// The most shards of a module whose troubles other nodes hear of at a time.
 const TROUBLED_SHARDS: usize = 16;
 
@@ -163,7 +166,7 @@ impl Supervisor {
         let size = |number: u64| usize::try_from(number).unwrap_or(usize::MAX);
         let usual = self.facts.patience;
         let patience = Patience {
-            wait: budget.queue_timeout.unwrap_or(usual.wait),
+            wait: budget.queue_timeout.unwrap_or(QUEUE_TIMEOUT),
             most: budget.queue.map_or(usual.most, size),
             most_bytes: budget.queue_bytes.map_or(usual.most_bytes, size),
         };
