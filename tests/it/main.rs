@@ -14,6 +14,7 @@ mod faults;
 mod faults_state;
 mod ingress;
 mod json;
+mod lost_hosts;
 mod majority;
 mod metrics;
 mod parity;

@@ -33,7 +33,7 @@ use super::{
     context::deadline,
     direct_answer::as_from_wire,
     link::headers,
-    retry::{self, delivery},
+    retry::{self, delivery, lost_hosts::LostHosts},
     shard::fan_out,
 };
 use crate::{BoxError, machine::probes};
@@ -128,6 +128,7 @@ impl Call<'_> {
     async fn repeat(&self, request: Request) -> Result<Answer, Status> {
         let outgoing = Outgoing::new(request);
         let mut tries = retry::Tries::default();
+        let mut lost_hosts = LostHosts::default();
         // The result of the last try, if the module may have run.
         let mut lost = None;
         loop {
@@ -148,6 +149,8 @@ impl Call<'_> {
                     return ended;
                 }
                 (retry::Ended::MayHaveRun, _) => {
+                    let fields = ended.as_ref().map_or_else(|it| it.metadata().as_ref(), |it| it.response.headers());
+                    lost_hosts.note(fields, self.slot, self.path)?;
                     let replicated = match &**self.slot.target() {
                         Target::Hosts(hosts) => hosts.replicated,
                         other => matches!(other, Target::Pool(_) | Target::External(_)),

@@ -72,6 +72,12 @@ pub(crate) enum CallError {
     Broken { module: ModuleName, node: NodeId, epoch: Option<Epoch>, error: String },
     #[error("lost the connection to {server}, which serves module `{module}`, before the call finished: {error}")]
     ExternalBroken { module: ModuleName, server: std::net::SocketAddr, error: String },
+    #[error(
+        "a call of {method} was under way at two hosts of module `{module}` when they were lost, {} and {}, and is not sent \
+         to a third: it may have ended their processes; see their logs",
+        .hosts[0], .hosts[1]
+    )]
+    HostsLost { module: ModuleName, method: String, hosts: [String; 2] },
     #[error("module `{module}` is external at {address}, which leads back to this cluster; give it another address")]
     Loop { module: ModuleName, address: String },
     #[error("pool `{module}` has no free host (hosts: {hosts}), and {exceeded}; see `outpost why {module}`")]
@@ -137,6 +143,8 @@ impl CallError {
             Self::Loop { .. } => (Code::FailedPrecondition, NO, "loop"),
             Self::PoolFull { .. } => (Code::ResourceExhausted, NO, "pool-full"),
             Self::Broken { .. } | Self::ExternalBroken { .. } => (Code::Unavailable, MAYBE, "broken"),
+            // Clients and proxies repeat a call that is UNAVAILABLE.
+            Self::HostsLost { .. } => (Code::Internal, MAYBE, "hosts-lost"),
             Self::Cut { .. } | Self::Moved { .. } => (Code::Unavailable, MAYBE, "moved"),
             Self::LeaseLost { .. } => (Code::Unavailable, MAYBE, "lease-lost"),
             Self::Fenced { .. } => (Code::Unavailable, MAYBE, "fenced"),
@@ -178,6 +186,15 @@ impl CallError {
             _ => None,
         }
     }
+
+    /// Returns the node or the server whose connection has broken.
+    fn lost_host(&self) -> Option<String> {
+        match self {
+            Self::Broken { node, .. } => Some(node.to_string()),
+            Self::ExternalBroken { server, .. } => Some(server.to_string()),
+            _ => None,
+        }
+    }
 }
 
 impl From<CallError> for Status {
@@ -189,6 +206,9 @@ impl From<CallError> for Status {
         metadata.insert(keys::REASON, MetadataValue::from_static(reason));
         if let Some(epoch) = error.epoch() {
             metadata.insert(keys::EPOCH, epoch.0.into());
+        }
+        if let Some(host) = error.lost_host().and_then(|host| host.parse().ok()) {
+            metadata.insert(keys::LOST_HOST, host);
         }
         status
     }
@@ -232,6 +252,7 @@ mod tests {
                 epoch: Some(epoch),
                 error: String::new(),
             },
+            CallError::HostsLost { module: module(), method: String::new(), hosts: Default::default() },
             CallError::Cut { module: module(), epoch },
             CallError::Moved { module: module(), epoch },
             CallError::LeaseLost { module: module(), epoch },

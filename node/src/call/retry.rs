@@ -6,6 +6,7 @@
 
 pub(crate) mod dedupe;
 pub(crate) mod delivery;
+pub(crate) mod lost_hosts;
 pub(crate) mod replay;
 
 use std::{

@@ -54,7 +54,7 @@ pub fn box_stream<T>(stream: impl Stream<Item = Result<T, Status>> + Send + 'sta
 /// The route from a handle to its service. Cheap to clone.
 #[derive(Debug, Clone)]
 pub struct Route {
-    slot: Arc<Slot>,
+    pub(super) slot: Arc<Slot>,
     /// The module that holds the handle, if a module does.
     from: Option<Arc<CallingModule>>,
     interceptors: Option<Arc<Interceptors>>,

@@ -29,7 +29,7 @@ use tower::{ServiceExt as _, util::BoxCloneSyncService};
 use super::{
     Budget, Bulkhead, CallContext, CallError, CallPath, Carries, Counts, Dedupe, Deliveries, Edge, Exceeded, Executor,
     External, Figures, Gate, Hosts, HotKeys, Interceptors, Limiter, Locality, Origin, Outgoing, Pass, Patience, Pooled,
-    Queue, Queued, Router, Series, Shard, Shedding, Site, Source, StartupWaits, Tracer,
+    Queue, Queued, Router, Series, Shard, Shedding, Site, Source, StartupWaits, Tracer, retry::lost_hosts::Suspect,
 };
 use crate::{
     BoxError,
@@ -78,6 +78,7 @@ pub(crate) struct ModuleFacts {
     pub(crate) router: OnceLock<Router>,
     pub(crate) hot_keys: HotKeys,
     pub(crate) panics: AtomicU64,
+    pub(crate) suspect: Suspect,
     pub(crate) counts: Counts,
     pub(crate) figures: Figures,
     /// The layers of the application.
@@ -117,6 +118,7 @@ impl ModuleFacts {
             router: OnceLock::new(),
             hot_keys: HotKeys::default(),
             panics: AtomicU64::new(0),
+            suspect: Suspect::default(),
             counts: Counts::default(),
             figures: Figures::default(),
             layers: Vec::new(),

@@ -7,7 +7,7 @@ use outpost_proto::{id::ModuleName, text::names};
 use tokio::{
     sync::{mpsc, watch},
     task::JoinSet,
-    time::{MissedTickBehavior, interval},
+    time::{Instant, MissedTickBehavior, interval},
 };
 
 use super::stuck::{self, Evacuation};
@@ -26,6 +26,12 @@ use crate::{
 const PUBLISH_EVERY: u64 = 5;
 /// A module is ejected once its stalls of one minute add up to this many times `supervision.stall`.
 const EJECT_AFTER: u32 = 4;
+
+/// How long `outpost status` shows a call that has lost two hosts. Its event stays.
+const SUSPECTED_FOR: Duration = Duration::from_secs(60);
+
+/// The calls that have lost two hosts lately, by module: the time of the report, and its text.
+type Suspects = BTreeMap<ModuleName, (Instant, String)>;
 
 pub(super) struct Monitor {
     pub(super) facts: Arc<Facts>,
@@ -50,6 +56,7 @@ impl Monitor {
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let stuck_after = self.settings.stuck.get();
         let (mut reported, mut have_run) = (false, BTreeMap::new());
+        let mut suspects = Suspects::new();
         for sample in 0.. {
             ticks.tick().await;
             while jobs.try_join_next().is_some() {}
@@ -78,7 +85,8 @@ impl Monitor {
             }
             reported = stands;
             if sample % PUBLISH_EVERY == 0 {
-                self.publish(&mut have_run);
+                self.note_suspects(&mut suspects);
+                self.publish(&mut have_run, &suspects);
             }
         }
     }
@@ -122,9 +130,21 @@ impl Monitor {
         if names.is_empty() { "a call".to_owned() } else { names.join(" or ") }
     }
 
+    /// Reports the calls that have lost two hosts. Only the node where such a call began is left to know of it.
+    fn note_suspects(&self, suspects: &mut Suspects) {
+        suspects.retain(|_, (since, _)| since.elapsed() < SUSPECTED_FOR);
+        for supervisor in self.facts.supervisors() {
+            let Some(suspicion) = supervisor.facts.suspect.take() else { continue };
+            if supervisor.note(Incident::ModuleHostsLost, &suspicion.method, &suspicion.text) {
+                tracing::error!(module = %supervisor.module(), "{}", suspicion.text);
+            }
+            suspects.insert(supervisor.module().clone(), (Instant::now(), suspicion.text));
+        }
+    }
+
     /// Tells other nodes the troubles of the modules here, and sets whether this node is ready. Only modules that
-    /// `have_run` here can have troubles.
-    fn publish<'a>(&'a self, have_run: &mut BTreeMap<&'a str, &'a Supervisor>) {
+    /// `have_run` here can have troubles, apart from `suspects`.
+    fn publish<'a>(&'a self, have_run: &mut BTreeMap<&'a str, &'a Supervisor>, suspects: &Suspects) {
         let hosting = self.facts.hosting();
         let mut hosted: BTreeMap<&str, Vec<&ModuleName>> = BTreeMap::new();
         hosting.keys().for_each(|name| hosted.entry(name.module()).or_default().push(name));
@@ -134,7 +154,10 @@ impl Monitor {
         }
         let troubles =
             have_run.iter().flat_map(|(module, it)| it.troubles(hosted.get(module).map_or(&[], Vec::as_slice)));
-        let troubles: BTreeMap<ModuleName, Trouble> = troubles.collect();
+        let mut troubles: BTreeMap<ModuleName, Trouble> = troubles.collect();
+        for (module, (_, text)) in suspects {
+            troubles.entry(module.clone()).or_default().texts.insert(0, text.clone());
+        }
         let fails = |troubles: &BTreeMap<ModuleName, Trouble>| troubles.values().any(|trouble| trouble.exhausted);
         // If no node does better, clients still need this one for the other modules.
         let unready = fails(&troubles)

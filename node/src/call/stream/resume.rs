@@ -6,7 +6,12 @@ use futures_util::future::BoxFuture;
 use tokio::time::{Instant, sleep};
 use tonic::{Request, Response, Status, codec::Codec};
 
-use crate::call::{BoxStream, CallContext, Method, Route, Streaming, context::deadline, retry, route::write_deadline};
+use crate::call::{
+    BoxStream, CallContext, Method, Route, Slot, Streaming,
+    context::deadline,
+    retry::{self, lost_hosts::LostHosts},
+    route::write_deadline,
+};
 
 /// The most tries in a row that bring no message.
 const MAX_TRIES: u32 = 10;
@@ -37,6 +42,10 @@ struct Resumable<Req, Res> {
     deadline: Option<Instant>,
     /// The failures since the last message.
     failures: u32,
+    /// The hosts that were lost since the last message.
+    lost_hosts: LostHosts,
+    slot: Arc<Slot>,
+    path: &'static str,
 }
 
 impl Route {
@@ -70,10 +79,21 @@ impl Route {
         let (metadata, _, message) = request.into_parts();
         let timeout = metadata.get(deadline::HEADER).map(|timeout| timeout.as_encoded_bytes());
         let deadline = deadline::of(timeout, context.deadline);
-        let mut resumable = Resumable { make, metadata, message, go_on, context, deadline, failures: 0 };
+        let mut resumable = Resumable {
+            make,
+            metadata,
+            message,
+            go_on,
+            context,
+            deadline,
+            failures: 0,
+            lost_hosts: LostHosts::default(),
+            slot: Arc::clone(&self.slot),
+            path,
+        };
         let mut made = resumable.make().await;
         while let Err(status) = &made
-            && let Some(again) = resumable.after(status)
+            && let Some(again) = resumable.after(status)?
         {
             again.await;
             made = resumable.make().await;
@@ -98,12 +118,16 @@ where
     }
 
     /// Returns the pause before the call may be made again, if it may.
-    fn after(&mut self, status: &Status) -> Option<tokio::time::Sleep> {
+    ///
+    /// # Errors
+    /// The call has lost two hosts. Its caller gets this error in place of `status`.
+    fn after(&mut self, status: &Status) -> Result<Option<tokio::time::Sleep>, Status> {
+        self.lost_hosts.note(status.metadata().as_ref(), &self.slot, self.path)?;
         self.failures += 1;
         let pause = retry::pause(self.failures);
         let in_time = self.deadline.is_none_or(|deadline| Instant::now() + pause < deadline);
         let again = in_time && self.failures < MAX_TRIES && retry::ended_on_the_way(status);
-        again.then(|| sleep(pause))
+        Ok(again.then(|| sleep(pause)))
     }
 }
 
@@ -114,11 +138,15 @@ where
 {
     fn saw(&mut self, message: &Res) {
         self.failures = 0;
+        self.lost_hosts = LostHosts::default();
         (self.go_on)(&mut self.message, message);
     }
 
     fn again(&mut self, status: &Status) -> Option<Again<Res>> {
-        let pause = self.after(status)?;
+        let pause = match self.after(status) {
+            Ok(pause) => pause?,
+            Err(last) => return Some(Box::pin(async { Err(last) })),
+        };
         let call = self.make();
         // The stream may be read in another call than the one in which it was asked for.
         let again = self.context.around(async move {

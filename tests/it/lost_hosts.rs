@@ -1,0 +1,68 @@
+//! A call that ends the process that runs it ends two hosts at most.
+
+use std::sync::Arc;
+
+use outpost_testkit::{TestCluster, admin::Cluster, view::module, within};
+use outpost_tests::{
+    cluster::nodes,
+    deliveries::{
+        self, Ledger,
+        v1::{Deed, DeliveriesHandle, Work},
+    },
+};
+use tonic::Code;
+
+use crate::external::verdict;
+
+/// Starts a node that leads and calls, and three hosts with these rules.
+async fn start(rules: &str, hosts: usize) -> (TestCluster, Arc<Ledger>) {
+    let ledger = Arc::new(Ledger::default());
+    let shared = Arc::clone(&ledger);
+    let setup = nodes(4).voters(1).with("cluster.max_voters", "1").with("cluster.lease", "2s");
+    let setup = setup.with("node.labels.role", "host").with_of("n1", "node.labels.role", "caller");
+    let cluster = setup.start_each(move |node| deliveries::stateless_app(node, &shared)).await;
+    cluster.apply(&format!("[module.deliveries]\nrequire = {{ role = 'host' }}\n{rules}")).await;
+    cluster.hosts_of("deliveries", hosts).await;
+    (cluster, ledger)
+}
+
+/// Kills each node at which the call begins to run.
+async fn call_ends_two_hosts(rules: &str, hosts: usize) {
+    let (mut cluster, ledger) = start(rules, hosts).await;
+    let handle: DeliveriesHandle = cluster.handle("n1");
+    let call = handle.idempotent(Work { text: "poison".into(), deed: Deed::Hold.into(), ..Work::default() });
+    let kills = async {
+        for run in 0..2 {
+            ledger.begun("poison", run + 1).await;
+            cluster.kill(&ledger.runs("poison")[run]);
+        }
+        ledger.begun("poison", 3).await;
+    };
+    let status = tokio::select! {
+        answer = within("the end of the call", call) => answer.unwrap_err(),
+        () = kills => panic!("the call has reached a third host"),
+    };
+    assert_eq!(verdict(&status), (Code::Internal, "hosts-lost", "unknown"), "{status}");
+    let method = "/delivery.v1.Deliveries/Idempotent";
+    assert!(status.message().contains(method), "{status}");
+    let names_it = |view: &Cluster| {
+        let troubles = &module(view, "deliveries")?.troubles;
+        troubles.iter().any(|it| it.contains(method)).then_some(()).ok_or_else(|| format!("{troubles:?}"))
+    };
+    cluster.wait_until("the method in the status", names_it).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn call_that_has_lost_two_hosts_of_a_pool_spares_the_third() {
+    call_ends_two_hosts("kind = 'pool'\nmin = 3", 3).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn call_that_has_lost_two_replicas_spares_the_third() {
+    call_ends_two_hosts("kind = 'replicated'\nreplicas = 3", 3).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn call_that_has_lost_two_owners_spares_the_third() {
+    call_ends_two_hosts("", 1).await;
+}
