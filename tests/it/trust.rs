@@ -142,7 +142,7 @@ async fn node_cannot_act_in_the_name_of_another() {
     // What a node would say of another to the log, and what it would have operators have said.
     let leave = json!({"at": 1, "by": "n2", "command": {"leave": {"node": "n2", "generation": generation}}});
     let forged = json!({
-        "at": 1, "by": "alice", "asked": {"node": "n2", "from": "10.0.0.1:5", "kind": "drain", "text": "n2"},
+        "at": 1, "by": "alice", "asked": {"id": 1, "node": "n2", "from": "10.0.0.1:5", "kind": "drain", "text": "n2"},
         "command": {"drain": {"node": "n2", "why": ""}},
     });
     let unasked = json!({"at": 1, "by": "alice", "command": {"drain": {"node": "n2", "why": ""}}});

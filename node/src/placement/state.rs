@@ -53,6 +53,8 @@ pub(crate) use split::Split;
 const HISTORY: usize = 20;
 /// The number of events that are kept.
 const EVENTS: usize = 256;
+/// The number of operators' requests that are remembered. A node repeats a request for ten seconds at most.
+const REQUESTS: usize = 256;
 
 /// A node that gets no answer may propose its leave again within this time, in milliseconds.
 pub(crate) const LEAVE_REPEATED_MS: u64 = 60_000;
@@ -86,6 +88,8 @@ pub(crate) struct State {
     pub(crate) events: VecDeque<Arc<Event>>,
     /// The audit log of the operators' changes.
     pub(crate) audit: CopyOnWrite<Audit>,
+    /// The ids of the operators' last changes, each with the index of its entry.
+    pub(crate) requests: CopyOnWrite<VecDeque<(u64, u64)>>,
 }
 
 /// The modules of a program.
@@ -247,6 +251,8 @@ pub(crate) struct Notice {
 /// log.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Asked {
+    /// A random number. It stays the same if the node proposes the request again, since it has lost the answer.
+    pub(crate) id: u64,
     pub(crate) node: String,
     /// The address that the operator called from.
     pub(crate) from: String,
@@ -362,9 +368,14 @@ impl State {
         self.nodes.keys().filter_map(|node| self.incarnation(node))
     }
 
-    /// Applies the log entry with this index.
+    /// Applies the log entry with this index. An operator's request is applied once: a copy gets the first one's outcome.
     pub(crate) fn apply(&mut self, index: u64, proposal: &Proposal) -> Outcome {
         self.index = index;
+        if let Some(asked) = &proposal.asked
+            && let Some((_, first)) = self.requests.iter().find(|(id, _)| *id == asked.id)
+        {
+            return Ok(*first);
+        }
         let events = match (&proposal.notice, &proposal.command) {
             (Some(Notice { module, kind, text }), _) => {
                 vec![(kind.as_str(), Some(module.clone()), NodeId::parse(&proposal.by).ok(), text.clone())]
@@ -373,7 +384,11 @@ impl State {
             (None, command) => vec![self.change(index, proposal, command)?],
         };
         let Proposal { at, by, asked, .. } = proposal;
-        if let Some(Asked { node, from, kind, text }) = asked {
+        if let Some(Asked { id, node, from, kind, text }) = asked {
+            self.requests.push_back((*id, index));
+            if self.requests.len() > REQUESTS {
+                self.requests.pop_front();
+            }
             let (by, from) = (by.clone(), format!("{from} at {node}"));
             let (kind, text) = (kind.clone(), text.clone());
             self.audit.add(AuditEntry { index, at_ms: at.0, by, from, kind, text, hash: String::new() });
@@ -854,3 +869,6 @@ fn superseded(incarnation: &Incarnation, known: u64) -> CommandRejected {
 
 #[cfg(test)]
 mod tests;
+
+#[cfg(test)]
+mod request_tests;

@@ -96,7 +96,13 @@ impl Operators {
             None => by,
         };
         let (kind, text) = told(&command);
-        let asked = Asked { node: self.view.me.to_string(), from: asker.from.clone(), kind: kind.to_owned(), text };
+        let asked = Asked {
+            id: rand::random(),
+            node: self.view.me.to_string(),
+            from: asker.from.clone(),
+            kind: kind.to_owned(),
+            text,
+        };
         for (what, text) in [("who asks", &by), ("the reason", &asked.text)] {
             if text.len() > MAX_TEXT {
                 return Err(AdminError::TooLong { what, bytes: text.len() });
