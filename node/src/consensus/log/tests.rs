@@ -414,6 +414,8 @@ async fn watcher_follows_the_state_and_can_propose() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn known_program_is_left_out_only_for_watchers_that_read_that() {
     let a = Setup::new("a", 11).start(&Gossip::default()).await;
+    // The entry that proves the lead must not come between the two registrations.
+    wait("it leads", &[&a], || a.leadership().is_me).await;
     let after = a.register(1).await;
     a.register(2).await;
     let service = service::Service { shared: Arc::clone(&a.log.inner.shared) };
