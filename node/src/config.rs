@@ -74,6 +74,8 @@ pub struct NodeSettings {
     pub worker_threads: usize,
     /// Time limit for the factories of all modules together.
     pub start_timeout: Span,
+    /// The most shards of one module that read their checkpoint or run their `on_activate` hooks at once.
+    pub max_activations: u16,
     /// How long calls in flight may continue after the node is told to stop. The node has half of this time to hand
     /// over its modules.
     pub stop_timeout: Span,
@@ -439,7 +441,7 @@ pub struct MetricsSettings {
 }
 
 /// Settings of the store for the state of checkpointed modules.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 #[non_exhaustive]
 pub struct CheckpointSettings {
@@ -447,6 +449,8 @@ pub struct CheckpointSettings {
     /// the store. A folder works only for nodes of one machine, or on a shared file system. Empty: the folder
     /// `checkpoints` in the node's `data_dir`.
     pub url: String,
+    /// Time limit for each request to the store, and for a module to write or to read a checkpoint.
+    pub timeout: Span,
 }
 
 /// Settings of the log.
@@ -470,6 +474,12 @@ pub enum LogFormat {
     Json,
 }
 
+impl Default for CheckpointSettings {
+    fn default() -> Self {
+        Self { url: String::new(), timeout: Span::seconds(30) }
+    }
+}
+
 impl Default for NodeSettings {
     fn default() -> Self {
         Self {
@@ -478,6 +488,7 @@ impl Default for NodeSettings {
             labels: BTreeMap::new(),
             worker_threads: 0,
             start_timeout: Span::seconds(60),
+            max_activations: 8,
             stop_timeout: Span::seconds(20),
         }
     }

@@ -17,8 +17,10 @@ pub(crate) mod destination;
 pub(crate) mod driver;
 mod error;
 pub(crate) mod transfer;
+mod trial;
 
 pub(crate) use checkpoint::Checkpoints;
 pub(crate) use destination::Preference;
 pub(crate) use driver::{Deps, Driver, Order, Runnable};
 pub(crate) use transfer::{Offers, Source};
+pub(crate) use trial::Trial;

@@ -22,7 +22,7 @@ use std::{
 use futures_util::{FutureExt as _, future::LocalBoxFuture};
 use outpost_proto::{admin::v1::DescribeResponse, id::ModuleName, shard::abbreviate};
 use tokio::{
-    sync::{Notify, mpsc, oneshot, watch},
+    sync::{Notify, Semaphore, mpsc, oneshot, watch},
     task::JoinSet,
     time::{Instant, timeout, timeout_at},
 };
@@ -31,10 +31,10 @@ use tonic_health::server::HealthReporter;
 
 pub(crate) use crate::{
     call::{self, Bounds, Channel, Handle, ModuleFacts, Patience, Route, Slot, StartupWaits, Table, Tonic},
-    config::{Listen, Loaded, Settings},
+    config::{IncompatibleVersions, Listen, Loaded, Settings},
     consensus::Lost,
     machine::{TcpListener, TcpSocket, net},
-    migration::{Checkpoints, Deps, Driver, Order, Preference, Runnable},
+    migration::{Checkpoints, Deps, Driver, Order, Preference, Runnable, Trial},
     module::{Limits, Program, StartError},
     placement::{Declared, Interface, StateClass},
     security::{self, Acceptor, CallPolicy, GossipKeys, NodeTls, OperatorAdmission},
@@ -159,7 +159,7 @@ impl Node {
             (Arc::new(Notify::new()), Arc::new(Lag::default()), Arc::new(AtomicU64::new(u64::MAX)));
         let (notices, noticed) = mpsc::channel(NOTICES);
         let facts = Arc::new(facts(&app, &program, &callers, &settings, &wake, &lag, &notices));
-        let modules = runnables(&app, &program, configs, &facts, &waits);
+        let modules = runnables(&app, &program, configs, &facts, &waits, &settings);
         let health = HealthReporter::new();
         let own = [Arc::new(Slot::built_in(HEALTH, Box::new(Tonic(GrpcHealth::server(&health)))))];
         // The application's slots come last, so that a module can bring its own health service.
@@ -182,7 +182,7 @@ impl Node {
         let phase = watch::Sender::new(Phase::Joining);
         let health_address = health_listen.as_ref().and_then(|listener| listener.local_addr().ok());
         if let Some(listener) = health_listen {
-            tasks.spawn(health::serve(listener, phase.subscribe()).boxed());
+            tasks.spawn(health::serve(listener, phase.subscribe(), Arc::clone(&facts)).boxed());
         }
         let trusted = (trust.clone(), seal.clone(), followed.clone());
         let telemetry = Arc::new(Telemetry::new(Arc::clone(&facts), callers.clone(), trusted, tls.clone()));
@@ -240,14 +240,16 @@ impl Node {
 
         let max_state = settings.cluster.max_state_size.bytes();
         let checkpointed = app.modules.iter().any(|module| module.class() == StateClass::Checkpointed);
-        if checkpointed && settings.checkpoints.url.is_empty() {
-            tracing::warn!(
-                "checkpoints are kept where only this node finds them; set `checkpoints.url` to a place that every node \
-                 reaches, or a crash of this node loses the state of its checkpointed modules"
-            );
-        }
         let place = checkpointed.then(|| checkpoint_url(&settings)).flatten();
-        let checkpoints = Checkpoints::open(place.as_deref(), cluster.log().cluster(), max_state)?;
+        if let Some(risk) = risk_of_checkpoints(&settings).filter(|_| checkpointed) {
+            tracing::warn!("{risk}");
+        }
+        let checkpoints = Checkpoints::open(
+            place.as_deref(),
+            cluster.log().cluster(),
+            max_state,
+            settings.checkpoints.timeout.get(),
+        )?;
         let deps = Deps {
             me: cluster.me().clone(),
             trust: trust.clone(),
@@ -275,6 +277,7 @@ impl Node {
                 bytes: usize::try_from(settings.cluster.dedupe_bytes.bytes()).unwrap_or(usize::MAX),
             },
         };
+        let trial = Trial::new(&deps, &modules, settings.cluster.move_timeout.get());
         let mut driver = workers.enter(|| Driver::new(deps, modules));
         facts.hosting.set(driver.hosting()).ok();
         telemetry.joined(metrics::Joined {
@@ -344,6 +347,12 @@ impl Node {
             drain,
         };
         tasks.spawn(cluster.announce(serving).boxed());
+        let is_tried = settings.cluster.incompatible_versions == IncompatibleVersions::Refuse;
+        let mut trial = follow_trial(is_tried.then_some(trial), cluster.joined_at(), Arc::clone(&facts)).boxed();
+        // Most starts have nothing to try, and are ready when this function returns.
+        if workers.enter(|| (&mut trial).now_or_never()).is_none() {
+            tasks.spawn_on(trial, workers.handle());
+        }
         let mut voters = Box::pin(cluster.enough_voters(settings.cluster.max_voters));
         if (&mut voters).now_or_never().is_some() {
             phase.send_replace(Phase::Serving);
@@ -518,6 +527,14 @@ async fn follow_voters(voters: impl Future<Output = ()>, phase: watch::Sender<Ph
     });
 }
 
+/// Lets the node be ready once it has passed its trial, if it has one.
+async fn follow_trial(trial: Option<Trial>, joined_at: u64, facts: Arc<Facts>) {
+    if let Some(trial) = trial {
+        trial.pass(joined_at).await;
+    }
+    facts.reads_state.set(()).ok();
+}
+
 /// Sets the node's phase to `Stranded` while its cluster is lost.
 async fn follow_loss(mut lost: watch::Receiver<Option<Lost>>, phase: watch::Sender<Phase>) {
     while lost.changed().await.is_ok() {
@@ -602,6 +619,28 @@ fn checkpoint_url(settings: &Settings) -> Option<String> {
     url::Url::from_directory_path(folder).ok().map(String::from)
 }
 
+/// Returns a warning for settings under which a later start may not find the checkpoints that this node writes.
+fn risk_of_checkpoints(settings: &Settings) -> Option<&'static str> {
+    let url = &settings.checkpoints.url;
+    let has_disk = settings.node.data_dir.is_some();
+    if url.starts_with("memory:") || (url.is_empty() && !has_disk) {
+        Some(
+            "checkpoints are kept in memory, and end with this process; set `node.data_dir`, and `checkpoints.url` in a cluster",
+        )
+    } else if url.is_empty() {
+        Some(
+            "checkpoints are kept where only this node finds them; set `checkpoints.url` to a place that every node \
+             reaches, or a crash of this node loses the state of its checkpointed modules",
+        )
+    } else if !has_disk && settings.cluster.seeds.is_empty() && settings.cluster.seeds_file.is_none() {
+        Some(
+            "the next start of this node founds another cluster, which does not read these checkpoints; set `node.data_dir`",
+        )
+    } else {
+        None
+    }
+}
+
 /// Returns which hosts of a replicated module this node prefers.
 fn preference(settings: &Settings) -> Preference {
     let label = &settings.cluster.zone_label;
@@ -618,6 +657,7 @@ fn runnables(
     mut configs: Configs,
     facts: &Facts,
     waits: &Arc<StartupWaits>,
+    settings: &Settings,
 ) -> BTreeMap<ModuleName, Runnable> {
     let modules = app.modules.iter().zip(&program.names).zip(&facts.modules).enumerate();
     let runnable = modules.map(|(index, ((module, name), entry))| {
@@ -627,6 +667,7 @@ fn runnables(
         let runnable = Runnable {
             shard: Arc::clone(&entry.supervisor.facts.whole),
             throttles: Arc::default(),
+            activations: Arc::new(Semaphore::new(settings.node.max_activations.into())),
             index,
             factory: Arc::clone(&module.factory),
             config: configs.remove(name.as_str()).map(|config| Arc::new(Mutex::new(config))),

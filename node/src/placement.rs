@@ -21,7 +21,7 @@ pub(crate) mod spec;
 pub(crate) mod state;
 pub(crate) mod versions;
 
-pub(crate) use assignment::{Assignment, AssignmentChange, Hosting, Move, Outside, Version};
+pub(crate) use assignment::{Assignment, AssignmentChange, Hosting, LastOwner, Move, Outside, Version};
 pub(crate) use budget::{Budget, RestartLimit};
 pub(crate) use document::{Document, Fault, Format};
 pub(crate) use interface::Interface;

@@ -4,6 +4,7 @@
 
 mod callers;
 mod calls;
+mod checkpoints;
 mod cluster;
 mod codegen;
 mod delivery;
@@ -20,6 +21,7 @@ mod metrics;
 mod parity;
 mod pools;
 mod process;
+mod rollouts;
 mod secrets;
 mod shards;
 mod start;

@@ -66,7 +66,8 @@ async fn exposed_metrics_match_their_documentation() {
             ctx.spawn("stalls", async { std::thread::sleep(Duration::from_millis(500)) });
             kinds()
         };
-        store::app::<Whole>(node)
+        App::new("store", "1.0.0")
+            .with(store::store::<Whole>(node).checkpointed(Duration::from_secs(60)))
             .with(Module::new("kinds", stalls).stateless())
             .with(Module::new("relay", relay).stateless())
             .with(Module::external::<outpost_tests::v1::EverywhereHandle>("outside"))
@@ -95,6 +96,7 @@ async fn exposed_metrics_match_their_documentation() {
         bytes >= f64::from(1 << 20)
     })
     .await;
+    until(cluster.node(&target), "outpost_module_checkpoint_age_seconds", &[("module", "store")], |_| true).await;
     until(cluster.node("n1"), "outpost_module_stalls_total", &[("module", "kinds")], |stalls| stalls > 0.0).await;
     let (n1, n2) = (scrape(cluster.node("n1")).await, scrape(cluster.node("n2")).await);
     let mut exposed: BTreeMap<String, String> = BTreeMap::new();

@@ -1,5 +1,6 @@
 //! Sharded modules: how calls find their shard, how shards move and split, and the entities in them.
 
+mod activations;
 mod clocks;
 mod entities;
 mod keys;

@@ -28,6 +28,7 @@ impl Settings {
         } = self;
         for (key, span) in [
             ("node.start_timeout", node.start_timeout),
+            ("checkpoints.timeout", checkpoints.timeout),
             ("cluster.move_timeout", cluster.move_timeout),
             ("ingress.keepalive_interval", ingress.keepalive_interval),
             ("ingress.keepalive_timeout", ingress.keepalive_timeout),
@@ -39,6 +40,9 @@ impl Settings {
             if span.get().is_zero() {
                 fault(key, "must be longer than zero");
             }
+        }
+        if node.max_activations == 0 {
+            fault("node.max_activations", "must be at least 1");
         }
         if !checkpoints.url.is_empty() && Url::parse(&checkpoints.url).is_err() {
             fault("checkpoints.url", "is no URL; write \"file:///var/lib/shop/checkpoints\" or \"s3://bucket/prefix\"");

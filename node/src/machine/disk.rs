@@ -23,3 +23,19 @@ pub(crate) async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send 
     tokio::time::sleep(machine.disk()).await;
     Ok(done)
 }
+
+/// Returns the size and the time of this program's file, which change with each build. Returns an empty text if they say
+/// nothing: reproducible builds give all files a time around 1970.
+pub(crate) fn program_stamp() -> String {
+    /// The year 2001, in seconds since 1970.
+    const EARLIEST: u64 = 1_000_000_000;
+    if cfg!(feature = "simulation") {
+        return "simulated".to_owned();
+    }
+    let stamp = || {
+        let file = std::env::current_exe().ok()?.metadata().ok()?;
+        let written = file.modified().ok()?.duration_since(std::time::UNIX_EPOCH).ok()?;
+        (written.as_secs() >= EARLIEST).then(|| format!("{}-{}", file.len(), written.as_millis()))
+    };
+    stamp().unwrap_or_default()
+}

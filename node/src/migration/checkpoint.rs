@@ -1,7 +1,8 @@
 //! Writes and reads checkpoints: the state of a module in an object store, for when its node crashes.
 //!
 //! ```text
-//! URL/CLUSTER/MODULE/EPOCH-NUMBER.checkpoint      both numbers in 20 digits: the last name is the newest
+//! URL/CLUSTER/MODULE/EPOCH-NUMBER.checkpoint          both numbers in 20 digits: the last name is the newest
+//! URL/CLUSTER/MODULE/EPOCH-NUMBER.final.checkpoint    written at a stop, behind a closed gate
 //! ```
 //! An object has the replies that are kept for calls which may come again, then the state, then the digest of both. The
 //! replies are taken once the state is written, with a note on each call that ran then. So each effect in the state has a
@@ -9,27 +10,46 @@
 //!
 //! **Invariant:** a former owner can't spoil what a new owner reads. Its checkpoints have a lower epoch, and so an earlier
 //! name. A checkpoint is read only if it is whole, with the digest of its content at its end.
+//!
+//! **Invariant:** a checkpoint is written only after the module has read it. So no unreadable one pushes a good one out.
 
-use std::{sync::Arc, time::Duration};
+mod loss;
+#[cfg(test)]
+mod tests;
+mod writer;
 
-use bytes::{Bytes, BytesMut};
-use futures_util::{FutureExt as _, TryStreamExt as _};
-use object_store::{ObjectStore, ObjectStoreExt as _, PutPayload, memory::InMemory, path::Path};
-use outpost_proto::{id::ModuleName, shard::HashRange, text::with_causes};
+use std::{
+    collections::BTreeMap,
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering},
+    },
+    time::Duration,
+};
+
+use bytes::Bytes;
+use futures_util::{StreamExt as _, TryStreamExt as _};
+use object_store::{ObjectStore, ObjectStoreExt as _, local::LocalFileSystem, memory::InMemory, path::Path};
+use outpost_proto::{
+    id::{Epoch, ModuleName},
+    shard::HashRange,
+    text::with_causes,
+};
 use tokio::{
-    sync::watch,
-    task::JoinSet,
-    time::{MissedTickBehavior, interval},
+    sync::{OnceCell, watch},
+    time::timeout,
 };
 use url::Url;
 
-pub(crate) use crate::{
+use crate::{
     BoxError,
     call::Dedupe,
     machine::{clock, disk},
-    module::{Held, Ownership, SnapshotReader, SnapshotWriter, StartError},
-    supervision::{Problem, Supervisor},
+    module::{Held, StartError},
+    placement::LastOwner,
 };
+use loss::Found;
+pub(crate) use writer::Writer;
 
 /// The mark of a checkpoint that was written whole. It stands between the content and the digest of the content.
 const MAGIC: &[u8; 8] = b"outpost1";
@@ -37,6 +57,9 @@ const MAGIC: &[u8; 8] = b"outpost1";
 const KEPT: usize = 2;
 /// The size of the mark and the digest, in bytes.
 const TRAILER: usize = MAGIC.len() + blake3::OUT_LEN;
+
+/// The most objects that are looked at in the search for checkpoints of other clusters.
+const SEARCHED: usize = 10_000;
 
 /// The object store that has the checkpoints. Cheap to clone.
 #[derive(Debug, Clone)]
@@ -47,6 +70,48 @@ pub(crate) struct Checkpoints {
     cluster: watch::Receiver<String>,
     /// The most bytes that a state may have.
     limit: u64,
+    /// The time limit for each request to the store, and for each hook of a module.
+    timeout: Duration,
+    /// The next number of a checkpoint. No name is used twice: a write that has failed may still arrive.
+    numbers: Arc<AtomicU64>,
+    /// The folders of modules that other clusters have in the store, each with one of these clusters.
+    foreign: Arc<OnceCell<BTreeMap<String, String>>>,
+}
+
+/// The name of a checkpoint within its module's folder. Newer names are greater.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Name {
+    epoch: Epoch,
+    number: u64,
+    /// Whether the owner has acknowledged nothing after this checkpoint, and has given the state to nobody.
+    is_final: bool,
+}
+
+impl Name {
+    fn parse(file: &str) -> Option<Self> {
+        let stem = file.strip_suffix(".checkpoint")?;
+        let is_final = stem.ends_with(".final");
+        let (epoch, number) = stem.trim_end_matches(".final").split_once('-')?;
+        Some(Self { epoch: Epoch(epoch.parse().ok()?), number: number.parse().ok()?, is_final })
+    }
+
+    fn file(self) -> String {
+        let mark = if self.is_final { ".final" } else { "" };
+        format!("{:020}-{:020}{mark}.checkpoint", self.epoch.0, self.number)
+    }
+}
+
+/// An instance that has no state from another node, and is about to serve.
+#[derive(Debug)]
+pub(crate) struct Recovery {
+    pub(crate) shard: ModuleName,
+    pub(crate) range: HashRange,
+    /// The epoch at which the instance will serve.
+    pub(crate) epoch: Epoch,
+    /// `None` if nobody has served the module in this cluster.
+    pub(crate) last_owner: Option<LastOwner>,
+    pub(crate) state: Held,
+    pub(crate) replies: Arc<Dedupe>,
 }
 
 impl Checkpoints {
@@ -55,32 +120,19 @@ impl Checkpoints {
     ///
     /// # Errors
     /// Fails if no store understands the URL, or if the folder can't be created.
-    pub(crate) fn open(url: Option<&str>, cluster: watch::Receiver<String>, limit: u64) -> Result<Self, StartError> {
-        let Some(url) = url else {
-            return Ok(Self { store: Arc::new(InMemory::new()), root: Path::default(), cluster, limit });
+    pub(crate) fn open(
+        url: Option<&str>,
+        cluster: watch::Receiver<String>,
+        limit: u64,
+        timeout: Duration,
+    ) -> Result<Self, StartError> {
+        let (store, root) = match url {
+            None => (Arc::new(InMemory::new()) as _, Path::default()),
+            #[cfg(feature = "simulation")]
+            Some(crate::machine::simulated::CHECKPOINTS) => (crate::machine::simulated::objects(), Path::default()),
+            Some(url) => connect(url)?,
         };
-        #[cfg(feature = "simulation")]
-        if url == crate::machine::simulated::CHECKPOINTS {
-            return Ok(Self { store: crate::machine::simulated::objects(), root: Path::default(), cluster, limit });
-        }
-        let url = &Url::parse(url)
-            .map_err(|error| StartError::Checkpoints { url: String::new(), error: error.to_string() })?;
-        let shown = without_credentials(url);
-        let refused = |error: String| {
-            let error = error.replace(url.as_str(), &shown);
-            StartError::Checkpoints { url: shown.clone(), error }
-        };
-        if let (true, Ok(folder)) = (url.scheme() == "file", url.to_file_path()) {
-            let mut builder = std::fs::DirBuilder::new();
-            // A state is only for the user that the node runs as.
-            #[cfg(unix)]
-            std::os::unix::fs::DirBuilderExt::mode(&mut builder, 0o700);
-            builder.recursive(true).create(folder).map_err(|error| refused(with_causes(&error)))?;
-        }
-        // The variables have the names that the stores' own tools use, in capitals.
-        let options = std::env::vars().map(|(name, value)| (name.to_ascii_lowercase(), value));
-        let (store, root) = object_store::parse_url_opts(url, options).map_err(|error| refused(with_causes(&error)))?;
-        Ok(Self { store: store.into(), root, cluster, limit })
+        Ok(Self { store, root, cluster, limit, timeout, numbers: Arc::default(), foreign: Arc::default() })
     }
 
     /// Returns the folder of a module.
@@ -88,187 +140,144 @@ impl Checkpoints {
         self.root.clone().join(self.cluster.borrow().as_str()).join(module.as_str().replace('/', "."))
     }
 
-    /// Returns the checkpoints of a module, the newest first.
-    async fn list(&self, module: &ModuleName) -> Result<Vec<Path>, object_store::Error> {
-        let listed = self.store.list(Some(&self.of(module)));
-        let mut names: Vec<Path> = listed.map_ok(|object| object.location).try_collect().await?;
-        names.retain(|name| name.as_ref().ends_with(".checkpoint"));
+    fn path(&self, module: &ModuleName, name: Name) -> Path {
+        self.of(module).join(name.file())
+    }
+
+    /// Awaits the store or a hook of a module, for `checkpoints.timeout` at most. `step` is the subject of the errors.
+    async fn bounded<T, E: Into<BoxError>>(
+        &self,
+        step: &str,
+        work: impl Future<Output = Result<T, E>>,
+    ) -> Result<T, BoxError> {
+        let limit = humantime::format_duration(self.timeout);
+        match timeout(self.timeout, work).await {
+            Ok(Ok(done)) => Ok(done),
+            Ok(Err(error)) => Err(format!("{step} has failed: {}", with_causes(&*error.into())).into()),
+            Err(_) => Err(format!("{step} has not ended within {limit} (checkpoints.timeout)").into()),
+        }
+    }
+
+    /// Returns the checkpoints of a module, the newest first. Stores differ in the order of their lists.
+    async fn list(&self, module: &ModuleName) -> Result<Vec<Name>, BoxError> {
+        let listing = self.store.list(Some(&self.of(module))).try_collect();
+        let objects: Vec<_> = self.bounded("a list of the store", listing).await?;
+        let mut names: Vec<Name> = objects.iter().filter_map(|it| Name::parse(it.location.filename()?)).collect();
         names.sort_unstable_by(|a, b| b.cmp(a));
         Ok(names)
     }
 
-    /// Returns the number after the last one that was written at this epoch.
-    async fn next(&self, module: &ModuleName, ownership: &Ownership) -> Result<u64, BoxError> {
-        let epoch = format!("{:020}-", ownership.epoch().0);
-        let names = self.list(module).await?;
-        let written = names.iter().filter_map(|name| {
-            let (number, _) = name.filename()?.strip_prefix(&epoch)?.split_once('.')?;
-            number.parse::<u64>().ok()
-        });
-        Ok(written.max().unwrap_or_default() + 1)
-    }
-
-    /// Lets a module read its newest checkpoint. Damaged checkpoints are skipped, with a warning in the log. Returns the
-    /// age of the checkpoint, if there is one.
+    /// Lets an instance read its newest checkpoint. A shard without one takes its range of the shard that it was split
+    /// from. Returns what is lost, judged by what was read, as a text for people.
     ///
     /// # Errors
     /// Fails if the store does not answer, or if the module can't read what it wrote. Also fails if all checkpoints are
     /// damaged, since an operator has to decide whether the module begins empty.
-    pub(crate) async fn restore(
-        &self,
-        module: &ModuleName,
-        state: &Held,
-        replies: &Dedupe,
-    ) -> Result<Option<Duration>, BoxError> {
-        let names = self.list(module).await?;
-        for name in &names {
-            let found = self.store.get(name).await?;
-            let age = age(&found.meta);
-            let object = found.bytes().await?;
-            let Some((kept, content)) = disk::blocking(move || content(object)).await? else {
-                tracing::warn!(%module, checkpoint = %name, "a checkpoint is damaged; the one before it is taken");
-                continue;
-            };
-            replies.decode(&kept)?;
-            let bytes = content.len();
-            let (to, mut reader) = SnapshotReader::new();
-            let hooks = Arc::clone(&state.hooks);
-            let feed = async move {
-                // If the module has failed, `restore` returns its error.
-                let _ = to.send(Ok(content)).await;
-            };
-            let ((), restored) = tokio::join!(feed, hooks.restore(&mut reader));
-            restored?;
-            let age_ms = u64::try_from(age.as_millis()).unwrap_or(u64::MAX);
-            tracing::info!(%module, checkpoint = %name, bytes, age_ms, "restored");
-            return Ok(Some(age));
+    pub(crate) async fn recover(&self, recovery: &Recovery) -> Result<Option<String>, BoxError> {
+        let mut source = recovery.shard.clone();
+        let mut names = self.list(&source).await?;
+        while let Some(parent) = source.parent().filter(|_| names.is_empty()) {
+            names = self.list(&parent).await?;
+            source = parent;
         }
-        if let Some(newest) = names.first() {
+        let found = self.restore(&source, &names, recovery).await?;
+        if source != recovery.shard {
+            recovery.state.hooks.retain(recovery.range)?;
+        }
+        Ok(match (&recovery.last_owner, found) {
+            (Some(owner), found) => loss::since(owner, found),
+            (None, Some(_)) => None,
+            (None, None) => self.other_cluster(&recovery.shard).await.map(loss::of_other_cluster),
+        })
+    }
+
+    /// Restores the first of the checkpoints of `module` that is whole. Damaged ones are skipped, with a warning in the log.
+    async fn restore(&self, module: &ModuleName, names: &[Name], into: &Recovery) -> Result<Option<Found>, BoxError> {
+        let Some(&newest) = names.first() else {
+            tracing::debug!(%module, "the module has no checkpoint, and starts with empty state");
+            return Ok(None);
+        };
+        // The checkpoints of this instance would sort before that one, and no start would read them.
+        if newest.epoch > into.epoch {
             let text = format!(
-                "none of the {} checkpoints of module `{module}` is whole, the newest is `{newest}`; put a whole one in its \
-                 place, or delete all of them for the module to begin {}",
-                names.len(),
-                module
-                    .parent()
-                    .map_or_else(|| "empty".to_owned(), |parent| format!("with any old checkpoint of `{parent}`"))
+                "a checkpoint has epoch {}, and the module only {}; if the placement log was restored from a backup, \
+                 restart the node with cluster.epochs_above = {0}",
+                newest.epoch, into.epoch
             );
             return Err(text.into());
         }
-        tracing::debug!(%module, "the module has no checkpoint, and starts with empty state");
-        Ok(None)
+        self.numbers.fetch_max(newest.number.saturating_add(1), Ordering::Relaxed);
+        for &name in names {
+            let checkpoint = self.path(module, name);
+            let get = async {
+                let found = self.store.get(&checkpoint).await?;
+                Ok::<_, object_store::Error>((age(&found.meta), found.bytes().await?))
+            };
+            let (age, object) = self.bounded("a read of the store", get).await?;
+            let Some((kept, content)) = disk::blocking(move || content(object)).await? else {
+                tracing::warn!(%module, %checkpoint, "a checkpoint is damaged; the one before it is taken");
+                continue;
+            };
+            into.replies.decode(&kept)?;
+            let bytes = content.len();
+            self.bounded("the module's `restore` of its checkpoint", into.state.load(content)).await?;
+            let age_ms = u64::try_from(age.as_millis()).unwrap_or(u64::MAX);
+            tracing::info!(%module, %checkpoint, bytes, age_ms, "restored");
+            return Ok(Some(Found { epoch: name.epoch, is_final: name.is_final, age }));
+        }
+        let text = format!(
+            "none of the {} checkpoints of module `{module}` is whole, the newest is `{}`; put a whole one in its place, or \
+             delete all of them for the module to begin {}",
+            names.len(),
+            self.path(module, newest),
+            module
+                .parent()
+                .map_or_else(|| "empty".to_owned(), |parent| format!("with any old checkpoint of `{parent}`"))
+        );
+        Err(text.into())
     }
 
-    /// Restores a module or a shard, as [`Checkpoints::restore`] does. A shard without a checkpoint takes its `range` of
-    /// the one that it was split from.
-    pub(crate) async fn restore_shard(
-        &self,
-        shard: &ModuleName,
-        range: HashRange,
-        state: &Held,
-        replies: &Dedupe,
-    ) -> Result<Option<Duration>, BoxError> {
-        let mut source = shard.clone();
-        while let Some(parent) = source.parent()
-            && self.list(&source).await?.is_empty()
-        {
-            source = parent;
-        }
-        let age = self.restore(&source, state, replies).await?;
-        if source != *shard {
-            state.hooks.retain(range)?;
-        }
-        Ok(age)
-    }
-
-    /// Writes a checkpoint at once, and then one in each interval, if something has changed. Never returns.
-    pub(crate) async fn keep(
-        self,
-        module: ModuleName,
-        state: Held,
-        replies: Arc<Dedupe>,
-        ownership: Ownership,
-        every: Duration,
-        supervisor: Arc<Supervisor>,
-    ) {
-        let mut ticks = interval(every.max(Duration::from_millis(10)));
-        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let mut last = None;
-        loop {
-            ticks.tick().await;
-            match self.write(&module, &state, &replies, &ownership, last).await {
-                Ok(written) => {
-                    last = Some(written);
-                    supervisor.problem_ends(Problem::Checkpoint, &module);
-                }
-                Err(error) => {
-                    let text = format!("a checkpoint was not written: {}", with_causes(&*error));
-                    supervisor.problem_begins(Problem::Checkpoint, &module, &text);
-                }
-            }
-        }
-    }
-
-    /// Writes a checkpoint if its content differs from that of the `last` one. Returns the number and the digest.
-    pub(crate) async fn write(
-        &self,
-        module: &ModuleName,
-        state: &Held,
-        replies: &Dedupe,
-        ownership: &Ownership,
-        last: Option<(u64, blake3::Hash)>,
-    ) -> Result<(u64, blake3::Hash), BoxError> {
-        let (mut writer, mut chunks) = SnapshotWriter::new(self.limit);
-        let hooks = Arc::clone(&state.hooks);
-        // The task ends with this future.
-        let mut writing = JoinSet::new();
-        writing.spawn(async move { hooks.snapshot(&mut writer).await }.boxed());
-        let mut written = Vec::new();
-        while let Some(chunk) = chunks.recv().await {
-            written.push(chunk);
-        }
-        match writing.join_next().await {
-            Some(Ok(result)) => result?,
-            _ => return Err("the module was dropped while it wrote its state".into()),
-        }
-        // The replies must not be encoded earlier. If a call ends meanwhile, its answer may be here without its effect: the
-        // state class allows a crash to lose that. An effect without its answer would happen twice.
-        let replies = replies.encode();
-        let mut content = vec![Bytes::copy_from_slice(&(replies.len() as u64).to_le_bytes()), replies];
-        content.append(&mut written);
-        let (content, digest) = disk::blocking(move || {
-            let mut hasher = blake3::Hasher::new();
-            content.iter().for_each(|chunk| {
-                hasher.update(chunk);
+    /// Returns another cluster that has checkpoints of a shard's module in this store. The store is searched once.
+    async fn other_cluster(&self, shard: &ModuleName) -> Option<&str> {
+        let search = async || {
+            let listing = self.store.list(Some(&self.root)).take(SEARCHED).try_collect();
+            // The node may have the right to list only its own cluster's folder.
+            let objects: Vec<_> = self.bounded("a list of the store", listing).await.unwrap_or_default();
+            let own = self.cluster.borrow().clone();
+            let folders = objects.iter().filter_map(|object| {
+                let parts: Vec<_> = object.location.prefix_match(&self.root)?.collect();
+                let [cluster, folder, file] = parts.as_slice() else { return None };
+                Name::parse(file.as_ref()).filter(|_| cluster.as_ref() != own)?;
+                Some((folder.as_ref().to_owned(), cluster.as_ref().to_owned()))
             });
-            (content, hasher.finalize())
-        })
-        .await?;
-        let number = match last {
-            Some(last) if last.1 == digest => return Ok(last),
-            Some((number, _)) => number + 1,
-            None => self.next(module, ownership).await?,
+            folders.collect()
         };
-        let mut content = content;
-        let mut trailer = BytesMut::with_capacity(TRAILER);
-        trailer.extend_from_slice(MAGIC);
-        trailer.extend_from_slice(digest.as_bytes());
-        content.push(trailer.freeze());
-        let name = self.of(module).join(format!("{:020}-{number:020}.checkpoint", ownership.epoch().0));
-        // The delay lets the simulation test what a former owner writes late.
-        #[cfg(feature = "simulation")]
-        {
-            let wait = crate::machine::simulated::machine().disk();
-            tokio::time::sleep(wait).await;
-        }
-        self.store.put(&name, PutPayload::from_iter(content)).await?;
-        // Checkpoints of older owners are deleted, too. One that a former owner writes after this is deleted with the next.
-        for old in self.list(module).await?.into_iter().skip(KEPT) {
-            if let Err(error) = self.store.delete(&old).await {
-                tracing::warn!(%module, checkpoint = %old, %error, "an old checkpoint was not deleted");
-            }
-        }
-        Ok((number, digest))
+        let mut foreign = self.foreign.get_or_init(search).await.iter();
+        let found = foreign.find(|(folder, _)| folder.split('.').next() == Some(shard.module()));
+        found.map(|(_, cluster)| cluster.as_str())
     }
+}
+
+/// Returns the store of a URL, and the path in it.
+fn connect(url: &str) -> Result<(Arc<dyn ObjectStore>, Path), StartError> {
+    let url =
+        &Url::parse(url).map_err(|error| StartError::Checkpoints { url: String::new(), error: error.to_string() })?;
+    let shown = without_credentials(url);
+    let refused = |error: String| {
+        let error = error.replace(url.as_str(), &shown);
+        StartError::Checkpoints { url: shown.clone(), error }
+    };
+    // The variables have the names that the stores' own tools use, in capitals.
+    let options = std::env::vars().map(|(name, value)| (name.to_ascii_lowercase(), value));
+    let (store, root) = object_store::parse_url_opts(url, options).map_err(|error| refused(with_causes(&error)))?;
+    let ("file", Ok(folder)) = (url.scheme(), url.to_file_path()) else { return Ok((store.into(), root)) };
+    let mut builder = std::fs::DirBuilder::new();
+    // A state is only for the user that the node runs as.
+    #[cfg(unix)]
+    std::os::unix::fs::DirBuilderExt::mode(&mut builder, 0o700);
+    builder.recursive(true).create(folder).map_err(|error| refused(with_causes(&error)))?;
+    // The store of the URL syncs nothing. A loss of power could take the new checkpoint, after the old ones were deleted.
+    Ok((Arc::new(LocalFileSystem::new().with_fsync(true)), root))
 }
 
 /// Returns the replies and the state in an object, if the object is whole.
@@ -309,90 +318,4 @@ fn age(object: &object_store::ObjectMeta) -> Duration {
         u64::try_from(object.last_modified.timestamp_millis()).unwrap_or_default()
     };
     Duration::from_millis(clock::wall().0.saturating_sub(written))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::module::Json;
-    use outpost_proto::id::Epoch;
-
-    fn checkpoints() -> Checkpoints {
-        let (_, cluster) = watch::channel("c1".to_owned());
-        Checkpoints::open(None, cluster, 1 << 20).unwrap()
-    }
-
-    fn cart() -> ModuleName {
-        ModuleName::parse("cart").unwrap()
-    }
-
-    fn holding(text: &str) -> Held {
-        let held = Held::maker::<Json<String>>()();
-        text.clone_into(&mut held.state::<Json<String>>().unwrap().write());
-        held
-    }
-
-    async fn restored(checkpoints: &Checkpoints) -> String {
-        let held = Held::maker::<Json<String>>()();
-        checkpoints.restore(&cart(), &held, &replies()).await.unwrap();
-        held.state::<Json<String>>().unwrap().read().clone()
-    }
-
-    fn replies() -> Arc<Dedupe> {
-        Dedupe::new(cart(), crate::call::Bounds { entries: 10, bytes: 1 << 10 }, 1 << 10)
-    }
-
-    fn at(epoch: u64) -> Ownership {
-        let ownership = Ownership::default();
-        ownership.set(Epoch(epoch));
-        ownership
-    }
-
-    #[tokio::test]
-    async fn the_newest_checkpoint_of_the_newest_owner_is_taken() {
-        let checkpoints = checkpoints();
-        assert_eq!(restored(&checkpoints).await, "");
-        let first = checkpoints.write(&cart(), &holding("one"), &replies(), &at(9), None).await.unwrap();
-        let second = checkpoints.write(&cart(), &holding("two"), &replies(), &at(9), Some(first)).await.unwrap();
-        assert_eq!(restored(&checkpoints).await, "two");
-        assert_eq!(
-            checkpoints.write(&cart(), &holding("two"), &replies(), &at(9), Some(second)).await.unwrap(),
-            second
-        );
-        let again = checkpoints.write(&cart(), &holding("three"), &replies(), &at(9), None).await.unwrap();
-        assert_eq!(again.0, 3, "an instance that has not written yet goes on after the last one");
-        checkpoints.write(&cart(), &holding("of the next owner"), &replies(), &at(10), None).await.unwrap();
-        let stale = checkpoints.write(&cart(), &holding("of the former owner"), &replies(), &at(9), Some(second)).await;
-        assert_eq!(stale.unwrap().0, 3, "it could be written");
-        assert_eq!(restored(&checkpoints).await, "of the next owner");
-        assert_eq!(checkpoints.list(&cart()).await.unwrap().len(), KEPT, "older ones are deleted");
-    }
-
-    #[tokio::test]
-    async fn damaged_checkpoint_is_skipped() {
-        let checkpoints = checkpoints();
-        let first = checkpoints.write(&cart(), &holding("one"), &replies(), &at(1), None).await.unwrap();
-        checkpoints.write(&cart(), &holding("two"), &replies(), &at(1), Some(first)).await.unwrap();
-        let newest = checkpoints.list(&cart()).await.unwrap().remove(0);
-        let whole = checkpoints.store.get(&newest).await.unwrap().bytes().await.unwrap();
-        for damaged in [whole.slice(1..), whole.slice(..whole.len() - 1), Bytes::new()] {
-            checkpoints.store.put(&newest, damaged.into()).await.unwrap();
-            assert_eq!(restored(&checkpoints).await, "one");
-        }
-        checkpoints.store.put(&newest, whole.clone().into()).await.unwrap();
-        assert_eq!(restored(&checkpoints).await, "two");
-        for name in checkpoints.list(&cart()).await.unwrap() {
-            checkpoints.store.put(&name, whole.slice(1..).into()).await.unwrap();
-        }
-        let refused = checkpoints.restore(&cart(), &holding(""), &replies()).await.unwrap_err().to_string();
-        assert!(refused.contains("none of the 2 checkpoints of module `cart`"), "{refused}");
-    }
-
-    #[test]
-    fn unsupported_url_error_hides_the_password() {
-        let (_, cluster) = watch::channel(String::new());
-        let url = "ftp://user:secret@example.org/x";
-        let error = Checkpoints::open(Some(url), cluster, 1).unwrap_err().to_string();
-        assert!(error.contains("ftp://example.org/x") && !error.contains("secret"), "{error}");
-    }
 }

@@ -86,13 +86,14 @@ struct Instance {
     content: Content,
     /// The module has something to do before it serves.
     hooks: bool,
-    /// The instance was started again after a failure. Meanwhile the leader may have assigned the module to another node.
-    /// So this instance serves only after the log has confirmed it.
+    /// The instance serves only after the log has confirmed it. Either it was started again after a failure, and the leader
+    /// may have assigned the module to another node meanwhile. Or it reads a checkpoint, and the log must know of its loss,
+    /// and of its state, before it writes one.
     again: bool,
     /// The move for which the instance does not release the module, and the reason.
     keeps: Option<(u64, String)>,
-    /// The origin of the state, as a text for people, if this instance took over from an owner that was gone.
-    restored: String,
+    /// What the checkpoint of this instance lacks, as a text for people, until the log knows it.
+    loss: Option<String>,
     /// The epoch at which this instance became the one that serves. The assignment's epoch may be higher, after a move that
     /// came to nothing. Nobody else has written to the module's own store since then, and that store has this epoch as its
     /// fence.
@@ -161,8 +162,8 @@ enum Content {
 
 impl Instance {
     fn new(id: InstanceId, phase: Phase, content: Content) -> Self {
-        let (restored, own) = (String::new(), Epoch::default());
-        Self { id, phase, content, hooks: false, again: false, keeps: None, restored, own, heirs: None }
+        let own = Epoch::default();
+        Self { id, phase, content, hooks: false, again: false, keeps: None, loss: None, own, heirs: None }
     }
 
     /// Returns whether the instance refuses to release the module for this move.
@@ -278,11 +279,12 @@ impl Core {
                     instance.content = Content::Whole { move_id, epoch, bytes, word, at: Some(now) };
                 }
             }
-            Event::Activated { module, id, restored } => {
+            Event::Activated { module, id, loss } => {
                 if let Some(instance) = self.instance(&module, id)
                     && let Phase::Activating { epoch } = instance.phase
                 {
-                    (instance.phase, instance.restored) = (Phase::Held { epoch }, restored);
+                    instance.phase = Phase::Held { epoch };
+                    instance.loss = loss;
                 }
             }
             Event::Closed { module, id } => {
@@ -334,6 +336,7 @@ impl Core {
                 && let Some(instance) = self.instance(module, *id)
             {
                 instance.again = false;
+                instance.loss = None;
                 self.failures.remove(module);
             }
         }
@@ -416,18 +419,6 @@ impl Core {
             (module.clone(), Hosted { epoch, state, error, bytes: 0, inside: None })
         });
         hosted.collect()
-    }
-
-    /// Returns the modules whose state is here, and perhaps nowhere else.
-    pub(crate) fn holding(&self) -> BTreeSet<ModuleName> {
-        let holds = |instance: &Instance| match instance.phase {
-            Phase::Serving { .. } | Phase::Held { .. } | Phase::Sealed { .. } => true,
-            Phase::Given { .. } | Phase::Resting { .. } => true,
-            Phase::Starting | Phase::Ready | Phase::Activating { .. } | Phase::Failed { .. } | Phase::Lost { .. } => {
-                false
-            }
-        };
-        self.instances.iter().filter(|(_, instance)| holds(instance)).map(|(module, _)| module.clone()).collect()
     }
 
     /// Returns the instance of each module, and how calls should see it.
@@ -590,17 +581,18 @@ impl Core {
             (Phase::Ready, Want::Serve { epoch, exclusive, active, .. }) => {
                 let restore = restores && instance.content == Content::Own;
                 instance.own = epoch;
+                instance.again |= restore;
                 if instance.hooks || restore {
                     instance.phase = Phase::Activating { epoch };
                     commands.push(Command::Activate { module, id, epoch, restore });
                 } else if !active && instance.again {
                     instance.phase = Phase::Held { epoch };
-                    propose(commands, AssignmentChange::Activated, instance.restored.clone());
+                    propose(commands, AssignmentChange::Activated, String::new());
                 } else {
                     instance.phase = Phase::Serving { epoch, exclusive };
                     open(commands, epoch, epoch, exclusive);
                     if unsaid {
-                        propose(commands, AssignmentChange::Activated, instance.restored.clone());
+                        propose(commands, AssignmentChange::Activated, String::new());
                     }
                 }
             }
@@ -611,14 +603,17 @@ impl Core {
             // The leader may have assigned a failed module to another node.
             (Phase::Held { epoch: own }, Want::Serve { epoch, active: false, .. }) if instance.again => {
                 *own = epoch;
-                propose(commands, AssignmentChange::Activated, instance.restored.clone());
+                match instance.loss.clone() {
+                    Some(loss) => propose(commands, AssignmentChange::ActivatedAfterLoss, loss),
+                    None => propose(commands, AssignmentChange::Activated, String::new()),
+                }
             }
             // The node has a lease again, or the move that the instance was sealed for was given up.
             (Phase::Held { .. } | Phase::Sealed { .. }, Want::Serve { epoch, exclusive, .. }) => {
                 instance.phase = Phase::Serving { epoch, exclusive };
                 open(commands, epoch, instance.own, exclusive);
                 if unsaid {
-                    propose(commands, AssignmentChange::Activated, instance.restored.clone());
+                    propose(commands, AssignmentChange::Activated, String::new());
                 }
             }
             (Phase::Serving { epoch: own, exclusive: was }, Want::Serve { epoch, exclusive, .. }) => {
@@ -631,7 +626,7 @@ impl Core {
                     open(commands, epoch, instance.own, exclusive);
                 }
                 if unsaid {
-                    propose(commands, AssignmentChange::Activated, instance.restored.clone());
+                    propose(commands, AssignmentChange::Activated, String::new());
                 }
             }
             (Phase::Serving { epoch, .. }, Want::Hold { .. }) => {

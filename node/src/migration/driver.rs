@@ -1,5 +1,6 @@
 //! Carries out what the core decides: runs factories, opens and closes gates, sets slots, proposes changes to the log.
 
+mod checkpoints;
 mod handover;
 mod instance;
 mod proposals;
@@ -33,7 +34,7 @@ use tokio_util::task::TaskTracker;
 use super::{
     checkpoint::Checkpoints,
     core::{Command, Core, Event, InstanceId, Released, Tick},
-    destination::Preference,
+    destination::{Own, Preference},
     transfer::{Installed, Offers},
 };
 pub(crate) use crate::{
@@ -72,6 +73,8 @@ type Prepared = Result<(usize, Arc<dyn ErasedFactory>, Supply, Running), StartEr
 pub(crate) struct Runnable {
     pub(crate) shard: Arc<Shard>,
     pub(crate) throttles: Arc<OnceLock<Throttles>>,
+    /// The turns to be activated, which all shards of the module share. Each activation may use a connection of one pool.
+    pub(crate) activations: Arc<Semaphore>,
 
     /// The module's place in the order of registration.
     pub(crate) index: usize,
@@ -646,24 +649,19 @@ impl Driver {
         }
         self.jobs.abort_all();
         let mut ends = JoinSet::new();
-        let holding = self.core.holding();
-        for (module, (id, _)) in self.core.instances() {
+        let state = Arc::clone(&self.state.borrow());
+        for (module, (id, own)) in self.core.instances() {
             let Some(mut instance) = self.instances.remove(&id) else { continue };
             instance.down = None;
             instance.running.gate.close();
-            let last = (instance.checkpoints.take().is_some() && holding.contains(&module))
-                || self.core.lacks_checkpoint(&module);
-            let checkpoints = self.deps.checkpoints.clone();
-            let supervisor = self.modules.get(&module).map(|runnable| Arc::clone(&runnable.supervisor));
+            let heir_since = self.core.heir_since(&module, &state);
+            let has_served = instance.checkpoints.take().map(|(writer, _task)| writer);
+            let writer = has_served.or_else(|| heir_since.and_then(|_| self.checkpoint_writer(&instance)));
             ends.spawn(async move {
-                let (state, ownership) = (instance.running.state.clone(), instance.running.ownership.clone());
                 let left = instance.running.stop(grace).await;
                 // No other node has this state. With a last checkpoint, the next start loses nothing.
-                if let Some((state, supervisor)) = state.filter(|_| last).zip(supervisor) {
-                    let written = timeout(grace, checkpoints.write(&module, &state, &instance.kept, &ownership, None));
-                    if let Err(error) = written.await.unwrap_or_else(|late| Err(late.into())) {
-                        supervisor.state_lost(&module, &format!("the last checkpoint was not written: {error}"));
-                    }
+                if let Some(writer) = writer {
+                    writer.write_last(heir_since.unwrap_or_default(), own == Own::Given, grace).await;
                 }
                 left
             });

@@ -1,4 +1,4 @@
-//! The error with which the source of a move tells its target that the move is over.
+//! The errors of a node that gives state which the node that asks has to tell from others.
 
 use tonic::{Code, Status};
 
@@ -8,5 +8,14 @@ pub(crate) fn move_over() -> Status {
 }
 
 pub(crate) fn is_move_over(status: &Status) -> bool {
+    status.code() == Code::NotFound
+}
+
+/// Returns the answer of a node that has no state of a module to give a sample of.
+pub(super) fn no_state(module: &str) -> Status {
+    Status::not_found(format!("no instance with a state serves `{module}` on this node"))
+}
+
+pub(super) fn has_no_state(status: &Status) -> bool {
     status.code() == Code::NotFound
 }

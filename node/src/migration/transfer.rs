@@ -20,7 +20,7 @@ use std::{
     net::SocketAddr,
     pin::Pin,
     sync::{
-        Arc, Mutex, PoisonError,
+        Arc, Mutex, PoisonError, Weak,
         atomic::{AtomicU64, Ordering},
     },
     time::Duration,
@@ -30,7 +30,7 @@ use bytes::Bytes;
 use futures_util::FutureExt as _;
 use outpost_proto::{
     cluster::v1::{
-        Copied, Section, SectionEnd, TransferBegin, TransferRequest, TransferResponse, Whole, Yours,
+        Copied, SampleRequest, Section, SectionEnd, TransferBegin, TransferRequest, TransferResponse, Whole, Yours,
         handoff_client::HandoffClient, handoff_server::Handoff, transfer_request, transfer_response::Step,
     },
     id::{Incarnation, ModuleName, NodeId},
@@ -43,12 +43,15 @@ use tokio::{
 };
 use tokio_stream::{Stream, wrappers::ReceiverStream};
 use tokio_util::sync::CancellationToken;
-use tonic::{Request, Response, Status, Streaming, transport::Endpoint};
+use tonic::{
+    Request, Response, Status, Streaming,
+    transport::{Channel, Endpoint},
+};
 use twox_hash::xxhash3_128;
 
 use super::{
     core::{Event, InstanceId, Released},
-    error::{is_move_over, move_over},
+    error::{is_move_over, move_over, no_state},
 };
 use crate::{
     BoxError,
@@ -132,23 +135,37 @@ impl Offer {
     }
 }
 
-/// The modules that move away from this node.
+/// The states that other nodes may ask for.
 #[derive(Debug, Default)]
-pub(crate) struct Offers(watch::Sender<BTreeMap<ModuleName, Arc<Offer>>>);
+pub(crate) struct Offers {
+    /// The modules that move away from this node.
+    moving: watch::Sender<BTreeMap<ModuleName, Arc<Offer>>>,
+    /// The state of the instance that has last served each module here. The instance owns it.
+    served: Mutex<BTreeMap<ModuleName, Weak<dyn Hooks>>>,
+}
 
 impl Offers {
     /// Replaces the offers.
     pub(crate) fn set(&self, offers: BTreeMap<ModuleName, Arc<Offer>>) {
-        self.0.send_replace(offers);
+        self.moving.send_replace(offers);
     }
 
     pub(crate) fn now(&self) -> BTreeMap<ModuleName, Arc<Offer>> {
-        self.0.borrow().clone()
+        self.moving.borrow().clone()
+    }
+
+    /// Lets other nodes have samples of a state, as long as its instance lives.
+    pub(crate) fn serve(&self, module: &ModuleName, state: &Held) {
+        self.served.lock().unwrap_or_else(PoisonError::into_inner).insert(module.clone(), Arc::downgrade(&state.hooks));
+    }
+
+    fn served(&self, module: &str) -> Option<Arc<dyn Hooks>> {
+        self.served.lock().unwrap_or_else(PoisonError::into_inner).get(module)?.upgrade()
     }
 
     /// Returns the offer of a move. Waits for a while, since this node may have yet to hear of the move.
     async fn find(&self, begin: &TransferBegin) -> Result<Arc<Offer>, Status> {
-        let mut offers = self.0.subscribe();
+        let mut offers = self.moving.subscribe();
         let to = |offer: &Offer| offer.to.node.as_str() == begin.node && offer.to.generation == begin.generation;
         let offered = |offers: &BTreeMap<ModuleName, Arc<Offer>>| {
             let offer = offers.values().find(|offer| offer.module.as_str() == begin.module)?;
@@ -226,6 +243,32 @@ impl Handoff for Source {
         drop(giving);
         Ok(Response::new(Box::pin(ReceiverStream::new(responses))))
     }
+
+    type SampleStream = Self::TransferStream;
+
+    async fn sample(&self, request: Request<SampleRequest>) -> Result<Response<Self::SampleStream>, Status> {
+        let SampleRequest { cluster, module, node } = request.get_ref();
+        if *self.cluster.borrow() != *cluster {
+            return Err(Status::failed_precondition(format!("this node is not of cluster `{cluster}`")));
+        }
+        security::may_speak_for(request.extensions().get::<Peer>(), node)?;
+        let hooks = self.offers.served(module).ok_or_else(|| no_state(module))?;
+        let (to, responses) = mpsc::channel(QUEUE);
+        let mut giving = self.giving.lock().unwrap_or_else(PoisonError::into_inner);
+        while giving.try_join_next().is_some() {}
+        giving.spawn(async move {
+            let mut out = Out { to: to.clone(), checksum: Checksum::default(), bytes: 0 };
+            // The node that asks has the limits of size and time, and hangs up.
+            tokio::select! {
+                () = to.closed() => {}
+                sent = out.section(Section::Sample, &hooks, u64::MAX) => if let Err(status) = sent {
+                    let _ = to.send(Err(status)).await;
+                }
+            }
+        });
+        drop(giving);
+        Ok(Response::new(Box::pin(ReceiverStream::new(responses))))
+    }
 }
 
 /// The stream to a target, with the checksum and the size of what was sent.
@@ -262,6 +305,32 @@ impl Out {
         self.bytes += chunk.len() as u64;
         self.step(Step::Chunk(chunk)).await
     }
+
+    /// Sends a section that the module writes. All sections together may have `limit` bytes.
+    async fn section(&mut self, section: Section, hooks: &Arc<dyn Hooks>, limit: u64) -> Result<(), Status> {
+        self.step(Step::Begin(section.into())).await?;
+        let (mut writer, mut chunks) = SnapshotWriter::new(limit.saturating_sub(self.bytes));
+        writer.is_sample = section == Section::Sample;
+        writer.is_precopy = section == Section::Base || writer.is_sample;
+        let hooks = Arc::clone(hooks);
+        // The module writes on a task of its own, so that one core writes while another one sends. The task ends with this
+        // future.
+        let mut writing = JoinSet::new();
+        writing.spawn(async move {
+            match section {
+                Section::Changes => hooks.changes(&mut writer).await,
+                _ => hooks.snapshot(&mut writer).await,
+            }
+        });
+        while let Some(chunk) = chunks.recv().await {
+            self.chunk(chunk).await?;
+        }
+        match writing.join_next().await {
+            Some(Ok(written)) => written.map_err(|error| failed(&error))?,
+            _ => return Err(Status::aborted("the module was dropped while it wrote its state")),
+        }
+        self.step(Step::End(SectionEnd {})).await
+    }
 }
 
 impl Offer {
@@ -293,7 +362,7 @@ impl Offer {
             None => false,
         };
         if let Some(hooks) = hooks.filter(|_| tracks) {
-            self.section(&mut out, Section::Base, hooks).await?;
+            out.section(Section::Base, hooks, self.limit).await?;
         }
         out.step(Step::Copied(Copied {})).await?;
         let mut empty = self.empty.clone();
@@ -305,7 +374,7 @@ impl Offer {
         }
         if let Some(hooks) = hooks {
             let section = if tracks { Section::Changes } else { Section::State };
-            self.section(&mut out, section, hooks).await?;
+            out.section(section, hooks, self.limit).await?;
         }
         if let Some((_, replies)) = &self.state {
             out.step(Step::Begin(Section::Replies.into())).await?;
@@ -356,31 +425,6 @@ impl Offer {
             Err(_) => std::future::pending().await,
         }
     }
-
-    /// Sends a section that the module writes.
-    async fn section(&self, out: &mut Out, section: Section, hooks: &Arc<dyn Hooks>) -> Result<(), Status> {
-        out.step(Step::Begin(section.into())).await?;
-        let (mut writer, mut chunks) = SnapshotWriter::new(self.limit.saturating_sub(out.bytes));
-        writer.is_precopy = section == Section::Base;
-        let hooks = Arc::clone(hooks);
-        // The module writes on a task of its own, so that one core writes while another one sends. The task ends with this
-        // future.
-        let mut writing = JoinSet::new();
-        writing.spawn(async move {
-            match section {
-                Section::Changes => hooks.changes(&mut writer).await,
-                _ => hooks.snapshot(&mut writer).await,
-            }
-        });
-        while let Some(chunk) = chunks.recv().await {
-            out.chunk(chunk).await?;
-        }
-        match writing.join_next().await {
-            Some(Ok(written)) => written.map_err(|error| failed(&error))?,
-            _ => return Err(Status::aborted("the module was dropped while it wrote its state")),
-        }
-        out.step(Step::End(SectionEnd {})).await
-    }
 }
 
 fn out_of_turn() -> Status {
@@ -406,6 +450,29 @@ impl From<Status> for NotReceived {
     fn from(status: Status) -> Self {
         if is_move_over(&status) { Self::Over } else { Self::Lost(status.message().to_owned()) }
     }
+}
+
+/// Opens a connection for states to another node.
+pub(super) async fn connect(
+    trust: &NodeTls,
+    node: &NodeId,
+    address: SocketAddr,
+) -> Result<HandoffClient<Channel>, Status> {
+    let unreachable = |error: &tonic::transport::Error| {
+        let error = with_causes(error);
+        Status::unavailable(format!("node `{node}` at {address} can't be reached: {error}"))
+    };
+    let endpoint = Endpoint::from_shared(format!("http://{address}")).map_err(|error| unreachable(&error))?;
+    let endpoint = endpoint
+        .connect_timeout(SILENCE)
+        .initial_stream_window_size(WINDOW)
+        .initial_connection_window_size(WINDOW)
+        .max_frame_size(FRAME)
+        .http2_keep_alive_interval(Duration::from_secs(1))
+        .keep_alive_timeout(Duration::from_secs(4));
+    let connector = trust.connector(address, Some(node.clone()));
+    let channel = endpoint.connect_with_connector(connector).await.map_err(|error| unreachable(&error))?;
+    Ok(HandoffClient::new(channel).max_decoding_message_size(MAX_MESSAGE))
 }
 
 /// The target's end of a transfer.
@@ -486,22 +553,7 @@ impl StateReceiver {
         &self,
         installed: &str,
     ) -> Result<(mpsc::Sender<TransferRequest>, Streaming<TransferResponse>), Status> {
-        let unreachable = |error: &tonic::transport::Error| {
-            let error = with_causes(error);
-            Status::unavailable(format!("node `{}` at {} can't be reached: {error}", self.from, self.address))
-        };
-        let endpoint =
-            Endpoint::from_shared(format!("http://{}", self.address)).map_err(|error| unreachable(&error))?;
-        let endpoint = endpoint
-            .connect_timeout(SILENCE)
-            .initial_stream_window_size(WINDOW)
-            .initial_connection_window_size(WINDOW)
-            .max_frame_size(FRAME)
-            .http2_keep_alive_interval(Duration::from_secs(1))
-            .keep_alive_timeout(Duration::from_secs(4));
-        let connector = self.trust.connector(self.address, Some(self.from.clone()));
-        let channel = endpoint.connect_with_connector(connector).await.map_err(|error| unreachable(&error))?;
-        let mut client = HandoffClient::new(channel).max_decoding_message_size(MAX_MESSAGE);
+        let mut client = connect(&self.trust, &self.from, self.address).await?;
         let (to, requests) = mpsc::channel(2);
         // A new channel has room.
         let _ = to.try_send(self.begin(installed));
@@ -558,22 +610,22 @@ impl StateReceiver {
         let (to, mut reader) = SnapshotReader::new();
         let hooks = self.state.as_ref().map(|held| Arc::clone(&held.hooks));
         let refused = |why: &str| NotReceived::CommandRejected(why.to_owned());
-        let no_state = || refused("the module has no state in this node's program");
+        let stateless = || refused("the module has no state in this node's program");
         let mut reading = JoinSet::new();
         match section {
             Section::Base | Section::State => {
-                let hooks = hooks.ok_or_else(no_state)?;
+                let hooks = hooks.ok_or_else(stateless)?;
                 reading.spawn(async move { hooks.restore(&mut reader).await }.boxed())
             }
             Section::Changes => {
-                let hooks = hooks.ok_or_else(no_state)?;
+                let hooks = hooks.ok_or_else(stateless)?;
                 reading.spawn(async move { hooks.apply(&mut reader).await }.boxed())
             }
             Section::Replies => {
                 let replies = Arc::clone(&self.replies);
                 reading.spawn(async move { Ok(replies.decode(&reader.rest().await?)?) }.boxed())
             }
-            Section::Unspecified => {
+            Section::Unspecified | Section::Sample => {
                 return Err(refused("the source sent a section that this node does not know"));
             }
         };

@@ -183,8 +183,12 @@ impl Context {
                         .await
                         .unwrap_or_else(|_| Err(format!("no answer within {pause:?}").into()));
                     failed = if checked.is_ok() { 0 } else { FAILED_CHECKS.min(failed + 1) };
-                    if let (Err(error), FAILED_CHECKS) = (checked, failed) {
-                        tasks.fail(format!("{failed} health checks have failed: {}", with_causes(&*error)));
+                    match checked {
+                        Ok(()) => tasks.healthy(),
+                        Err(error) if failed == FAILED_CHECKS => {
+                            tasks.unhealthy(format!("{failed} health checks have failed: {}", with_causes(&*error)));
+                        }
+                        Err(_) => {}
                     }
                 }
             }

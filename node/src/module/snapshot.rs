@@ -4,6 +4,8 @@
 //! source: State<T> ─ snapshot ─▶ SnapshotWriter ─ chunks, digest ═▶ SnapshotReader ─ restore ─▶ State<T> :target
 //! ```
 
+mod json;
+
 use std::{
     any::Any,
     ops::Deref,
@@ -60,6 +62,9 @@ pub trait Snapshot: Default + Send + Sync + 'static {
 
     /// Replaces the state by the one that [`Snapshot::snapshot`] wrote, in this version of the program or in another one.
     /// No call runs meanwhile.
+    ///
+    /// This also runs on a state that no factory has seen, and that is dropped afterwards: before a checkpoint is stored, and
+    /// before a node of a new version is ready. So it must change nothing but `self`.
     ///
     /// # Errors
     /// Any error. The module then does not start to serve here.
@@ -188,6 +193,9 @@ impl<T> Deref for State<T> {
 ///
 /// The snapshot is taken under the lock, so it is the state at one moment. With `#[serde(default)]` on fields, a new
 /// version of the program reads what the old one wrote.
+///
+/// JSON has no NaN, no infinity, and only texts and numbers as keys of maps. While the state holds such a value, each snapshot
+/// fails, and names the field.
 #[derive(Debug, Default)]
 pub struct Json<T> {
     content: RwLock<T>,
@@ -222,13 +230,13 @@ where
     T: Default + Serialize + DeserializeOwned + Send + Sync + 'static,
 {
     async fn snapshot(&self, out: &mut SnapshotWriter) -> Result<(), BoxError> {
-        let text = serde_json::to_vec(&*self.read())?;
+        let text = json::encode(&*self.read())?;
         Ok(out.write(text).await?)
     }
 
     async fn restore(&self, from: &mut SnapshotReader) -> Result<(), BoxError> {
         let text = from.rest().await?;
-        *self.write() = serde_json::from_slice(&text)?;
+        *self.write() = json::decode(&text)?;
         Ok(())
     }
 
@@ -278,15 +286,17 @@ pub struct SnapshotWriter {
     buffer: BytesMut,
     left: u64,
     limit: u64,
-    /// Whether [`Snapshot::changes`] will follow.
+    /// Whether what is busy may be left out: [`Snapshot::changes`] will follow, or the snapshot is a sample.
     pub(crate) is_precopy: bool,
+    /// Whether another version of the program only tries to read the snapshot, and then drops it.
+    pub(crate) is_sample: bool,
 }
 
 impl SnapshotWriter {
     /// Creates a writer, and the receiver of its chunks.
     pub(crate) fn new(limit: u64) -> (Self, mpsc::Receiver<Bytes>) {
         let (to, from) = mpsc::channel(QUEUE);
-        (Self { to, buffer: BytesMut::new(), left: limit, limit, is_precopy: false }, from)
+        (Self { to, buffer: BytesMut::new(), left: limit, limit, is_precopy: false, is_sample: false }, from)
     }
 
     /// Writes bytes after those that were written before. Waits while the receiver is slow. Pass large data as `Bytes` or

@@ -35,7 +35,7 @@ use tokio_util::{
 
 use crate::{
     call::{CallContext, CallPath, Gate, panic_text},
-    supervision::{Incident, Supervisor, TaskState},
+    supervision::{Incident, Problem, Supervisor, TaskState},
 };
 
 /// The rule that says whether a task starts again after it has ended. An error and a panic are both failures.
@@ -183,6 +183,17 @@ impl Tasks {
             self.0.supervisor.driver.notify_one();
         }
         restarts
+    }
+
+    /// Reports that the module's health checks fail. If no restart follows, that is a problem until [`Tasks::healthy`].
+    pub(super) fn unhealthy(&self, reason: String) {
+        if !self.fail(reason.clone()) {
+            self.0.supervisor.problem_begins(Problem::Health, &self.0.shard, &reason);
+        }
+    }
+
+    pub(super) fn healthy(&self) {
+        self.0.supervisor.problem_ends(Problem::Health, &self.0.shard);
     }
 
     /// Returns the reason why the instance must be replaced, if it must.

@@ -283,6 +283,8 @@ impl Cluster {
             left_at: Timestamp(0),
             forgets: true,
             reads_shards: true,
+            keeps_checkpoints: node.data_dir.is_some() && settings.checkpoints.url.is_empty(),
+            build: disk::program_stamp(),
         };
         let mut before = identity.starts.clone();
         before.pop();
@@ -411,6 +413,11 @@ impl Cluster {
     /// Returns the address for other nodes.
     pub(crate) fn address(&self) -> SocketAddr {
         self.address
+    }
+
+    /// Returns the index of the entry with which this node has registered.
+    pub(crate) fn joined_at(&self) -> u64 {
+        self.joined_at
     }
 
     pub(crate) fn membership(&self) -> &Membership {

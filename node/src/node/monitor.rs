@@ -143,7 +143,7 @@ impl Monitor {
     }
 
     /// Tells other nodes the troubles of the modules here, and sets whether this node is ready. Only modules that
-    /// `have_run` here can have troubles, apart from `suspects`.
+    /// `have_run` here, or whose state was tried here, can have troubles, apart from `suspects`.
     fn publish<'a>(&'a self, have_run: &mut BTreeMap<&'a str, &'a Supervisor>, suspects: &Suspects) {
         let hosting = self.facts.hosting();
         let mut hosted: BTreeMap<&str, Vec<&ModuleName>> = BTreeMap::new();
@@ -152,6 +152,7 @@ impl Monitor {
             let all = self.facts.supervisors().map(|it| (it.module().as_str(), &**it));
             have_run.extend(all.filter(|(module, _)| hosted.contains_key(module)));
         }
+        have_run.extend(self.facts.unreadable().map(|it| (it.module().as_str(), it)));
         let troubles =
             have_run.iter().flat_map(|(module, it)| it.troubles(hosted.get(module).map_or(&[], Vec::as_slice)));
         let mut troubles: BTreeMap<ModuleName, Trouble> = troubles.collect();

@@ -25,9 +25,20 @@ pub(crate) struct Assignment {
     /// The last loss of the module's state.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) lost: Option<Loss>,
+    /// The owner whose state a checkpointed module has to find, from a take-over until the new owner serves.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) taken_from: Option<LastOwner>,
     /// The service that gets the module's calls. It gets them until a node serves the module again.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) external: Option<Outside>,
+}
+
+/// The owner that had a module's newest state.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct LastOwner {
+    pub(crate) who: Incarnation,
+    /// The epoch since which it had the module. No checkpoint of an earlier owner has this epoch.
+    pub(crate) since: Epoch,
 }
 
 /// The place of a module outside the program.
@@ -142,6 +153,8 @@ pub(crate) enum AssignmentChange {
     },
     /// Reports that the owner serves.
     Activated,
+    /// Reports that the owner serves from a checkpoint that lacks something. The reason of the change says what.
+    ActivatedAfterLoss,
     /// Ends a split: the owner reports that it has closed the gate, and that each new shard has its state.
     Split,
     /// Sends the module's calls to a service outside the program, and ends its instances. `None` sends them to its hosts again.
@@ -173,7 +186,7 @@ impl AssignmentChange {
             Self::Handover => 4,
             Self::TakeBack => 5,
             Self::Moved { .. } => 6,
-            Self::Activated => 7,
+            Self::Activated | Self::ActivatedAfterLoss => 7,
             Self::Split => 8,
             Self::External(_) => 9,
         }
@@ -185,7 +198,7 @@ impl Assignment {
     pub(super) fn unplaced() -> Self {
         let hosting = Hosting::Replicated { hosts: BTreeSet::new() };
         let (epoch, fence) = (Epoch::default(), Epoch::default());
-        Self { version: 0, epoch, fence, hosting, chosen: false, lost: None, external: None }
+        Self { version: 0, epoch, fence, hosting, chosen: false, lost: None, taken_from: None, external: None }
     }
 
     /// Returns the incarnation that served the module last, or `None` if nobody has served since the owner was assigned.
@@ -195,6 +208,17 @@ impl Assignment {
             Hosting::Exclusive { owner, active: true, .. } => Some(owner),
             Hosting::Exclusive { .. } | Hosting::Replicated { .. } => None,
         }
+    }
+
+    /// Returns the owner that has the module's newest state, or had it. `None` if nobody has ever had one.
+    pub(crate) fn last_owner(&self) -> Option<LastOwner> {
+        let Hosting::Exclusive { owner, since, active, from, .. } = &self.hosting else { return None };
+        if let Some(from) = from {
+            return Some(LastOwner { who: from.who.clone(), since: from.since() });
+        }
+        // After a split, a restart or a move that was given up, the owner has state before it reports that it serves.
+        let has_state = *active || *since < self.epoch;
+        self.taken_from.clone().or_else(|| has_state.then(|| LastOwner { who: owner.clone(), since: *since }))
     }
 
     /// Returns the nodes that serve the module, or will. For a module that is being handed over, this is still the source.
@@ -254,7 +278,7 @@ impl fmt::Display for AssignmentChange {
             Self::Handover => f.write_str("hand over"),
             Self::TakeBack => f.write_str("take back"),
             Self::Moved { .. } => f.write_str("moved"),
-            Self::Activated => f.write_str("activated"),
+            Self::Activated | Self::ActivatedAfterLoss => f.write_str("activated"),
             Self::Split => f.write_str("split"),
             Self::External(Some(outside)) => write!(f, "call {}", outside.address),
             Self::External(None) => f.write_str("call its hosts"),

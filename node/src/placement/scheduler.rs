@@ -141,6 +141,11 @@ pub(crate) struct NodeFacts {
     /// Whether the node runs the version of the program that came last. While some node does not, no module moves for
     /// balance: a rollout causes enough moves.
     pub(crate) newest: bool,
+    /// The first generation whose checkpoints are on the node's disk, and nowhere else. `None` if the node keeps none there,
+    /// or if an operator has given them up.
+    pub(crate) checkpoints_since: Option<u64>,
+    /// Whether the node was seen to run or to crash. After a stop of all nodes, those that start late are not known yet.
+    pub(crate) is_known: bool,
 }
 
 /// The condition of a node.
@@ -162,6 +167,8 @@ pub(crate) struct Observed {
     pub(crate) standing: Standing,
     /// Whether the node was asked to end.
     pub(crate) ends: bool,
+    /// Whether gossip knows this process of the node, alive or dead.
+    pub(crate) is_known: bool,
     pub(crate) serves: BTreeSet<ModuleName>,
     pub(crate) failed: BTreeMap<ModuleName, String>,
     pub(crate) avoids: BTreeMap<ModuleName, String>,
@@ -244,6 +251,8 @@ impl<'a> Facts<'a> {
                 avoids: seen.map(|seen| seen.avoids.clone()).unwrap_or_default(),
                 unfit: seen.map(|seen| seen.unfit.clone()).unwrap_or_default(),
                 newest: true,
+                checkpoints_since: (record.keeps_checkpoints && !record.lets_go).then_some(record.marker_since),
+                is_known: seen.is_some_and(|seen| seen.is_known),
             };
             nodes.insert(node.clone(), facts);
         }

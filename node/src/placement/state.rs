@@ -145,6 +145,12 @@ pub(crate) struct Node {
     /// Whether the node's version reads shards. An earlier version drops this from the records that it stores.
     #[serde(default)]
     pub(crate) reads_shards: bool,
+    /// Whether the node keeps checkpoints in its data directory, where no other node finds them.
+    #[serde(default)]
+    pub(crate) keeps_checkpoints: bool,
+    /// Tells apart two programs of one version, by their files. Empty if that is not possible.
+    #[serde(default)]
+    pub(crate) build: String,
 }
 
 /// A module as its registration declares it.
@@ -638,21 +644,6 @@ impl State {
         self.nodes.get_mut(node).ok_or_else(|| CommandRejected::NoNode(node.clone()))
     }
 
-    /// Returns what a module loses if another node takes it over from `owner`, as text for people.
-    fn lost_with(&self, owner: &Incarnation, class: StateClass) -> Option<String> {
-        let left = self.nodes.get(&owner.node).is_some_and(|node| node.left && node.generation == owner.generation);
-        match class {
-            StateClass::Fixed | StateClass::Ephemeral => {
-                Some(format!("what it had in memory on {} is lost", owner.node))
-            }
-            // A node that leaves writes a last checkpoint.
-            StateClass::Checkpointed if !left => {
-                Some(format!("what came after the last checkpoint of {} is lost", owner.node))
-            }
-            StateClass::Checkpointed | StateClass::Durable | StateClass::None => None,
-        }
-    }
-
     /// Checks that an incarnation is the one in force.
     fn in_force(&self, incarnation: &Incarnation) -> Result<(), CommandRejected> {
         match self.nodes.get(&incarnation.node) {
@@ -687,6 +678,7 @@ impl State {
                     }
                     _ => assignment.served().cloned(),
                 };
+                let taken_from = assignment.last_owner().filter(|_| class == StateClass::Checkpointed);
                 let since = match known.map(|assignment| assignment.hosting) {
                     Some(Hosting::Replicated { hosts }) if hosts.iter().any(|host| *host != to.node) => {
                         return Err(phase("other nodes host it still"));
@@ -699,8 +691,7 @@ impl State {
                 let hosting = Hosting::Exclusive { owner: to.clone(), since, active: false, moving: None, from: None };
                 let mut text = format!("{module} is for {} to serve", to.node);
                 let mut lost = assignment.lost;
-                if let Some(text_of_loss) =
-                    served.filter(|_| since == epoch).and_then(|owner| self.lost_with(&owner, class))
+                if let Some(text_of_loss) = served.filter(|_| since == epoch).and_then(|owner| lost_with(&owner, class))
                 {
                     text = format!("{text}; {text_of_loss}");
                     lost = Some(loss(text_of_loss));
@@ -714,7 +705,8 @@ impl State {
                 // A module that returns replaces no owner. Calls of its last one may still finish.
                 let (fence, chosen) =
                     external.as_ref().map_or((fence, chosen), |it| (assignment.fence, it.returns_to.is_some()));
-                let assignment = Assignment { version: index, epoch, fence, hosting, chosen, lost, external };
+                let assignment =
+                    Assignment { version: index, epoch, fence, hosting, chosen, lost, taken_from, external };
                 self.assignments.insert(module.clone(), assignment);
                 return Ok(("assigned", Some(to.node.clone()), text));
             }
@@ -825,20 +817,15 @@ impl State {
             | (AssignmentChange::TakeBack | AssignmentChange::Moved { .. }, _, None) => {
                 return Err(phase("no move is under way"));
             }
-            (AssignmentChange::Activated, _, Some(from)) => {
+            (AssignmentChange::Activated | AssignmentChange::ActivatedAfterLoss, _, Some(from)) => {
                 return Err(phase(&format!("{} has yet to get it from {}", owner.node, from.who.node)));
             }
-            (AssignmentChange::Activated, moving, None) => {
+            (AssignmentChange::Activated | AssignmentChange::ActivatedAfterLoss, moving, None) => {
                 let (node, text) = (owner.node.clone(), format!("{} serves {module}", owner.node));
                 let hosting = Hosting::Exclusive { owner, since, active: true, moving, from: None };
-                let mut lost = assignment.lost;
-                // The owner has found out how old the state is that it continues with, and says so in `why`.
-                if let Some(lost) =
-                    lost.as_mut().filter(|lost| !active && !why.is_empty() && lost.index == assignment.version)
-                {
-                    (lost.index, lost.text) = (index, format!("{}; it goes on {why}", lost.text));
-                }
-                ("activated", node, text, Assignment { hosting, lost, ..assignment })
+                let has_lost = *change == AssignmentChange::ActivatedAfterLoss;
+                let lost = if has_lost { Some(loss(why.to_owned())) } else { assignment.lost };
+                ("activated", node, text, Assignment { hosting, lost, taken_from: None, ..assignment })
             }
             (
                 AssignmentChange::Assign(_)
@@ -858,6 +845,15 @@ impl State {
 /// The kind, module, node and text of an event.
 type Told = (&'static str, Option<ModuleName>, Option<NodeId>, String);
 type ToldOfPart = (&'static str, Option<NodeId>, String);
+
+/// Returns what a module loses if another node takes it over from `owner`, as text for people.
+fn lost_with(owner: &Incarnation, class: StateClass) -> Option<String> {
+    match class {
+        StateClass::Fixed | StateClass::Ephemeral => Some(format!("what it had in memory on {} is lost", owner.node)),
+        // The new owner of a checkpointed module reports the loss, once it has seen which checkpoint there is.
+        StateClass::Checkpointed | StateClass::Durable | StateClass::None => None,
+    }
+}
 
 fn told_of_node(kind: &'static str, node: &NodeId, text: String) -> Told {
     (kind, None, Some(node.clone()), text)

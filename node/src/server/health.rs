@@ -6,12 +6,16 @@
 //! **Invariant:** liveness never depends on other nodes, nor on the progress of the start, because a restart would not
 //! help. There is one exception: if the cluster is lost for good, a restart is the remedy.
 
-use std::{future::ready, time::Duration};
+use std::{future::ready, sync::Arc, time::Duration};
 
 use http::{Method, StatusCode, request::Parts};
+use outpost_proto::text::names;
 use tokio::sync::watch;
 
-use super::http1::{self, Answer};
+use super::{
+    Facts,
+    http1::{self, Answer},
+};
 use crate::machine::TcpListener;
 
 /// Time limit for a request and its answer.
@@ -53,12 +57,24 @@ impl Phase {
 }
 
 /// Answers probes until the future is dropped.
-pub(crate) async fn serve(listener: TcpListener, phase: watch::Receiver<Phase>) {
-    let answer = move |asked: Parts| ready(answer(&asked.method, asked.uri.path(), *phase.borrow()));
+pub(crate) async fn serve(listener: TcpListener, phase: watch::Receiver<Phase>, facts: Arc<Facts>) {
+    let answer = move |asked: Parts| ready(answer(&asked.method, asked.uri.path(), *phase.borrow(), doubt(&facts)));
     http1::serve(listener, "health.listen", REQUEST_TIMEOUT, answer).await;
 }
 
-fn answer(method: &Method, path: &str, phase: Phase) -> Answer {
+/// Returns why a rollout must not go on to the next node. The module's error is left out, since it may quote the state.
+fn doubt(facts: &Facts) -> Option<String> {
+    if facts.reads_state.get().is_some() {
+        return None;
+    }
+    let modules = names(facts.unreadable().map(|supervisor| supervisor.module()));
+    Some(match facts.unreadable().next() {
+        None => "this version tries to read the state of the other nodes\n".to_owned(),
+        Some(_) => format!("this version can't read the state of {modules}: see `outpost status`\n"),
+    })
+}
+
+fn answer(method: &Method, path: &str, phase: Phase, doubt: Option<String>) -> Answer {
     match (method, path) {
         (&Method::GET | &Method::HEAD, "/livez") => match phase {
             Phase::Stranded { restart_helps: true } => {
@@ -66,7 +82,7 @@ fn answer(method: &Method, path: &str, phase: Phase) -> Answer {
             }
             _ => Answer::text(StatusCode::OK, "ok\n"),
         },
-        (&Method::GET | &Method::HEAD, "/readyz") => match phase.unready() {
+        (&Method::GET | &Method::HEAD, "/readyz") => match phase.unready().map(str::to_owned).or(doubt) {
             None => Answer::text(StatusCode::OK, "ok\n"),
             Some(why) => Answer::text(StatusCode::SERVICE_UNAVAILABLE, why),
         },
@@ -83,19 +99,19 @@ mod tests {
     fn liveness_and_readiness_depend_on_the_phase() {
         for phase in [Phase::Joining, Phase::Starting, Phase::AwaitsVoters, Phase::Serving, Phase::Stopping] {
             let ready = if phase == Phase::Serving { 200 } else { 503 };
-            assert_eq!(answer(&Method::GET, "/livez", phase).status, 200, "{phase:?}");
-            assert_eq!(answer(&Method::GET, "/readyz", phase).status, ready, "{phase:?}");
+            assert_eq!(answer(&Method::GET, "/livez", phase, None).status, 200, "{phase:?}");
+            assert_eq!(answer(&Method::GET, "/readyz", phase, None).status, ready, "{phase:?}");
         }
         for (restart_helps, alive) in [(true, 503), (false, 200)] {
             let phase = Phase::Stranded { restart_helps };
             assert_eq!(
-                answer(&Method::GET, "/livez", phase).status,
+                answer(&Method::GET, "/livez", phase, None).status,
                 alive,
                 "it is to be restarted only where that helps"
             );
-            assert_eq!(answer(&Method::GET, "/readyz", phase).status, 503);
+            assert_eq!(answer(&Method::GET, "/readyz", phase, None).status, 503);
         }
-        assert_eq!(answer(&Method::POST, "/livez", Phase::Serving).status, 405);
-        assert_eq!(answer(&Method::GET, "/", Phase::Serving).status, 404);
+        assert_eq!(answer(&Method::POST, "/livez", Phase::Serving, None).status, 405);
+        assert_eq!(answer(&Method::GET, "/", Phase::Serving, None).status, 404);
     }
 }

@@ -31,8 +31,8 @@ pub(crate) struct Answer {
 }
 
 impl Answer {
-    pub(crate) fn text(status: StatusCode, text: &'static str) -> Self {
-        Self { status, content_type: "text/plain; charset=utf-8", text: Bytes::from_static(text.as_bytes()) }
+    pub(crate) fn text(status: StatusCode, text: impl Into<Bytes>) -> Self {
+        Self { status, content_type: "text/plain; charset=utf-8", text: text.into() }
     }
 }
 

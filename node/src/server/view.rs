@@ -23,7 +23,7 @@ use crate::{
     machine::clock,
     membership::{Hosted, Instance, Members},
     placement::{Limits, Sharding, State, Versions},
-    supervision::Supervisor,
+    supervision::{Problem, Supervisor},
 };
 
 /// The facts about a node.
@@ -41,6 +41,8 @@ pub(crate) struct Facts {
     /// The modules that run on this node.
     pub(crate) hosting: OnceLock<watch::Receiver<BTreeMap<ModuleName, Hosted>>>,
     pub(crate) stopping: OnceLock<()>,
+    /// Set once this version of the program has read the state of the other versions in the cluster.
+    pub(crate) reads_state: OnceLock<()>,
 }
 
 /// A module of the program, as operators see it.
@@ -79,6 +81,7 @@ impl Facts {
             cluster: OnceLock::new(),
             hosting: OnceLock::new(),
             stopping: OnceLock::new(),
+            reads_state: OnceLock::new(),
         }
     }
 
@@ -100,6 +103,11 @@ impl Facts {
         self.modules.iter().map(|module| &module.supervisor)
     }
 
+    /// Returns the modules whose state this version of the program can't read.
+    pub(crate) fn unreadable(&self) -> impl Iterator<Item = &Supervisor> {
+        self.supervisors().map(Arc::as_ref).filter(|supervisor| supervisor.has_problem(Problem::Unreadable))
+    }
+
     /// Returns how many instances have lost state on this node.
     pub(crate) fn losses(&self) -> usize {
         self.supervisors().map(|supervisor| supervisor.losses()).sum()
@@ -108,10 +116,11 @@ impl Facts {
     /// Describes the modules that run on this node or have a history here, in the order of their names.
     pub(crate) fn supervised(&self) -> Vec<admin::SupervisedModule> {
         let hosting = self.hosted_modules();
+        let instances = self.hosting();
         let describe = |supervisor: &Arc<Supervisor>| {
             let hosted = hosting.get(supervisor.module());
             let state = hosted.map_or("elsewhere", |hosted| hosted.state.as_str());
-            (hosted.is_some() || supervisor.has_history()).then(|| supervisor.describe(state))
+            (hosted.is_some() || supervisor.has_history()).then(|| supervisor.describe(state, &instances))
         };
         let mut modules: Vec<_> = self.supervisors().filter_map(describe).collect();
         modules.sort_by(|a, b| a.name.cmp(&b.name));

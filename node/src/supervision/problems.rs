@@ -15,6 +15,8 @@ const UNLISTED_FOR: Duration = Duration::from_secs(1);
 /// The kinds of problems that last, and that no restart mends. The worst come first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Problem {
+    /// This version of the program can't read the state that other nodes have. The node need not host the module.
+    Unreadable,
     /// The data belongs to another cluster, or the fence is off.
     Fence,
     /// The store of the entities fails, or does not answer.
@@ -25,20 +27,31 @@ pub(crate) enum Problem {
     DamagedEntity,
     /// Reminders have used up their attempts.
     ParkedReminders,
+    /// The health checks of a module fail, and the module may not restart.
+    Health,
 }
 
 impl Problem {
-    pub(super) const ALL: &[Self] =
-        &[Self::Fence, Self::Store, Self::Checkpoint, Self::DamagedEntity, Self::ParkedReminders];
+    pub(super) const ALL: &[Self] = &[
+        Self::Unreadable,
+        Self::Fence,
+        Self::Store,
+        Self::Checkpoint,
+        Self::DamagedEntity,
+        Self::ParkedReminders,
+        Self::Health,
+    ];
 
     /// Returns the word for events and metrics. Scripts may rely on these words.
     pub(super) fn kind(self) -> &'static str {
         match self {
+            Self::Unreadable => "unreadable-state",
             Self::Fence => "fence",
             Self::Store => "store",
             Self::Checkpoint => "checkpoint",
             Self::DamagedEntity => "damaged-entity",
             Self::ParkedReminders => "parked-reminders",
+            Self::Health => "health",
         }
     }
 
@@ -85,7 +98,8 @@ impl Problems {
 
     /// Notes that a new instance of a shard begins.
     pub(super) fn inherit(&mut self, shard: &ModuleName) {
-        for report in self.present.values_mut().filter_map(|shards| shards.get_mut(shard)) {
+        let of_instances = self.present.iter_mut().filter(|(problem, _)| **problem != Problem::Unreadable);
+        for report in of_instances.filter_map(|(_, shards)| shards.get_mut(shard)) {
             report.is_inherited = true;
         }
     }
@@ -102,7 +116,7 @@ impl Problems {
 
     /// Ends the problems of the shards that are not `hosted`, a sorted list. Returns those that no shard has any more.
     pub(super) fn end_elsewhere(&mut self, now: Tick, hosted: &[&ModuleName]) -> Vec<Problem> {
-        for shards in self.present.values_mut() {
+        for (_, shards) in self.present.iter_mut().filter(|(problem, _)| **problem != Problem::Unreadable) {
             shards.retain(|shard, report| now - report.at < UNLISTED_FOR || hosted.binary_search(&shard).is_ok());
         }
         self.take_ended()

@@ -26,7 +26,7 @@ use super::{
 use crate::{
     call::{Executor, Limiter, ModuleFacts, Patience, Pool, Shard, Site},
     machine::{Threads, clock},
-    membership::Trouble,
+    membership::{Hosted, Trouble},
     placement::{Budget, Notice, RestartLimit, Spec, StateClass},
 };
 
@@ -77,6 +77,8 @@ struct Standing {
     down: bool,
     /// The reason why the instance does not serve, if it has failed or can't start.
     failure: Option<String>,
+    /// The last time at which a checkpoint was known to have the instance's state, or at which the instance began to serve.
+    checkpointed_at: Option<Tick>,
     /// The reason why the instance should be on another node.
     avoided_for: String,
 }
@@ -289,7 +291,7 @@ impl Supervisor {
 
     /// Reports that a shard does not have a problem. If no shard has it, this is one atomic load.
     pub(crate) fn problem_ends(&self, problem: Problem, shard: &ModuleName) {
-        if self.present.load(Ordering::Relaxed) & problem.bit() != 0 {
+        if self.has_problem(problem) {
             self.end_problems(|problems, _| problems.end(problem, shard));
         }
     }
@@ -304,6 +306,17 @@ impl Supervisor {
                 tracing::info!(module = %self.module(), "{text}");
             }
         }
+    }
+
+    /// Returns whether some shard has a problem.
+    pub(crate) fn has_problem(&self, problem: Problem) -> bool {
+        self.present.load(Ordering::Relaxed) & problem.bit() != 0
+    }
+
+    /// Notes that a shard has a checkpoint of its present state, or begins to serve. The age of its checkpoint counts from now.
+    pub(crate) fn checkpoint_is_good(&self, shard: &ModuleName) {
+        let (mut record, now) = self.record();
+        record.of(shard).checkpointed_at = Some(now);
     }
 
     /// Reports that an instance ends without having saved state that its class promises to keep. If the node is stopping,
@@ -409,6 +422,7 @@ impl Supervisor {
         let (mut record, now) = self.record();
         let standing = record.of(shard);
         standing.down = false;
+        standing.checkpointed_at = None;
         standing.escalation.recovered(now);
     }
 
@@ -456,9 +470,11 @@ impl Supervisor {
         let misspelt = stopped.iter().flatten().find_map(|name| record.history.unknown_task(name));
         let threadless = (wants_threads && shares).then(|| "the module's own threads did not start".to_owned());
         let failure = record.failure(hosted);
-        let present = record.problems.lines().chain(failure).chain(record.history.troubles(now));
-        let mut texts: Vec<String> =
-            present.chain(threadless).chain(stall).chain(misspelt).filter(|_| !hosted.is_empty()).collect();
+        let of_instances = failure.into_iter().chain(record.history.troubles(now));
+        let of_instances = of_instances.chain(threadless).chain(stall).chain(misspelt).filter(|_| !hosted.is_empty());
+        let mut texts: Vec<String> = record.problems.lines().chain(of_instances).collect();
+        let mut unreadable =
+            self.has_problem(Problem::Unreadable).then(|| "its version can't read the state".to_owned());
         let mut problems = record.problems.kinds();
         // The module sorts before its shards, and so gets the texts.
         record.of(self.module());
@@ -467,7 +483,7 @@ impl Supervisor {
                 texts: std::mem::take(&mut texts),
                 problems: std::mem::take(&mut problems),
                 down: *down,
-                avoid: escalation.is_avoided(now).then(|| avoided_for.clone()),
+                avoid: unreadable.take().or_else(|| escalation.is_avoided(now).then(|| avoided_for.clone())),
                 exhausted: escalation.is_exhausted(now, limit) && hosted.contains(&name),
             };
             (trouble != Trouble::default()).then(|| (name.clone(), trouble))
@@ -485,8 +501,9 @@ impl Supervisor {
             || self.record.lock().unwrap_or_else(PoisonError::into_inner).history.has_incidents()
     }
 
-    /// Describes the module for operators. `state` is the state of its instance, apart from supervision.
-    pub(crate) fn describe(&self, state: &str) -> admin::SupervisedModule {
+    /// Describes the module for operators. `state` is the state of its instance, apart from supervision. `hosting` has all
+    /// instances of the node.
+    pub(crate) fn describe(&self, state: &str, hosting: &BTreeMap<ModuleName, Hosted>) -> admin::SupervisedModule {
         let terms = self.terms.borrow().clone();
         let (limit, (record, now)) = (self.limit(), self.record());
         let worst = record.standings.values().map(|it| (it.down, it.escalation.is_exhausted(now, limit))).max();
@@ -495,7 +512,11 @@ impl Supervisor {
             (true, false) => "restarting",
             (false, _) => state,
         };
+        // A shard that has left may have written one more checkpoint.
+        let standings = record.standings.iter().filter(|(shard, _)| hosting.contains_key(*shard));
+        let checkpointed_at = standings.filter_map(|(_, standing)| standing.checkpointed_at).min();
         admin::SupervisedModule {
+            checkpoint_age_ms: checkpointed_at.map(|at| (now - at).as_millis() as u64),
             name: self.module().to_string(),
             state: state.to_owned(),
             failures_in_a_row: record

@@ -222,3 +222,45 @@ async fn module_that_would_lose_its_memory_restarts_only_if_it_asks_for_that() {
     ward.script.crashes.add_permits(1);
     ward.event("module-restarted", "what it had in memory is lost").await;
 }
+
+/// Waits until `n1` shows `patient` in a state, with these kinds of problems. Returns its troubles.
+async fn shown_as(ward: &Ward, state: &str, kinds: &[&str]) -> Vec<String> {
+    ward.wait_until_at("n1", state, |view| {
+        let patient = outpost_tests::cluster::module(view, "patient")?;
+        let fits = patient.state == state && patient.impaired_by == kinds;
+        fits.then(|| patient.troubles.clone()).ok_or(format!("{patient:?}"))
+    })
+    .await
+}
+
+#[tokio::test]
+async fn failure_leaves_the_status_when_the_module_has_restarted() {
+    let begin = |patient: &Patient| {
+        assert!(patient.script.starts.load(SeqCst) == 1 || *patient.script.released.borrow(), "no connection");
+        patient.works();
+    };
+    let ward = Ward::start(nodes(1), |it| it.restart(0, 100 * MS), begin).await;
+    ward.script.crashes.add_permits(1);
+    ward.why_says("no connection").await;
+    ward.release();
+    let is_over = async || {
+        let troubles = shown_as(&ward, "serving", &[]).await;
+        troubles.iter().all(|it| !it.contains("no connection")).then_some(()).ok_or(format!("{troubles:?}"))
+    };
+    until("the failure to leave", is_over).await;
+    ward.tree_shows("n1", |it| it.last_error.ends_with("no connection")).await;
+}
+
+#[tokio::test]
+async fn failed_health_checks_without_a_restart_show_until_one_passes() {
+    let begin = |patient: &Patient| {
+        let script = Arc::clone(&patient.script);
+        patient.ctx.health_check(5 * MS, move || {
+            std::future::ready(if *script.released.borrow() { Ok(()) } else { Err("no pulse".into()) })
+        });
+    };
+    let ward = Ward::start(nodes(1), Module::stateful, begin).await;
+    assert!(shown_as(&ward, "impaired", &["health"]).await[0].ends_with("no pulse"));
+    ward.release();
+    shown_as(&ward, "serving", &[]).await;
+}

@@ -12,7 +12,7 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     sync::{
         Mutex, MutexGuard, PoisonError,
-        atomic::{AtomicU64, Ordering},
+        atomic::{AtomicBool, AtomicU64, Ordering},
     },
     time::Duration,
 };
@@ -57,6 +57,8 @@ pub struct List<const TRACKS: bool> {
     entries: Mutex<Vec<String>>,
     /// The first entry since tracking began.
     tracked: Mutex<usize>,
+    /// Whether a factory has got the list.
+    has_instance: AtomicBool,
 }
 
 impl<const TRACKS: bool> List<TRACKS> {
@@ -81,7 +83,8 @@ impl<const TRACKS: bool> Snapshot for List<TRACKS> {
     async fn restore(&self, from: &mut SnapshotReader) -> Result<(), BoxError> {
         let entries = serde_json::from_slice(&from.rest().await?)?;
         *self.entries() = entries;
-        if !TRACKS {
+        // The writer of a checkpoint reads it back, into a list that no instance has.
+        if !TRACKS && self.has_instance.load(Ordering::Relaxed) {
             book::lists(|lists| lists.read(SHELF));
         }
         Ok(())
@@ -181,6 +184,7 @@ pub async fn shelf(
     ctx: Context,
     list: State<List<false>>,
 ) -> Result<Watched<ShelfServer<impl shelf_server::Shelf>>, BoxError> {
+    list.has_instance.store(true, Ordering::Relaxed);
     let opened = list.clone();
     ctx.on_activate(move |epoch| {
         let entries = opened.entries().clone();

@@ -260,6 +260,8 @@ impl Running {
             left_at: Timestamp(0),
             forgets: true,
             reads_shards: true,
+            keeps_checkpoints: false,
+            build: String::new(),
         }
     }
 }

@@ -98,8 +98,8 @@ pub(crate) enum Event {
     Activated {
         module: ModuleName,
         id: InstanceId,
-        /// The origin of a state that may lack something, as a text for people: a checkpoint and its age, for example.
-        restored: String,
+        /// What the checkpoint that the instance has read lacks, as a text for people.
+        loss: Option<String>,
     },
     /// The gate of an instance that is being sealed has closed. From now on, calls wait.
     Closed { module: ModuleName, id: InstanceId },

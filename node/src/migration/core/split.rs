@@ -6,7 +6,7 @@
 use outpost_proto::id::{Epoch, ModuleName};
 
 use super::{Command, Content, Core, Instance, Phase, Released, Tick};
-use crate::placement::{Assignment, AssignmentChange, Move};
+use crate::placement::{Assignment, AssignmentChange, Move, State};
 
 impl Core {
     /// Takes the next step of a split that this node has to make. Returns whether the gate stays closed for the split.
@@ -45,13 +45,18 @@ impl Core {
         is_divided
     }
 
-    /// Returns whether a checkpointed shard has got its state, and has not opened its gate yet. Its parent has ended, so
-    /// nobody else would write a last checkpoint.
-    pub(crate) fn lacks_checkpoint(&self, shard: &ModuleName) -> bool {
-        let is_heir = |it: &Instance| {
-            matches!((&it.phase, &it.content), (Phase::Ready | Phase::Activating { .. }, Content::Whole { .. }))
-        };
-        shard.is_shard() && self.restores(shard) && self.instances.get(shard).is_some_and(is_heir)
+    /// Returns the epoch of its parent if a shard has got its state by a split, and has not opened its gate yet. The parent
+    /// has ended, so nobody else would write a last checkpoint.
+    pub(crate) fn heir_since(&self, shard: &ModuleName, state: &State) -> Option<Epoch> {
+        let instance = self.instances.get(shard)?;
+        let is_moving = state.assignments.get(shard)?.movement().is_some();
+        match (&instance.phase, &instance.content) {
+            (
+                Phase::Ready | Phase::Activating { .. } | Phase::Resting { .. } | Phase::Held { .. },
+                Content::Whole { epoch, .. },
+            ) if !is_moving => Some(*epoch),
+            _ => None,
+        }
     }
 
     /// Gives the heirs of a module that was split to their shards. Rule 0 retires an heir whose shard has been elsewhere.

@@ -72,6 +72,8 @@ impl World {
                 left_at: Timestamp(0),
                 forgets: true,
                 reads_shards: true,
+                keeps_checkpoints: false,
+                build: String::new(),
             };
             world.log(LogCommand::Register {
                 node: node(name),
@@ -149,7 +151,7 @@ impl World {
                 let (target, id) = self.fills[&move_id].clone();
                 return (target.to_string(), vec![given(id, move_id)]);
             }
-            Command::Activate { module, id, .. } => vec![Event::Activated { module, id, restored: String::new() }],
+            Command::Activate { module, id, .. } => vec![Event::Activated { module, id, loss: None }],
             Command::Split { module, id, move_id, .. } => vec![Event::Closed { module, id }, divided(id, move_id)],
             Command::Open { .. } | Command::Close { .. } | Command::Retire { .. } | Command::Adopt { .. } => Vec::new(),
         };
@@ -481,7 +483,7 @@ fn source_retries_activation_of_returned_module() {
         assert_eq!(said(&world.look("a")), ["activate 3"]);
     }
     assert_eq!(
-        said(&world.on("a", Event::Activated { module: cart(), id: source, restored: String::new() })),
+        said(&world.on("a", Event::Activated { module: cart(), id: source, loss: None })),
         ["open 3", "activated"]
     );
 }
@@ -573,7 +575,7 @@ fn checkpoint_is_restored_only_without_handed_over_state() {
     let mut world = World::of(StateClass::Checkpointed);
     world.change(AssignmentChange::Assign(incarnation("a")));
     world.settle();
-    assert_eq!(world.done, ["a: start", "a: activate 1, restore", "a: open 1", "a: activated"]);
+    assert_eq!(world.done, ["a: start", "a: activate 1, restore", "a: activated", "a: open 1"]);
     world.done.clear();
     world.change(to_b());
     world.settle();

@@ -11,10 +11,9 @@ use outpost_proto::{
     text::with_causes,
 };
 use tokio::{
-    runtime::Handle,
+    sync::OwnedSemaphorePermit,
     time::{Instant, timeout},
 };
-use tokio_util::task::AbortOnDropHandle;
 
 use super::{CUT_OFF, Closed, Driver, Opened};
 use crate::{
@@ -25,7 +24,7 @@ use crate::{
         destination::Own,
         transfer::{NotReceived, Offer, StateReceiver},
     },
-    placement::{Hosting, State, StateClass},
+    placement::{Hosting, State},
 };
 
 impl Driver {
@@ -81,29 +80,24 @@ impl Driver {
         let Some(instance) = self.instances.get(&id) else { return };
         if instance.down.is_some() {
             // The restart runs the hooks, on an instance that works.
-            return self.work(
-                &module.clone(),
-                id,
-                async move { Event::Activated { module, id, restored: String::new() } },
-            );
+            return self.work(&module.clone(), id, async move { Event::Activated { module, id, loss: None } });
         }
-        let (hooks, state, kept) =
-            (instance.running.activate(epoch), instance.running.state.clone(), Arc::clone(&instance.kept));
-        let (checkpoints, limit) = (self.deps.checkpoints.clone(), self.deps.start_timeout);
-        let range = self.state.borrow().shards.range(&module);
+        let hooks = instance.running.activate(epoch);
+        let recovery = self.recovery(instance, epoch).filter(|_| restore);
+        let checkpoints = self.deps.checkpoints.clone();
+        let limit = self.deps.start_timeout;
+        let turn = self.turn_to_activate(&module);
         self.work(&module.clone(), id, async move {
+            let _turn = turn.await;
             let activated = timeout(limit, async {
-                let restored = match state.filter(|_| restore) {
-                    Some(state) => match checkpoints.restore_shard(&module, range, &state, &kept).await? {
-                        Some(age) => format!("from a checkpoint that is {age:.0?} old"),
-                        None => "from nothing, since there is no checkpoint".to_owned(),
-                    },
-                    None => String::new(),
+                let loss = match &recovery {
+                    Some(recovery) => checkpoints.recover(recovery).await?,
+                    None => None,
                 };
-                hooks.await.map(|()| restored)
+                hooks.await.map(|()| loss)
             });
             let error = match activated.await {
-                Ok(Ok(restored)) => return Event::Activated { module, id, restored },
+                Ok(Ok(loss)) => return Event::Activated { module, id, loss },
                 Ok(Err(error)) => with_causes(&*error),
                 Err(_) => {
                     format!("it was not activated within {} (node.start_timeout)", humantime::format_duration(limit))
@@ -112,6 +106,15 @@ impl Driver {
             tracing::error!(%module, %epoch, error, "module was not activated");
             Event::Failed { module, id, error }
         });
+    }
+
+    /// Waits until few enough shards of a module are being activated here. The time limit of an activation begins after that.
+    pub(super) fn turn_to_activate(
+        &self,
+        shard: &ModuleName,
+    ) -> impl Future<Output = Option<OwnedSemaphorePermit>> + use<> {
+        let turns = self.modules.get(shard).map(|runnable| Arc::clone(&runnable.activations));
+        async move { turns?.acquire_owned().await.ok() }
     }
 
     pub(super) fn open(&mut self, module: &ModuleName, id: InstanceId, opened: Opened) {
@@ -139,25 +142,13 @@ impl Driver {
                 runnable.shard.usage().served_by(Some(&instance.running.gate), census);
                 runnable.supervisor.instance_serves(module);
             }
+            if let Some(state) = &instance.running.state {
+                self.deps.offers.serve(module, state);
+            }
             instance.running.tasks.serve();
             tracing::debug!(%module, %epoch, "module is served here");
-            if let Some(runnable) = self.modules.get(module)
-                && let Some(state) = instance.running.state.clone()
-                && runnable.class == StateClass::Checkpointed
-                && instance.checkpoints.is_none()
-            {
-                let (ownership, every) = (instance.running.ownership.clone(), runnable.checkpoint_every);
-                let keep = self.deps.checkpoints.clone().keep(
-                    module.clone(),
-                    state,
-                    Arc::clone(&instance.kept),
-                    ownership,
-                    every,
-                    Arc::clone(&runnable.supervisor),
-                );
-                instance.checkpoints = Some(AbortOnDropHandle::new(Handle::current().spawn(keep.boxed())));
-            }
         }
+        self.keep_checkpoints(id);
         self.slots(module).iter().for_each(|slot| slot.opened());
     }
 

@@ -19,6 +19,7 @@ use super::{CUT_OFF, restart::Down, split::Heir};
 use crate::{
     BoxError,
     call::{CallContext, Cut, Dedupe, Gate, Local},
+    migration::checkpoint::Writer,
     module::{ACTIVATION, Built, Held, Ownership, Tasks},
     supervision::Supervisor,
 };
@@ -42,8 +43,8 @@ pub(super) struct Instance {
     pub(super) empty: watch::Sender<u64>,
     /// The number of bytes of state that the instance has received.
     pub(super) filled: Arc<AtomicU64>,
-    /// The task that writes checkpoints.
-    pub(super) checkpoints: Option<AbortOnDropHandle<()>>,
+    /// The writer of checkpoints and its task, once the instance has served.
+    pub(super) checkpoints: Option<(Arc<Writer>, AbortOnDropHandle<()>)>,
     /// The answers that the instance keeps, for all of its services.
     pub(super) kept: Arc<Dedupe>,
     pub(super) cut: Arc<CutOff>,

@@ -142,6 +142,7 @@ impl Driver {
         let (kept, build, module) =
             (Arc::clone(&instance.kept), self.run_factory(self.prepare(module)), module.clone());
         let (seal_timeout, start_timeout) = (deps.seal_timeout, deps.start_timeout);
+        let turn = self.turn_to_activate(&module);
         async move {
             // Callers wait already, so streams get no time.
             let calls = finish_calls(&module, &gate, &kept, seal_timeout, Duration::ZERO);
@@ -156,6 +157,7 @@ impl Driver {
                 }
                 running.activate(epoch).await
             };
+            let _turn = turn.await;
             match timeout(start_timeout, activate).await {
                 Ok(Ok(())) => Ok((running, built)),
                 Ok(Err(error)) => Err(with_causes(&*error)),

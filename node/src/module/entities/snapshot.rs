@@ -48,6 +48,24 @@ struct Record {
     reminders: Vec<Kept>,
 }
 
+impl Record {
+    fn framed(&self) -> Result<Vec<u8>, BoxError> {
+        let mut framed = Vec::with_capacity(4 + self.encoded_len());
+        framed.extend(u32::try_from(self.encoded_len())?.to_le_bytes());
+        self.encode(&mut framed)?;
+        Ok(framed)
+    }
+
+    /// Returns a new entity, which stands in a sample for those that only the store has. It shows a field that has changed its
+    /// type, or is missing. Returns `None` if not even this version can read it.
+    fn specimen<T: EntityState>() -> Option<Self> {
+        let mut state = Vec::new();
+        encode(&T::default(), &mut state).ok()?;
+        T::deserialize(&mut Deserializer::from_read_ref(&state).with_human_readable()).ok()?;
+        Some(Self { key: Bytes::from_static(b"(any new one)"), state: state.into(), ..Self::default() })
+    }
+}
+
 impl<T: EntityState> Table<T> {
     async fn write(&self, keys: Vec<Key>, out: &mut SnapshotWriter) -> Result<(), BoxError> {
         for key in keys {
@@ -55,10 +73,7 @@ impl<T: EntityState> Table<T> {
                 .record(&key, out.is_precopy)
                 .await
                 .map_err(|error| format!("can't write entity {key:?}: {error}"))?;
-            let mut framed = Vec::with_capacity(4 + record.encoded_len());
-            framed.extend(u32::try_from(record.encoded_len())?.to_le_bytes());
-            record.encode(&mut framed)?;
-            out.write(framed).await?;
+            out.write(record.framed()?).await?;
             consume_budget().await;
         }
         Ok(())
@@ -112,6 +127,9 @@ impl<T: EntityState> Table<T> {
 impl<T: EntityState> Snapshot for Table<T> {
     async fn snapshot(&self, out: &mut SnapshotWriter) -> Result<(), BoxError> {
         out.write([*MAGIC, self.epoch.load(Relaxed).to_le_bytes()].concat()).await?;
+        if let Some(specimen) = out.is_sample.then(Record::specimen::<T>).flatten() {
+            out.write(specimen.framed()?).await?;
+        }
         let awake: Vec<Key> = Cells::by_use(self.cells(), u64::MAX).into_iter().map(|(_, key, _)| key).collect();
         let mut asleep: std::collections::BTreeSet<Key> = self.schedule.keys().into_iter().collect();
         for key in &awake {

@@ -280,6 +280,8 @@ impl Cluster {
                 cordoned: false,
                 standing: Standing::Ready,
                 lets_go: false,
+                checkpoints_since: None,
+                is_known: true,
                 modules: std::sync::Arc::new(
                     modules
                         .iter()

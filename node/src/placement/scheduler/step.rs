@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use outpost_proto::id::{Incarnation, ModuleName, NodeId};
 
-use super::{NodeFacts, Plan, Planned, Standing, Unmet, survey::Survey, targets::Targets};
+use super::{NodeFacts, Obstacle, Plan, Planned, Standing, Unmet, survey::Survey, targets::Targets};
 use crate::placement::{
     assignment::{Assignment, AssignmentChange, Hosting, Move, Outside},
     spec::{Count, Kind, StateClass},
@@ -186,7 +186,15 @@ impl Step<'_, '_> {
 
     /// Assigns a new owner, since the old one no longer serves.
     fn take_over(&mut self, owner: &Incarnation) {
-        let Some(to) = self.target() else {
+        if let Some(reason) = self.awaited_keeper() {
+            return self.unplaced(vec![reason]);
+        }
+        // If the module belongs on another node, it moves there afterwards, with its state.
+        let may_host = |keeper: &Incarnation| {
+            let obstacle = self.survey.obstacle(self.module, &keeper.node, true);
+            self.survey.facts.runs(keeper) && matches!(obstacle, None | Some(Obstacle::Draining | Obstacle::Avoided(_)))
+        };
+        let Some(to) = self.keeper().filter(may_host).or_else(|| self.target()) else {
             let mut reasons = vec![format!("{} had it, and serves no more", owner.node)];
             reasons.extend(self.objections());
             return self.unplaced(reasons);
@@ -199,6 +207,31 @@ impl Step<'_, '_> {
         self.change(AssignmentChange::Assign(to), reason);
     }
 
+    /// Returns the node whose disk alone has the module's newest checkpoint, as its process in force.
+    fn keeper(&self) -> Option<Incarnation> {
+        let assignment = self.survey.assignment(self.module)?;
+        let last = assignment.last_owner().filter(|_| self.survey.state(self.module) == StateClass::Checkpointed)?.who;
+        let since = self.survey.facts.nodes.get(&last.node)?.checkpoints_since?;
+        self.survey.facts.incarnation(&last.node).filter(|_| last.generation >= since)
+    }
+
+    /// Returns why the module waits, if the node with its newest checkpoint is away, and was not seen to crash.
+    fn awaited_keeper(&self) -> Option<String> {
+        let node = self.keeper()?.node;
+        let facts = self.survey.facts.nodes.get(&node)?;
+        let is_expected = match facts.standing {
+            Standing::Left => true,
+            Standing::Silent => !facts.is_known,
+            Standing::Ready | Standing::Draining => false,
+        };
+        is_expected.then(|| {
+            format!(
+                "it waits for {node}, whose disk alone has its newest checkpoint; start that node, or give the state up with \
+                 `outpost drain {node} --lose-state`"
+            )
+        })
+    }
+
     /// Waits for the lease of an owner that may still serve, and can't be asked.
     fn wait_for(&mut self, owner: &Incarnation, moving: Option<&Move>) {
         if let Some(moving) = moving
@@ -209,7 +242,11 @@ impl Step<'_, '_> {
         }
         let generation = self.survey.facts.nodes.get(&owner.node).map(|node| node.generation);
         let why = if generation == Some(owner.generation) { "does not answer" } else { "has started again" };
-        self.unplaced(vec![format!("{} {why}; nobody else gets it before the lease of {owner} has ended", owner.node)]);
+        let mut reasons =
+            vec![format!("{} {why}; nobody else gets it before the lease of {owner} has ended", owner.node)];
+        // Only the leader sees a lease end, and an operator may ask any node.
+        reasons.extend(self.awaited_keeper());
+        self.unplaced(reasons);
     }
 
     fn no_good(&self, moving: &Move) -> String {

@@ -93,6 +93,8 @@ impl World {
             left_at: Timestamp(0),
             forgets: true,
             reads_shards: true,
+            keeps_checkpoints: false,
+            build: String::new(),
         };
         self.command(Command::Register {
             node: name.clone(),
@@ -105,6 +107,7 @@ impl World {
             avoids: BTreeMap::new(),
             standing: Standing::Ready,
             ends: false,
+            is_known: true,
             serves: BTreeSet::new(),
             failed: BTreeMap::new(),
             unfit: BTreeMap::new(),

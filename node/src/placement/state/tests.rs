@@ -59,6 +59,8 @@ impl World {
             left_at: Timestamp(0),
             forgets: true,
             reads_shards: true,
+            keeps_checkpoints: false,
+            build: String::new(),
         };
         let before = before.iter().map(ToString::to_string).collect();
         self.apply(Command::Register { node: node(name), record, brings: BTreeMap::new(), compared: 0, before })
@@ -148,9 +150,13 @@ fn takeover_reports_lost_state() {
     }
     let told: Vec<_> = classes.iter().map(|(name, _)| world.lost(name)).collect();
     let memory = Some("what it had in memory on a is lost");
-    assert_eq!(told, [memory, memory, Some("what came after the last checkpoint of a is lost"), None, None]);
-    world.change("orders", AssignmentChange::Activated, "from a checkpoint that is 3s old");
-    let told = "what came after the last checkpoint of a is lost; it goes on from a checkpoint that is 3s old";
+    assert_eq!(told, [memory, memory, None, None, None]);
+    // Node b never serves, so the state is still that of node a.
+    world.assign("orders", "a");
+    let last_owner = world.0.assignments[&module("orders")].last_owner().unwrap();
+    assert_eq!((last_owner.who.node.as_str(), last_owner.since), ("a", Epoch(1)));
+    let told = "what came after the last checkpoint of a is lost";
+    world.change("orders", AssignmentChange::ActivatedAfterLoss, told);
     assert_eq!(world.lost("orders"), Some(told));
     assert!(world.0.events.iter().any(|event| event.text.ends_with("; what it had in memory on a is lost")));
 }

@@ -89,6 +89,8 @@ fn record(generation: u64, version: &str, descriptors: &[u8]) -> (Node, BTreeMap
         left_at: Timestamp(0),
         forgets: true,
         reads_shards: true,
+        keeps_checkpoints: false,
+        build: String::new(),
     };
     (record, BTreeMap::from([(digest, interface)]))
 }

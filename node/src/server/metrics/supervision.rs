@@ -3,6 +3,7 @@
 use std::fmt;
 
 use outpost_proto::admin::v1::SupervisedModule;
+use prometheus_client::registry::Unit;
 
 use super::page::{About, Page};
 
@@ -29,6 +30,10 @@ pub(super) fn write(page: &mut Page<'_>, modules: &[SupervisedModule]) -> fmt::R
     page.gauge(about, problems().map(|(labels, problem)| (labels, problem.shards)))?;
     let about = About("module_problem_failures", "Failures that have begun or prolonged a problem.");
     page.counter(about, problems().map(|(labels, problem)| (labels, problem.failures)))?;
+
+    let about = About("module_checkpoint_age", "The time since the last good checkpoint of a module's oldest shard.");
+    let ages = modules.iter().filter_map(|it| Some(([("module", &*it.name)], it.checkpoint_age_ms? as f64 / 1e3)));
+    page.gauge_in(Unit::Seconds, about, ages)?;
 
     let tasks = || {
         modules.iter().flat_map(|it| it.tasks.iter().map(|task| ([("module", &*it.name), ("task", &*task.name)], task)))

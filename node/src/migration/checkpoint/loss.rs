@@ -1,0 +1,40 @@
+//! Decides what a module has lost, from the checkpoint that it has really read. Pure.
+
+use std::time::Duration;
+
+use outpost_proto::id::Epoch;
+
+use crate::placement::LastOwner;
+
+/// The checkpoint that an instance has read.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Found {
+    pub(super) epoch: Epoch,
+    /// Whether its writer has acknowledged nothing after it.
+    pub(super) is_final: bool,
+    pub(super) age: Duration,
+}
+
+/// Returns what is lost of the state that `owner` had. Only a final checkpoint of that owner has all of it.
+pub(super) fn since(owner: &LastOwner, found: Option<Found>) -> Option<String> {
+    let node = &owner.who.node;
+    let unfound = format!("what it had on {node} is lost: no checkpoint of that node was found (checkpoints.url)");
+    match found {
+        None => Some(format!("{unfound}; it goes on from nothing")),
+        Some(Found { epoch, age, .. }) if epoch < owner.since => {
+            Some(format!("{unfound}; it goes on from an earlier checkpoint that is {age:.0?} old"))
+        }
+        Some(Found { is_final: true, .. }) => None,
+        Some(Found { age, .. }) => Some(format!(
+            "what came after the last checkpoint of {node} is lost; it goes on from a checkpoint that is {age:.0?} old"
+        )),
+    }
+}
+
+/// Describes a module that begins empty beside the checkpoints of another cluster.
+pub(super) fn of_other_cluster(cluster: &str) -> String {
+    format!(
+        "it begins empty: its checkpoints in the store belong to cluster {cluster}, and are not read; a cluster keeps its \
+         id only with `node.data_dir`, and each cluster needs a `checkpoints.url` of its own"
+    )
+}

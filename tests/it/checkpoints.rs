@@ -1,0 +1,195 @@
+//! Checkpoints at the edges: a module gets its newest one or its loss is told, and a failing one shows while it fails.
+
+use std::{fs, ops::RangeInclusive, path::PathBuf, time::Duration};
+
+use futures_util::future::join_all;
+use outpost::{App, BoxError, Json, Module, State, Stopped};
+use outpost_proto::admin::v1::{ClusterModule, DrainRequest};
+use outpost_testkit::{until, within};
+use outpost_tests::{
+    cluster::{Setup, TestCluster, module, nodes},
+    processes::{Fleet, all_served},
+    scrape::get,
+    store::v1::{AppendRequest, store_client::StoreClient},
+    v1::{
+        Answer, Ask, RelayHandle,
+        relay_server::{Relay, RelayServer},
+    },
+};
+use serde::{Deserialize, Serialize};
+use tonic::{Request, Response, Status};
+
+const OFTEN: Duration = Duration::from_millis(20);
+/// No test lasts as long as this.
+const SELDOM: Duration = Duration::from_secs(600);
+
+#[derive(Default, Serialize, Deserialize)]
+struct Ratings {
+    mean: f64,
+}
+
+/// A module whose calls set the mean to their text, if they have one, and answer with the mean.
+struct Reviews(State<Json<Ratings>>);
+
+#[tonic::async_trait]
+impl Relay for Reviews {
+    async fn unary(&self, request: Request<Ask>) -> Result<Response<Answer>, Status> {
+        if let Ok(mean) = request.get_ref().text.parse() {
+            self.0.write().mean = mean;
+        }
+        Ok(Response::new(Answer { text: self.0.read().mean.to_string(), ..Answer::default() }))
+    }
+}
+
+async fn start(setup: Setup, every: Duration) -> TestCluster {
+    let reviews = |state| async { Ok::<_, BoxError>(RelayServer::new(Reviews(state))) };
+    let app = move || App::new("shop", "1.0.0").with(Module::new("reviews", reviews).checkpointed(every));
+    let cluster = setup.start(app).await;
+    cluster.host_of("reviews").await;
+    cluster
+}
+
+async fn call(cluster: &TestCluster, node: &str, text: &str) -> String {
+    let ask = Ask { text: text.to_owned(), ..Ask::default() };
+    cluster.handle::<RelayHandle>(node).unary(ask).await.unwrap().into_inner().text
+}
+
+/// Waits until `n1` shows a fact about the module.
+async fn shown(cluster: &TestCluster, fact: impl Fn(&ClusterModule) -> bool) -> ClusterModule {
+    until("a fact about the module", async || {
+        let shown = module(&cluster.view_at("n1").await, "reviews")?.clone();
+        if fact(&shown) { Ok(shown) } else { Err(format!("{shown:?}")) }
+    })
+    .await
+}
+
+/// Stops both nodes while `n2` has the module, and starts only `n1`, which is the one voter.
+async fn stop_all_and_start_without_the_owner() -> TestCluster {
+    let mut cluster = start(nodes(2).with("cluster.lease", "2s"), SELDOM).await;
+    cluster.move_module("reviews", "n2").await;
+    call(&cluster, "n1", "4.5").await;
+    let stopped = join_all(["n1", "n2"].map(|node| cluster.take(node).stop())).await;
+    assert_eq!(stopped, [Stopped::default(); 2]);
+    cluster.restart("n1").await;
+    // While the lease of n2 may last, that is the first reason.
+    shown(&cluster, |it| {
+        it.problems.concat().starts_with("it waits for n2, whose disk alone has its newest checkpoint")
+    })
+    .await;
+    cluster
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn module_waits_for_the_disk_with_its_newest_checkpoint() {
+    let mut cluster = stop_all_and_start_without_the_owner().await;
+    cluster.restart("n2").await;
+    assert_eq!(shown(&cluster, |it| it.state == "serving").await.lost, None);
+    assert_eq!(call(&cluster, "n1", "").await, "4.5");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn operator_gives_up_a_checkpoint_and_the_loss_is_told() {
+    let cluster = stop_all_and_start_without_the_owner().await;
+    let request = DrainRequest { node: "n2".to_owned(), lose_state: true, ..DrainRequest::default() };
+    cluster.any_admin().drain(request).await.unwrap();
+    let lost = shown(&cluster, |it| it.state == "serving").await.lost.unwrap().text;
+    assert!(lost.starts_with("what it had on n2 is lost") && lost.contains("from an earlier checkpoint"), "{lost}");
+    assert_eq!(call(&cluster, "n1", "").await, "0");
+}
+
+#[tokio::test]
+async fn report_of_a_loss_follows_from_what_was_read() {
+    let mut cluster = start(nodes(1), SELDOM).await;
+    call(&cluster, "n1", "4.5").await;
+    cluster.stop("n1").await;
+    cluster.restart("n1").await;
+    assert_eq!(call(&cluster, "n1", "").await, "4.5");
+    assert_eq!(shown(&cluster, |it| it.state == "serving").await.lost, None);
+
+    cluster.stop("n1").await;
+    fs::remove_dir_all(cluster.folder().join("n1/checkpoints")).unwrap();
+    cluster.restart("n1").await;
+    assert_eq!(call(&cluster, "n1", "").await, "0");
+    let lost = shown(&cluster, |it| it.state == "serving").await.lost.unwrap().text;
+    assert!(lost.ends_with("it goes on from nothing"), "{lost}");
+}
+
+#[tokio::test]
+async fn checkpoints_of_an_earlier_cluster_are_named() {
+    let setup = nodes(1).with("checkpoints.url", "file://{folder}/checkpoints");
+    let mut cluster = start(setup, SELDOM).await;
+    let earlier = cluster.view_at("n1").await.id;
+    cluster.stop("n1").await;
+    fs::remove_dir_all(cluster.folder().join("n1")).unwrap();
+    cluster.restart("n1").await;
+    call(&cluster, "n1", "").await;
+    let lost = shown(&cluster, |it| it.state == "serving").await.lost.unwrap().text;
+    assert!(lost.contains(&format!("belong to cluster {earlier}")), "{lost}");
+}
+
+/// Waits until a metric has a value in a range. A node makes its page once in a second.
+async fn metric_is(cluster: &TestCluster, series: &str, range: RangeInclusive<f64>) {
+    until(series, async || {
+        let (_, page) = get(cluster.node("n1").metrics_address().unwrap(), "/metrics", "*/*").await.unwrap();
+        let value = page.lines().find_map(|line| line.strip_prefix(series)?.trim().parse::<f64>().ok());
+        value.filter(|value| range.contains(value)).map(drop).ok_or(format!("{value:?}"))
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn nan_fails_its_checkpoints_in_plain_sight_and_keeps_the_last_good_one() {
+    const PROBLEMS: &str = r#"outpost_module_problems{module="reviews",kind="checkpoint"}"#;
+    const FAILURES: &str = r#"outpost_module_problem_failures_total{module="reviews",kind="checkpoint"}"#;
+    const AGE: &str = r#"outpost_module_checkpoint_age_seconds{module="reviews"}"#;
+    let mut cluster = start(nodes(1).with("metrics.listen", "127.0.0.1:0"), OFTEN).await;
+    call(&cluster, "n1", "NaN").await;
+    let impaired = shown(&cluster, |it| it.state == "impaired").await;
+    assert_eq!(impaired.impaired_by, ["checkpoint"]);
+    assert!(impaired.troubles[0].ends_with("NaN is no number of JSON, in field `mean`"), "{impaired:?}");
+    metric_is(&cluster, PROBLEMS, 1.0..=1.0).await;
+
+    call(&cluster, "n1", "4.5").await;
+    shown(&cluster, |it| it.state == "serving" && it.troubles.is_empty()).await;
+    metric_is(&cluster, PROBLEMS, 0.0..=0.0).await;
+    until("both events", async || {
+        let mut kinds: Vec<String> = cluster.events("reviews").await.into_iter().map(|(kind, _)| kind).collect();
+        kinds.retain(|kind| kind.starts_with("problem-"));
+        (kinds == ["problem-began", "problem-ended"]).then_some(()).ok_or(format!("{kinds:?}"))
+    })
+    .await;
+
+    call(&cluster, "n1", "NaN").await;
+    metric_is(&cluster, AGE, 0.5..=60.0).await;
+    metric_is(&cluster, FAILURES, 3.0..=f64::MAX).await;
+    shown(&cluster, |it| it.troubles.concat().contains("checkpoints fail, and the last good one is ")).await;
+    assert_eq!(cluster.stop("n1").await.states_lost, 1);
+    cluster.restart("n1").await;
+    assert_eq!(call(&cluster, "n1", "").await, "4.5");
+    assert!(shown(&cluster, |it| it.state == "serving").await.lost.is_some());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn store_that_takes_nothing_shows_and_the_stop_exits_with_7() {
+    const LIMIT: Duration = Duration::from_secs(30);
+    let folder = tempfile::tempdir().unwrap();
+    let url = format!("checkpoints.url=file://{}", folder.path().display());
+    let mut fleet = Fleet::of(env!("CARGO_BIN_EXE_node"), 1, &[&url]);
+    fleet.node_mut(0).wrapper.extend(["env", "TEST_APP=checkpointed"].map(str::to_owned));
+    fleet.start(0);
+    let id = fleet.until(0, "the module to serve", LIMIT, all_served).await.id;
+    // Root may write to any folder, but nobody to one that is a file. A checkpoint may make the folder again meanwhile.
+    let of_cluster: PathBuf = folder.path().join(id);
+    until("a file in the place of the folder", async || {
+        let _ = fs::remove_dir_all(&of_cluster);
+        fs::write(&of_cluster, "").map_err(|error| error.to_string())
+    })
+    .await;
+    let append = AppendRequest { id: "one".to_owned(), take_ms: 0 };
+    within("a call", StoreClient::new(fleet.node(0).channel()).append(append)).await.unwrap();
+    let view = fleet.until(0, "the problem", LIMIT, |view| view.modules[0].state == "impaired").await;
+    let trouble = &view.modules[0].troubles[0];
+    assert!(trouble.contains("a write to the store has failed") && trouble.contains("Not a directory"), "{trouble}");
+    fleet.terminate(0);
+    assert_eq!(fleet.ended(0, LIMIT).await.code(), Some(7), "{}", fleet.node(0).log());
+}

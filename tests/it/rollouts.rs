@@ -1,0 +1,160 @@
+//! A version that can't read the state of the running one is not ready, before any state moves to it.
+
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
+
+use outpost::{App, BoxError, Entities, EntityState, Json, Module, State};
+use outpost_proto::admin::v1::{Cluster, TopRequest};
+use outpost_testkit::until;
+use outpost_tests::{
+    cluster::{Setup, TestCluster, module, nodes},
+    keyed::{
+        self, Rig, Tune,
+        v1::{
+            Count, CounterHandle, Step,
+            counter_server::{Counter, CounterServer},
+        },
+    },
+    scrape::probe,
+    v1::{
+        Answer, Ask, RelayHandle,
+        relay_server::{Relay, RelayServer},
+    },
+};
+use tonic::{Request, Response, Status};
+
+use crate::versions::why;
+
+type Amounts<T> = State<Json<BTreeMap<String, T>>>;
+
+/// A module whose calls add their text as a key, or remove it if it is there.
+struct Carts<T>(Amounts<T>);
+
+#[tonic::async_trait]
+impl<T: EntityState> Relay for Carts<T> {
+    async fn unary(&self, request: Request<Ask>) -> Result<Response<Answer>, Status> {
+        let mut amounts = self.0.write();
+        if amounts.remove(&request.get_ref().text).is_none() {
+            amounts.insert(request.into_inner().text, T::default());
+        }
+        Ok(Response::new(Answer::default()))
+    }
+}
+
+fn carts<T: EntityState>() -> Module {
+    Module::new("carts", |amounts: Amounts<T>| async { Ok::<_, BoxError>(RelayServer::new(Carts(amounts))) })
+}
+
+/// The service of a module that only has to start.
+pub(crate) struct Unserved;
+
+#[tonic::async_trait]
+impl Counter for Unserved {
+    async fn add(&self, _: Request<Step>) -> Result<Response<Count>, Status> {
+        Err(Status::unimplemented("no test calls this version"))
+    }
+
+    async fn add_once(&self, _: Request<Step>) -> Result<Response<Count>, Status> {
+        Err(Status::unimplemented("no test calls this version"))
+    }
+
+    async fn get(&self, _: Request<Step>) -> Result<Response<Count>, Status> {
+        Err(Status::unimplemented("no test calls this version"))
+    }
+}
+
+/// Returns a later version of module `counter`, whose entities are a `T`.
+fn counter<T: EntityState>() -> Module {
+    Module::new("counter", |_: Entities<T>| async { Ok::<_, BoxError>(CounterServer::new(Unserved)) })
+}
+
+/// Starts `n1`. Each other node has the version of its name, and the module that `next` returns for that.
+async fn start(
+    setup: Setup,
+    first: impl Fn() -> Module + Send + Sync + 'static,
+    next: fn(&str) -> Module,
+) -> TestCluster {
+    let app = move |node: &str| App::new("shop", node).with(if node == "n1" { first() } else { next(node) });
+    setup.with("health.listen", "127.0.0.1:0").start_each(app).await
+}
+
+async fn readiness(cluster: &TestCluster, node: &str) -> (u16, String) {
+    probe(cluster.node(node).health_address().unwrap(), "/readyz").await.unwrap()
+}
+
+async fn becomes_ready(cluster: &TestCluster, node: &str) {
+    until("readiness", async || match readiness(cluster, node).await {
+        (200, _) => Ok(()),
+        other => Err(format!("{other:?}")),
+    })
+    .await;
+}
+
+/// Adds a node that must not be ready at any time. Returns the reason that `outpost status` has.
+async fn add_unready(cluster: &mut TestCluster, node: &str, name: &str) -> String {
+    cluster.add(node).await;
+    until("a verdict", async || {
+        let (status, text) = readiness(cluster, node).await;
+        assert_eq!(status, 503, "{text}");
+        (text.contains("can't read the state of") && text.contains(name)).then_some(()).ok_or(text)
+    })
+    .await;
+    let reason = |view: &Cluster| module(view, name)?.troubles.first().cloned().ok_or_else(String::new);
+    cluster.wait_until_at("n1", "the reason", reason).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn node_is_ready_only_once_it_has_read_the_state() {
+    let next = |node: &str| if node == "wider" { carts::<i64>() } else { carts::<String>() };
+    let setup = nodes(1).with_of("forced", "cluster.incompatible_versions", "join");
+    let mut cluster = start(setup, carts::<u8>, next).await;
+    let handle: RelayHandle = cluster.handle("n1");
+    let tea = Ask { text: "tea".to_owned(), ..Ask::default() };
+    handle.unary(tea.clone()).await.unwrap();
+
+    let reason = add_unready(&mut cluster, "changed", "carts").await;
+    assert!(reason.starts_with("on changed, the node is not ready") && reason.ends_with("in field `tea`"), "{reason}");
+    assert_eq!(module(&cluster.view_at("n1").await, "carts").unwrap().state, "serving");
+    assert!(why(&cluster, "carts").await.contains("eligible: false, reason: \"its version can't read the state"));
+
+    handle.unary(tea.clone()).await.unwrap();
+    becomes_ready(&cluster, "changed").await;
+    cluster.stop("changed").await;
+    handle.unary(tea).await.unwrap();
+    for node in ["wider", "forced"] {
+        cluster.add(node).await;
+        becomes_ready(&cluster, node).await;
+        cluster.stop(node).await;
+    }
+}
+
+/// Starts a module of entities with the state `i64`, and adds to one of them.
+async fn with_an_entity(tune: Tune, next: fn(&str) -> Module) -> TestCluster {
+    let rig = Arc::new(Rig::default());
+    let cluster = start(nodes(1), move || keyed::counter(&rig, tune).shards(4), next).await;
+    let step = Step { key: "ada".to_owned(), amount: 1000, ..Step::default() };
+    cluster.handle::<CounterHandle>("n1").add(step).await.unwrap();
+    cluster
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn node_that_cannot_read_one_entity_is_not_ready() {
+    let mut cluster = with_an_entity(|entities, _| entities, |_| counter::<u8>().shards(4)).await;
+    let reason = add_unready(&mut cluster, "narrower", "counter").await;
+    assert!(reason.contains(r#"entity "ada""#), "{reason}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn changed_type_is_noticed_while_all_entities_sleep_in_their_store() {
+    let sleepy: Tune = |entities, rows| entities.store(rows).idle(Duration::from_millis(1));
+    let next = |node: &str| if node == "same" { counter::<i64>() } else { counter::<String>() }.shards(4);
+    let mut cluster = with_an_entity(sleepy, next).await;
+    until("the entity to leave memory", async || {
+        let top = cluster.any_admin().top(TopRequest { module: "counter".to_owned(), window_ms: 1 }).await.unwrap();
+        top.get_ref().shards.iter().all(|shard| shard.entities == 0).then_some(()).ok_or(format!("{top:?}"))
+    })
+    .await;
+    cluster.add("same").await;
+    becomes_ready(&cluster, "same").await;
+    let reason = add_unready(&mut cluster, "changed", "counter").await;
+    assert!(reason.contains("expected a string"), "{reason}");
+}
