@@ -129,7 +129,9 @@ impl Checkpoints {
         let (store, root) = match url {
             None => (Arc::new(InMemory::new()) as _, Path::default()),
             #[cfg(feature = "simulation")]
-            Some(crate::machine::simulated::CHECKPOINTS) => (crate::machine::simulated::objects(), Path::default()),
+            Some(crate::machine::simulated::CHECKPOINTS) => {
+                (crate::machine::simulated::objects() as Arc<dyn ObjectStore>, Path::default())
+            }
             Some(url) => connect(url)?,
         };
         Ok(Self { store, root, cluster, limit, timeout, numbers: Arc::default(), foreign: Arc::default() })
