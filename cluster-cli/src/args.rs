@@ -14,7 +14,8 @@ use std::{path::PathBuf, time::Duration};
 
 pub(crate) use call::{CallArgs, CallOutput, TlsArgs};
 pub(crate) use change::{
-    ApplyArgs, ChangeArgs, CordonArgs, ForgetArgs, PinArgs, RollbackArgs, ScaleArgs, UnpinArgs, VotersWanted, WaitArgs,
+    AdoptArgs, ApplyArgs, ChangeArgs, CordonArgs, ForgetArgs, PinArgs, RollbackArgs, ScaleArgs, UnpinArgs,
+    VotersWanted, WaitArgs,
 };
 use clap::{Args, Parser, Subcommand, ValueEnum};
 pub(crate) use compat::CompatArgs;
@@ -25,7 +26,7 @@ pub(crate) use look::{
     WhereArgs, WhyArgs,
 };
 pub(crate) use moving::{DrainArgs, MoveArgs, MovesArgs};
-pub(crate) use shards::{RemindersArgs, SplitArgs, TopArgs};
+pub(crate) use shards::{RemindersArgs, SplitArgs, TopArgs, UnparkArgs};
 pub(crate) use traffic::{AdviseArgs, DashboardArgs, GraphArgs, GraphOutput, PriceArgs};
 pub(crate) use trust::{
     CaInitArgs, CaIssueArgs, CaRevokeArgs, CaVerb, ContextSetArgs, ContextVerb, KeyringVerb, TokenGenerateArgs,
@@ -95,6 +96,11 @@ pub(crate) enum Verb {
     /// Lists the next reminders of a module's entities.
     #[command(after_help = shards::REMINDERS_EXAMPLES)]
     Reminders(RemindersArgs),
+    /// Retries or cancels parked reminders.
+    ///
+    /// A reminder is parked after its last attempt, and if it may have ended a process or has left half a change.
+    #[command(after_help = with_codes(shards::UNPARK_EXAMPLES))]
+    Unpark(UnparkArgs),
     /// Prints what happened in the cluster.
     #[command(after_help = look::EVENTS_EXAMPLES)]
     Events(EventsArgs),
@@ -126,6 +132,11 @@ pub(crate) enum Verb {
     /// A split can't be undone. After the first one, the cluster refuses versions that lack shards or this module's keys.
     #[command(after_help = with_codes(shards::SPLIT_EXAMPLES))]
     Split(SplitArgs),
+    /// Lets a module take its database over from another cluster, and waits until the module serves.
+    ///
+    /// Stop the other cluster first. Its writes are refused from then on, but it may still answer reads from its memory.
+    #[command(after_help = with_codes(change::ADOPT_EXAMPLES))]
+    Adopt(AdoptArgs),
     /// Sets on how many nodes a replicated module runs.
     #[command(after_help = with_codes(change::SCALE_EXAMPLES))]
     Scale(ScaleArgs),

@@ -1,12 +1,14 @@
 //! Verbs that change the cluster. Each sends a request, and then waits until the cluster has reached the requested
 //! state.
 
+pub(crate) mod adopt;
 pub(crate) mod document;
 pub(crate) mod drain;
 pub(crate) mod node;
 pub(crate) mod relocate;
 pub(crate) mod rule;
 pub(crate) mod split;
+pub(crate) mod unpark;
 pub(crate) mod voters;
 
 use std::{env, time::Duration};

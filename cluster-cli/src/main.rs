@@ -111,6 +111,8 @@ async fn run(cli: Cli) -> Result<(), CliError> {
         Verb::Dashboard(args) => dashboard::run(&args, out).await,
         Verb::Top(args) => look::top::run(&args, out).await,
         Verb::Reminders(args) => look::reminders::run(&args, out).await,
+        Verb::Unpark(args) => change::unpark::run(&args, out).await,
+        Verb::Adopt(args) => change::adopt::run(&args, out).await,
         Verb::Split(args) => change::split::run(&args, out).await,
         Verb::Events(args) => look::events::run(&args, out).await,
         Verb::Audit(args) => look::audit::run(&args, out).await,

@@ -47,6 +47,10 @@ pub(crate) enum Goal {
     Switched {
         module: String,
     },
+    /// The module serves, with all of its shards.
+    Serves {
+        module: String,
+    },
     /// Every module serves, and no module is moving.
     Settled {
         targets: Vec<Target>,
@@ -115,6 +119,11 @@ impl Wait {
                 .filter(|it| !it.moving_to.is_empty())
                 .map(standing)
                 .map_or(Progress::Done, Progress::Going),
+            Goal::Serves { module } => cluster
+                .module(module)
+                .filter(|it| !is_settled(it) || it.impaired_by.iter().any(|kind| kind == "fence"))
+                .map(standing)
+                .map_or(Progress::Done, Progress::Going),
             Goal::Settled { targets, firm } => settled(cluster, targets, *firm),
             Goal::Forgotten { node } => match cluster.nodes.iter().any(|it| it.name == *node) {
                 true => Progress::Going(format!("{node} is still known")),
@@ -135,6 +144,7 @@ impl Wait {
     /// Returns a detailed description for a wait that timed out, if there is more to say than the last state.
     fn in_full(&self, cluster: &Cluster) -> Option<String> {
         match &self.goal {
+            Goal::Serves { module } => cluster.module(module)?.troubles.first().map(|trouble| printable(trouble)),
             Goal::Drained { node } => Some(rest(cluster, node).in_full(node)),
             Goal::Moved { module, .. } => {
                 let movement = self.movement(cluster).filter(|movement| !movement.waits_for.is_empty())?;

@@ -98,13 +98,13 @@ use observation::{Observation, Observed};
 pub(crate) use pool::Pool;
 pub(crate) use queue::Patience;
 use queue::{Queue, Queued};
-pub(crate) use retry::dedupe::{Bounds, Dedupe, NotBegun, Reply};
+pub(crate) use retry::dedupe::{Bounds, Dedupe, Reply};
 use retry::{Budget, delivery::Deliveries, replay::Replay};
 use route::Method;
 pub use route::{Route, box_stream};
 use shard::{Address, hot_keys::HotKeys};
 pub(crate) use shard::{
-    Census, Shard, Usage,
+    Census, Selection, Shard, Unpark, UnparkOrder, Usage,
     key_field::{self, KeyReader, Lookup, Router},
 };
 pub use slot::Direct;

@@ -1,6 +1,7 @@
 //! Runs the command line that every application gets.
 
 mod check;
+mod data_dir;
 mod log;
 mod openapi;
 
@@ -261,9 +262,10 @@ impl App {
         })
     }
 
-    fn run(self, program: Program, loaded: Loaded) -> Result<ExitCode, StartError> {
+    fn run(self, program: Program, mut loaded: Loaded) -> Result<ExitCode, StartError> {
         let name = self.name.clone();
         log::to_stderr(&loaded.settings.log, Variables(&loaded.otel).export());
+        data_dir::choose(&self, &mut loaded.settings);
         let mut runtime = tokio::runtime::Builder::new_multi_thread();
         if loaded.settings.node.worker_threads > 0 {
             runtime.worker_threads(loaded.settings.node.worker_threads);

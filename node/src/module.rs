@@ -11,6 +11,7 @@
 
 pub(crate) mod error;
 
+mod checkpoint_requests;
 mod context;
 mod direct_access;
 mod doubles;
@@ -42,7 +43,8 @@ pub use error::StartError;
 pub(crate) use factory::{Built, ErasedFactory, Needs, Supply};
 pub use factory::{Factory, Parameter, ServiceSet, Services, services};
 pub use program::ProgramError;
-pub(crate) use program::{Declared, Dependency, Program};
+use program::Question;
+pub(crate) use program::{Answer, Declared, Dependency, Program};
 pub(crate) use snapshot::{Held, Hooks};
 pub use snapshot::{Json, Snapshot, SnapshotError, SnapshotReader, SnapshotWriter, State};
 pub(crate) use start::start;
@@ -73,6 +75,8 @@ pub struct Module {
     pub(crate) kind: Kind,
     /// The class of the module's state, if the registration declares one.
     state: Option<StateClass>,
+    /// The answers that the registration has given, in their order. A start refuses two answers to one question.
+    pub(crate) answers: Vec<Answer>,
     /// A constructor for each `State` parameter of the factory.
     pub(crate) states: Vec<fn() -> Held>,
     /// The time between two checkpoints.
@@ -97,7 +101,8 @@ impl Module {
     ///
     /// The factory returns a tonic server, or several joined by [`services`].
     ///
-    /// An invalid or duplicate name is reported when the application starts.
+    /// The start of the application reports an invalid or duplicate name, and a registration that contradicts itself or
+    /// its factory.
     pub fn new<F, P>(name: &str, factory: F) -> Self
     where
         F: Factory<P>,
@@ -112,6 +117,7 @@ impl Module {
             descriptors: Vec::new(),
             kind: Kind::Exclusive,
             state: (!needs.states.is_empty()).then_some(StateClass::Ephemeral),
+            answers: Vec::new(),
             states: needs.states,
             checkpoint_every: Duration::ZERO,
             exposed: Exposed::Unmarked,
@@ -129,8 +135,9 @@ impl Module {
     #[must_use]
     pub fn external<H: Handle>(name: &str) -> Self {
         // Each node hosts an instance without services. So earlier versions can read the registration.
-        let empty = Self::new(name, async || Ok::<_, crate::BoxError>(factory::Nothing)).on_every_node();
-        Self { services: vec![H::SERVICE], is_external: true, ..empty }
+        let mut empty = Self::new(name, async || Ok::<_, crate::BoxError>(factory::Nothing));
+        empty.answer(Question::Hosts, "Module::external".to_owned());
+        Self { services: vec![H::SERVICE], kind: Kind::Replicated(Count::Every), is_external: true, ..empty }
     }
 
     /// Declares that this module calls another module, by that module's name. A handle parameter declares this by itself.
@@ -145,9 +152,10 @@ impl Module {
     /// time, and a placement may give it several hosts. By default, one node hosts it at a time.
     ///
     /// An exclusive module that declares nothing about its state stays where it is: it may hold data that exists nowhere
-    /// else.
+    /// else. A factory that takes a [`State`] or [`Entities`] contradicts this declaration, and the start fails.
     #[must_use]
     pub fn stateless(mut self) -> Self {
+        self.answer(Question::State, ".stateless()".to_owned());
         self.state = Some(StateClass::None);
         self
     }
@@ -159,6 +167,7 @@ impl Module {
     /// This is the default for an exclusive module that declares nothing about its state.
     #[must_use]
     pub fn stateful(mut self) -> Self {
+        self.answer(Question::State, ".stateful()".to_owned());
         self.state = Some(StateClass::Fixed);
         self
     }
@@ -167,6 +176,7 @@ impl Module {
     /// the factory implies this. Without one, only the replies that are kept for the module's `DEDUPE` methods move.
     #[must_use]
     pub fn ephemeral(mut self) -> Self {
+        self.answer(Question::State, ".ephemeral()".to_owned());
         self.state = Some(StateClass::Ephemeral);
         self
     }
@@ -176,18 +186,19 @@ impl Module {
     /// checkpoint.
     #[must_use]
     pub fn checkpointed(mut self, every: Duration) -> Self {
+        self.answer(Question::State, format!(".checkpointed({every:?})"));
         self.state = Some(StateClass::Checkpointed);
         self.checkpoint_every = every;
         self
     }
 
     /// Declares that the module keeps its state in a store of its own, such as a database, and fences its writes with
-    /// [`Context::epoch`]. [`fence`] has the SQL statements for this. A crash loses nothing, and a replaced owner can't
-    /// write.
+    /// [`Context::fence`]. A crash loses nothing, and neither a replaced owner nor another cluster can write.
     ///
     /// A [`State`] beside the store moves with the module, but is lost in a crash. Use it for a cache, for example.
     #[must_use]
     pub fn durable(mut self) -> Self {
+        self.answer(Question::State, ".durable()".to_owned());
         self.state = Some(StateClass::Durable);
         self
     }
@@ -196,7 +207,8 @@ impl Module {
     /// placement sets another number. Only for modules that have no state, or keep it elsewhere.
     #[must_use]
     pub fn replicated(mut self, hosts: u16) -> Self {
-        self.kind = Kind::Replicated(Count::Exactly(hosts.max(1)));
+        self.answer(Question::Hosts, format!(".replicated({hosts})"));
+        self.kind = Kind::Replicated(Count::Exactly(hosts));
         self
     }
 
@@ -204,6 +216,7 @@ impl Module {
     /// or keep it elsewhere.
     #[must_use]
     pub fn on_every_node(mut self) -> Self {
+        self.answer(Question::Hosts, ".on_every_node()".to_owned());
         self.kind = Kind::Replicated(Count::Every);
         self
     }
@@ -223,6 +236,7 @@ impl Module {
     /// count, and only `outpost split` changes it.
     #[must_use]
     pub fn shards(mut self, count: u16) -> Self {
+        self.answer(Question::Shards, format!(".shards({count})"));
         self.sharding.get_or_insert_default().count = count;
         self
     }
@@ -231,6 +245,7 @@ impl Module {
     /// `"user_id"`, or a path such as `"owner.id"`. Handles do not know this field, so local calls are encoded.
     #[must_use]
     pub fn keyed_by(mut self, field: &str) -> Self {
+        self.answer(Question::Key, format!(".keyed_by({field:?})"));
         self.sharding.get_or_insert_default().key = Some(field.to_owned());
         self
     }
@@ -238,22 +253,23 @@ impl Module {
     /// Gives one method another key than [`Module::keyed_by`]. `method` is its name in the `.proto` file.
     #[must_use]
     pub fn method_keyed_by(self, method: &str, field: &str) -> Self {
-        self.route(method, Routing::Key(field.to_owned()))
+        self.route(method, Routing::Key(field.to_owned()), format!(".method_keyed_by({method:?}, {field:?})"))
     }
 
     /// Lets any shard answer a method, as `option (outpost.v1.keyless) = ANY;` does.
     #[must_use]
     pub fn any_shard(self, method: &str) -> Self {
-        self.route(method, Routing::Any)
+        self.route(method, Routing::Any, format!(".any_shard({method:?})"))
     }
 
     /// Lets all shards answer a method that returns a stream, as `option (outpost.v1.keyless) = EACH;` does.
     #[must_use]
     pub fn each_shard(self, method: &str) -> Self {
-        self.route(method, Routing::Each)
+        self.route(method, Routing::Each, format!(".each_shard({method:?})"))
     }
 
-    fn route(mut self, method: &str, routing: Routing) -> Self {
+    fn route(mut self, method: &str, routing: Routing, code: String) -> Self {
+        self.answer(Question::Routing(method.to_owned()), code);
         self.sharding.get_or_insert_default().methods.insert(method.to_owned(), routing);
         self
     }
@@ -261,6 +277,7 @@ impl Module {
     /// Declares that clients may call the module, whatever `ingress.unmarked_modules` says.
     #[must_use]
     pub fn public(mut self) -> Self {
+        self.answer(Question::Clients, ".public()".to_owned());
         self.exposed = Exposed::Public;
         self
     }
@@ -269,6 +286,7 @@ impl Module {
     /// list the module's services. Other modules, on any node, and the program itself can call the module.
     #[must_use]
     pub fn internal(mut self) -> Self {
+        self.answer(Question::Clients, ".internal()".to_owned());
         self.exposed = Exposed::Internal;
         self
     }
@@ -325,6 +343,10 @@ impl Module {
     pub fn threads(mut self, count: u16) -> Self {
         self.budget.threads = Some(count.into());
         self
+    }
+
+    fn answer(&mut self, question: Question, code: String) {
+        self.answers.push(Answer { question, code });
     }
 
     /// Returns the class of the module's state. Without a declaration, a replicated module has no state, and the state of

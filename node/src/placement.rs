@@ -21,7 +21,7 @@ pub(crate) mod spec;
 pub(crate) mod state;
 pub(crate) mod versions;
 
-pub(crate) use assignment::{Assignment, AssignmentChange, Hosting, LastOwner, Move, Outside, Version};
+pub(crate) use assignment::{Assignment, AssignmentChange, Hosting, LastOwner, Move, MoveCause, Outside, Version};
 pub(crate) use budget::{Budget, RestartLimit};
 pub(crate) use document::{Document, Fault, Format};
 pub(crate) use interface::Interface;
@@ -30,7 +30,7 @@ pub(crate) use scheduler::{Explanation, Facts, Limits, Observed, Plan, ShardLoad
 pub(crate) use shards::{KeyField, Keys, Sharding};
 pub(crate) use spec::{Count, Kind, KindName, Pin, Spec, StateClass};
 pub(crate) use state::{
-    Asked, Command, CommandRejected, Declared, Event, Node, Notice, Outcome, Packed, Proposal, SpecVersion, Split,
-    State,
+    Asked, Claim, Command, CommandRejected, Declared, Event, Node, Notice, Outcome, Packed, Proposal, SpecVersion,
+    Split, State,
 };
 pub(crate) use versions::Versions;

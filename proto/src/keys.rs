@@ -80,6 +80,8 @@ pub mod metadata {
     pub const LOST_HOST: &str = "outpost-lost-host";
     /// The id of a call, which stays the same when the call is made again. A client may set its own.
     pub const CALL_ID: &str = "outpost-call-id";
+    /// On a node's repeat of a `DEDUPE` call: the lowest epoch at which an earlier try may have run.
+    pub const REPEAT: &str = "outpost-repeat";
 }
 
 /// Names of fields that calls between nodes often have. A field travels as its position in this list, counted from 1. The

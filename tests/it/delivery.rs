@@ -578,7 +578,9 @@ async fn status_returned_by_a_module_is_never_retried() {
     let ledger = Arc::new(Ledger::default());
     let relay = |deliveries: DeliveriesHandle| async move { Ok::<_, BoxError>(RelayServer::new(HandsOn(deliveries))) };
     let program = move |node: &str| {
-        App::new("relays", "1").with(deliveries::module(node, &ledger)).with(Module::new("relay", relay).stateless())
+        App::new("relays", "1")
+            .with(deliveries::module(node, &ledger).stateless())
+            .with(Module::new("relay", relay).stateless())
     };
     let cluster = nodes(2).start_each(program).await;
     cluster.host_of("relay").await;

@@ -4,9 +4,13 @@ mod activations;
 mod clocks;
 mod entities;
 mod keys;
+mod parking;
+mod postgres;
 mod processes;
 mod reminders;
 mod splits;
+mod stores;
+mod writers;
 
 use std::{
     collections::BTreeMap,
@@ -22,12 +26,15 @@ use outpost_tests::{
     cluster::{Setup, TestCluster, module, nodes},
     keyed::{
         Rig, Tune, counter,
-        v1::{CounterHandle, Step},
+        v1::{CounterHandle, Later, Step},
     },
     linear::{Deed, MOST, Operation, is_linearizable},
 };
 use tokio::{sync::watch, task::JoinSet, time::Instant};
 use tonic::{Code, Status};
+
+/// The declarations of a test's module.
+type Register = fn(Module) -> Module;
 
 const IN_MEMORY: Tune = |entities, _| entities;
 const STORED: Tune = |entities, rows| entities.store(rows);
@@ -42,7 +49,7 @@ fn balanced(count: usize) -> Setup {
 }
 
 /// Starts nodes with module `counter`, and returns a handle at the first one.
-async fn start(setup: Setup, tune: Tune, register: fn(Module) -> Module) -> (TestCluster, CounterHandle, Arc<Rig>) {
+async fn start(setup: Setup, tune: Tune, register: Register) -> (TestCluster, CounterHandle, Arc<Rig>) {
     let rig = Arc::new(Rig::default());
     let shared = Arc::clone(&rig);
     let cluster = setup.start(move || app(register(counter(&shared, tune)))).await;
@@ -72,6 +79,36 @@ fn shares(module: &ClusterModule) -> Vec<usize> {
 
 fn add(key: &str, amount: i64) -> Step {
     Step { key: key.to_owned(), amount, ..Step::default() }
+}
+
+fn waiting(step: Step) -> Step {
+    Step { waits: true, ..step }
+}
+
+fn with_id(step: Step, id: &str) -> tonic::Request<Step> {
+    let mut request = tonic::Request::new(step);
+    request.metadata_mut().insert("outpost-call-id", id.parse().unwrap());
+    request
+}
+
+/// Waits until `status` shows a problem of the counters with this text.
+async fn shown(cluster: &TestCluster, part: &str) {
+    let look = |view: &_| {
+        let troubles = module(view, "counter")?.troubles.join("\n");
+        if troubles.contains(part) { Ok(()) } else { Err(troubles) }
+    };
+    cluster.wait_until(part, look).await;
+}
+
+/// Waits until `status` shows no problem of the counters.
+async fn healthy(cluster: &TestCluster) {
+    at_rest(cluster, "counter", |it| it.troubles.is_empty()).await;
+}
+
+/// Returns the outcome and the reason of an error: `not-executed entity-busy`.
+fn told(status: &Status) -> String {
+    let value = |key| status.metadata().get(key).map_or("-", |value| value.to_str().unwrap());
+    format!("{} {}", value("outpost-outcome"), value("outpost-reason"))
 }
 
 async fn value(counters: &CounterHandle, key: &str) -> i64 {
@@ -209,10 +246,13 @@ async fn top_names_the_busiest_key_and_its_shard() {
 /// INV-9 for shards.
 #[tokio::test]
 async fn shard_restarts_alone_with_its_entities() {
-    let (cluster, counters, _) = start(nodes(1), IN_MEMORY, |it| it.shards(4)).await;
-    let failing = counters.add(add("ada", 7)).await.unwrap().into_inner().shard;
+    let impatient: Tune = |it, rows| it.store(rows).store_timeout(Duration::from_millis(50));
+    let (cluster, counters, rig) = start(nodes(1), impatient, |it| it.shards(4)).await;
+    rig.saves.shut(true);
+    // The save before a firing is never answered.
+    let later = Some(Box::new(Later { step: Some(Box::new(add("ada", 1))), ..Later::default() }));
+    let failing = counters.add(Step { later, ..add("ada", 7) }).await.unwrap().into_inner().shard;
     let restarted = until("a restart", async || {
-        counters.add(Step { panics: true, ..add("ada", 0) }).await.unwrap_err();
         let view = cluster.view_at("n1").await;
         let restarted: Vec<_> = view.placed().filter(|shard| shard.epoch > 1).map(|shard| shard.name.clone()).collect();
         if restarted.is_empty() { Err(String::new()) } else { Ok(restarted) }

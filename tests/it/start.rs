@@ -1,5 +1,6 @@
 //! From modules and settings to a node that serves, or an error that says why not.
 
+mod registrations;
 mod settings;
 
 use std::{

@@ -165,7 +165,7 @@ impl Deliveries for Worker {
 #[must_use]
 pub fn module(node: &str, ledger: &Arc<Ledger>) -> Module {
     let (node, ledger) = (node.to_owned(), Arc::clone(ledger));
-    Module::new("deliveries", move || std::future::ready(Ok::<_, BoxError>(server(&node, &ledger)))).stateless()
+    Module::new("deliveries", move || std::future::ready(Ok::<_, BoxError>(server(&node, &ledger))))
 }
 
 /// Returns the service for one node.
@@ -176,7 +176,7 @@ pub(crate) fn server(node: &str, ledger: &Arc<Ledger>) -> DeliveriesServer<Worke
 /// Returns an application with this module, without state.
 #[must_use]
 pub fn stateless_app(node: &str, ledger: &Arc<Ledger>) -> App {
-    App::new("deliveries", "1.0.0").with(module(node, ledger))
+    App::new("deliveries", "1.0.0").with(module(node, ledger).stateless())
 }
 
 /// Returns an application with this module, whose kept answers move with it.

@@ -13,7 +13,7 @@ use futures_util::{
     StreamExt as _,
     stream::{self, BoxStream},
 };
-use outpost::{BoxError, Context, Entities, Entity, HashRange, Json, Key, Module, State, Store, Stored};
+use outpost::{BoxError, Context, Entities, Entity, HashRange, Json, Key, Module, State, Store, Stored, fence::Fence};
 use tokio::sync::watch;
 use tonic::{Request, Response, Status, Streaming};
 
@@ -51,6 +51,11 @@ impl Latch {
         *self.arrivals.borrow()
     }
 
+    /// Waits until nobody is at the latch, since a node has ended.
+    pub async fn deserted(&self) {
+        outpost_testkit::within("the end of all who wait at a latch", self.shut.closed()).await;
+    }
+
     /// Waits until so many have come to the latch.
     pub async fn reached(&self, count: usize) {
         drop(
@@ -76,6 +81,16 @@ pub struct Rig {
     pub loads: Latch,
     /// The latch of saves.
     pub saves: Latch,
+    /// The latch of saves that the store has committed.
+    pub commits: Latch,
+    /// Whether saves fail after the store has committed them.
+    pub loses_answers: AtomicBool,
+    /// Whether loads of keys that begin with `damaged` fail.
+    pub is_damaged: AtomicBool,
+    /// The number of firings that are yet to fail with UNIMPLEMENTED.
+    pub refusals: AtomicUsize,
+    /// The id of the last firing.
+    pub last_firing: Mutex<String>,
     /// Whether saves fail. Those of keys that begin with `huge` always do.
     pub is_broken: AtomicBool,
     /// Whether factories fail.
@@ -83,7 +98,13 @@ pub struct Rig {
     /// The number of calls that reminders have made.
     pub firings: AtomicUsize,
     rows: Mutex<BTreeMap<Key, Row>>,
+    /// The token of the fence, for a module that is whole.
+    token: Mutex<Option<String>>,
 }
+
+/// A copy of a store.
+#[derive(Debug)]
+pub struct Backup(BTreeMap<Key, Row>, Option<String>);
 
 impl Rig {
     /// Returns the value that the store has for a key.
@@ -93,7 +114,37 @@ impl Rig {
 
     /// Writes a value to the store, as another owner would.
     pub fn store(&self, key: &str, state: i64) {
-        self.rows().insert(Key::new(key), (0, Some(Stored { state, reminders: Vec::new() })));
+        self.rows().insert(Key::new(key), (0, Some(Stored { state, ..Stored::default() })));
+    }
+
+    /// Overwrites the stored reminders of a key.
+    pub fn set_reminders(&self, key: &str, reminders: &[u8]) {
+        if let Some((_, Some(row))) = self.rows().get_mut(&Key::new(key)) {
+            row.reminders = reminders.to_vec();
+        }
+    }
+
+    /// Copies the store.
+    pub fn backup(&self) -> Backup {
+        Backup(self.rows().clone(), self.token().clone())
+    }
+
+    /// Replaces the store by a copy.
+    pub fn restore(&self, Backup(rows, token): Backup) {
+        *self.rows() = rows;
+        *self.token() = token;
+    }
+
+    fn token(&self) -> MutexGuard<'_, Option<String>> {
+        self.token.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn raise(&self, fence: &Fence) -> Result<(), BoxError> {
+        let mut token = self.token();
+        if token.as_ref().is_none_or(|token| fence.may_replace(token)) {
+            *token = Some(fence.token());
+        }
+        Ok(fence.check(token.as_deref())?)
     }
 
     fn rows(&self) -> MutexGuard<'_, BTreeMap<Key, Row>> {
@@ -106,6 +157,15 @@ impl Rig {
 pub struct Rows(Arc<Rig>, Context);
 
 impl Rows {
+    /// Adds Outpost's own fence, for a module that is whole.
+    #[must_use]
+    pub fn with_token(self) -> Self {
+        let rig = Arc::clone(&self.0);
+        let ctx = self.1.clone();
+        self.1.on_activate(move |_| std::future::ready(rig.raise(&ctx.fence())));
+        self
+    }
+
     fn fenced<T>(&self, key: &Key, act: impl FnOnce(&mut Option<Stored<i64>>) -> T) -> Result<T, BoxError> {
         let mut rows = self.0.rows();
         let (fence, row) = rows.entry(key.clone()).or_default();
@@ -117,6 +177,9 @@ impl Rows {
 impl Store<i64> for Rows {
     async fn load(&self, key: &Key) -> Result<Option<Stored<i64>>, BoxError> {
         self.0.loads.pass().await;
+        if self.0.is_damaged.load(SeqCst) && key.as_bytes().starts_with(b"damaged") {
+            return Err("the row is no number".into());
+        }
         self.fenced(key, |row| row.clone())
     }
 
@@ -125,7 +188,13 @@ impl Store<i64> for Rows {
         if self.0.is_broken.load(SeqCst) || key.as_bytes().starts_with(b"huge") {
             return Err("the disk is full".into());
         }
-        self.fenced(key, |row| *row = entity.map(|it| Stored { state: *it.state, reminders: it.reminders }))
+        if let Some(token) = self.0.token().as_deref() {
+            self.1.fence().check(Some(token))?;
+        }
+        let stored = entity.map(|Stored { state, reminders, answers }| Stored { state: *state, reminders, answers });
+        self.fenced(key, |row| *row = stored)?;
+        self.0.commits.pass().await;
+        if self.0.loses_answers.load(SeqCst) { Err("the connection broke".into()) } else { Ok(()) }
     }
 
     async fn reminders(&self, _: HashRange) -> Result<Vec<(Key, Vec<u8>)>, BoxError> {
@@ -158,11 +227,25 @@ impl KeyedCounter for Counters {
     type State = i64;
 
     async fn add(&self, counter: &mut Entity<i64>, mut step: Step) -> Result<Count, Status> {
-        let (Step { amount, deletes, panics, .. }, later) = (step.clone(), step.later.take());
+        let Step { amount, deletes, panics, first, replaces, .. } = step;
+        let later = step.later.take();
+        if let Some(firing) = counter.firing() {
+            firing.clone_into(&mut self.rig.last_firing.lock().unwrap_or_else(PoisonError::into_inner));
+            if self.rig.refusals.try_update(SeqCst, SeqCst, |left| left.checked_sub(1)).is_ok() {
+                return Err(Status::unimplemented("a callee has no such method"));
+            }
+        }
+        if first != 0 {
+            **counter += first;
+        }
         let before = self.get(counter, step).await?;
         // Two writers at once would lose an addition here.
         tokio::task::yield_now().await;
-        **counter = before.value + amount;
+        if replaces {
+            *counter = Entity::new("another key", amount);
+        } else {
+            **counter = before.value + amount;
+        }
         assert!(!panics, "the test has asked for this");
         self.rig.firings.fetch_add(counter.firing().is_some().into(), SeqCst);
         match later.map(|later| *later) {

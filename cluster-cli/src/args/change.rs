@@ -208,6 +208,24 @@ pub(crate) struct ForgetArgs {
     pub(crate) change: ChangeArgs,
 }
 
+pub(super) const ADOPT_EXAMPLES: &str = "\
+Examples:
+  outpost status                                       names the other cluster
+  outpost adopt wallets --from 5f0c2a9e41d37b68a0c4e1f29d8b7356";
+
+#[derive(Debug, Args)]
+pub(crate) struct AdoptArgs {
+    /// The module.
+    pub(crate) module: String,
+    /// The cluster that has the data now, as `outpost status` names it.
+    #[arg(long, value_name = "CLUSTER")]
+    pub(crate) from: String,
+    #[command(flatten)]
+    pub(crate) wait: WaitArgs,
+    #[command(flatten)]
+    pub(crate) change: ChangeArgs,
+}
+
 /// How many nodes decide on placement; 0 leaves it to the cluster, as in the contract.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct VotersWanted(pub(crate) u32);

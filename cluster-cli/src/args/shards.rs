@@ -1,8 +1,8 @@
-//! Defines the verbs about shards and entities: `split`, `top` and `reminders`.
+//! Defines the verbs about shards and entities: `split`, `top`, `reminders` and `unpark`.
 
 use std::time::Duration;
 
-use clap::{Args, value_parser};
+use clap::{ArgGroup, Args, builder::NonEmptyStringValueParser, value_parser};
 
 use super::{ChangeArgs, DataOutput, NodeArgs, duration};
 
@@ -50,6 +50,7 @@ pub(super) const REMINDERS_EXAMPLES: &str = "\
 Examples:
   outpost reminders wallets
   outpost reminders wallets --key ada
+  outpost reminders wallets --parked                   those that wait for `outpost unpark`
   outpost reminders wallets -o json | jq '.total'";
 
 #[derive(Debug, Args)]
@@ -59,8 +60,41 @@ pub(crate) struct RemindersArgs {
     /// Lists only the reminders of this key.
     #[arg(long, allow_negative_numbers = true)]
     pub(crate) key: Option<String>,
+    /// Lists only the parked reminders.
+    #[arg(long)]
+    pub(crate) parked: bool,
     #[command(flatten)]
     pub(crate) list: ListArgs,
+}
+
+pub(super) const UNPARK_EXAMPLES: &str = "\
+Examples:
+  outpost unpark wallets --retry --all                 after the cause is mended
+  outpost unpark wallets --cancel --key ada --name mug";
+
+#[derive(Debug, Args)]
+#[command(group = ArgGroup::new("action").required(true))]
+#[command(group = ArgGroup::new("selection").required(true).multiple(true))]
+pub(crate) struct UnparkArgs {
+    /// The module.
+    pub(crate) module: String,
+    /// Fires the reminders again, with all of their attempts.
+    #[arg(long, group = "action")]
+    retry: bool,
+    /// Ends the reminders. A periodic one does not repeat.
+    #[arg(long, group = "action")]
+    pub(crate) cancel: bool,
+    /// Selects the parked reminders of this key.
+    #[arg(long, group = "selection", allow_negative_numbers = true, value_parser = NonEmptyStringValueParser::new())]
+    pub(crate) key: Option<String>,
+    /// Selects the parked reminders of this name.
+    #[arg(long, group = "selection", value_parser = NonEmptyStringValueParser::new())]
+    pub(crate) name: Option<String>,
+    /// Selects all parked reminders of the module.
+    #[arg(long, group = "selection", conflicts_with_all = ["key", "name"])]
+    all: bool,
+    #[command(flatten)]
+    pub(crate) change: ChangeArgs,
 }
 
 #[derive(Debug, Args)]

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use outpost_proto::admin::v1::{RemindersRequest, RemindersResponse};
+use outpost_proto::admin::v1::{Reminder, RemindersRequest, RemindersResponse};
 use serde_json::json;
 
 use crate::{
@@ -17,35 +17,43 @@ use crate::{
 pub(crate) async fn run(args: &RemindersArgs, out: &mut Output) -> Result<(), CliError> {
     let admin = Admin::connect(&args.list.node).await?;
     let module = names::module(&admin.cluster().await?, &args.module)?.name.clone();
-    let request = RemindersRequest { module, key: args.key.clone().unwrap_or_default(), limit: args.list.limit.into() };
+    let key = args.key.clone().unwrap_or_default();
+    let request = RemindersRequest { module, key, limit: args.list.limit.into(), parked: args.parked };
     let next = admin.ask("the question what is due", admin.client().reminders(request)).await?;
     match args.list.output {
         DataOutput::Json => out.print_json(&json!(next)).await,
-        DataOutput::Table => out.print_told(&(text(&next) + &unanswered(&next.problems))).await,
+        DataOutput::Table => out.print_told(&(text(&next, args.parked) + &unanswered(&next.problems))).await,
     }
 }
 
-fn text(next: &RemindersResponse) -> String {
-    let rows = next.reminders.iter().map(|it| {
-        let every =
-            (it.every_ms > 0).then(|| humantime::format_duration(Duration::from_millis(it.every_ms)).to_string());
-        let (key, method) =
-            (it.key.escape_debug().to_string(), it.method.rsplit('/').next().unwrap_or_default().to_owned());
-        [
-            time(it.due_ms),
-            key,
-            it.name.clone(),
-            method,
-            dash(&every.unwrap_or_default()),
-            it.shard.clone(),
-            dash(&it.error),
-        ]
-    });
-    let list = table(["DUE", "KEY", "NAME", "METHOD", "EVERY", "SHARD", "LAST ERROR"], rows);
+fn row(reminder: &Reminder) -> [String; 8] {
+    let every = Duration::from_millis(reminder.every_ms);
+    let every = if every.is_zero() { String::new() } else { humantime::format_duration(every).to_string() };
+    let parked = if reminder.parked { ", parked" } else { "" };
+    [
+        time(reminder.due_ms),
+        reminder.key.escape_debug().to_string(),
+        reminder.name.clone(),
+        reminder.method.rsplit('/').next().unwrap_or_default().to_owned(),
+        dash(&every),
+        reminder.shard.clone(),
+        format!("{}{parked}", reminder.attempts),
+        dash(&reminder.error),
+    ]
+}
+
+fn text(next: &RemindersResponse, only_parked: bool) -> String {
+    let heads = ["DUE", "KEY", "NAME", "METHOD", "EVERY", "SHARD", "ATTEMPTS", "LAST ERROR"];
+    let mut list = table(heads, next.reminders.iter().map(row));
+    let state = if only_parked { "parked" } else { "set" };
     match next.total.saturating_sub(next.reminders.len() as u64) {
-        _ if next.total == 0 && next.problems.is_empty() => "no reminder is set\n".to_owned(),
-        _ if next.total == 0 => "the nodes that have answered have no reminder\n".to_owned(),
-        0 => list,
-        more => format!("{list}and {more} later; see --limit and --key\n"),
+        _ if next.total == 0 && next.problems.is_empty() => return format!("no reminder is {state}\n"),
+        _ if next.total == 0 => return format!("no reminder is {state} on the nodes that have answered\n"),
+        0 => {}
+        more => list += &format!("and {more} later; see --limit and --key\n"),
     }
+    if next.reminders.iter().any(|reminder| reminder.parked) {
+        list += "a parked reminder waits for `outpost unpark`\n";
+    }
+    list
 }

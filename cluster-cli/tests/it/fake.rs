@@ -262,6 +262,14 @@ impl Admin for Operators {
         Err(Status::unimplemented("an earlier version"))
     }
 
+    async fn unpark(&self, _: Request<v1::UnparkRequest>) -> Result<Response<v1::UnparkResponse>, Status> {
+        Ok(Response::new(v1::UnparkResponse { count: 2, problems: vec!["node-3: the node is dead".to_owned()] }))
+    }
+
+    async fn adopt(&self, _: Request<v1::AdoptRequest>) -> Result<Response<v1::Changed>, Status> {
+        Err(Status::unimplemented("no test asks for this"))
+    }
+
     async fn reminders(&self, _: Request<v1::RemindersRequest>) -> Result<Response<v1::RemindersResponse>, Status> {
         Err(Status::unimplemented("an earlier version"))
     }

@@ -7,8 +7,7 @@
 //! ```
 //!
 //! SQLite keeps the ledger in a file that all nodes must reach, so the nodes must share one machine. With a database
-//! server, the module would differ only in using [`outpost::fence::READ_POSTGRES`] instead of
-//! [`outpost::fence::READ_SQLITE`].
+//! server, the module would differ only in its driver, and in its [`outpost::fence::Dialect`].
 
 use std::{path::PathBuf, sync::Arc};
 
@@ -64,14 +63,15 @@ impl Default for LedgerConfig {
 /// # Errors
 /// A database that can't be opened.
 pub async fn new(ctx: Context, config: Config<LedgerConfig>) -> Result<LedgerServer<Ledger>, BoxError> {
-    let (part, path) = (ctx.module().to_string(), config.into_inner().database);
-    let store = Arc::new(blocking(move || Store::open(&path, part)).await??);
-    let fenced = Arc::clone(&store);
-    ctx.on_activate(move |epoch| {
-        let store = Arc::clone(&fenced);
-        async move { Ok::<_, BoxError>(blocking(move || store.raise(epoch)).await??) }
+    let path = config.into_inner().database;
+    let ledger = Ledger { ctx: ctx.clone(), store: Arc::new(blocking(move || Store::open(&path)).await??) };
+    let store = Arc::clone(&ledger.store);
+    ledger.ctx.on_activate(move |_| {
+        let store = Arc::clone(&store);
+        let fence = ctx.fence();
+        async move { Ok::<_, BoxError>(blocking(move || store.raise(&fence)).await??) }
     });
-    Ok(LedgerServer::new(Ledger { ctx, store }))
+    Ok(LedgerServer::new(ledger))
 }
 
 /// Runs blocking work in the pool for such work, so that no other call waits for it. The work completes even if the
@@ -93,8 +93,9 @@ impl ledger_server::Ledger for Ledger {
         let PostRequest { id, account, amount } = request.into_inner();
         check("id", &id)?;
         check("account", &account)?;
-        let (store, epoch) = (Arc::clone(&self.store), self.ctx.epoch());
-        let balance = blocking(move || store.post(epoch, &Entry { id, account, amount })).await??;
+        let store = Arc::clone(&self.store);
+        let fence = self.ctx.fence();
+        let balance = blocking(move || store.post(&fence, &Entry { id, account, amount })).await??;
         Ok(Response::new(PostResponse { balance }))
     }
 

@@ -6,7 +6,7 @@ use std::{
     time::Duration,
 };
 
-use outpost::fence::{self, Fenced};
+use outpost::fence::{Dialect, Fence, Fenced};
 use rusqlite::{Connection, OptionalExtension as _, Transaction, TransactionBehavior};
 
 /// The schema. An entry stores the balance after it, so a repeated request gets the answer of the first one.
@@ -47,33 +47,32 @@ pub(crate) enum Refused {
 #[derive(Debug)]
 pub(crate) struct Store {
     connection: Mutex<Connection>,
-    part: String,
 }
 
 impl Store {
-    pub(crate) fn open(path: &Path, part: String) -> Result<Self, Refused> {
+    pub(crate) fn open(path: &Path) -> Result<Self, Refused> {
         let connection = Connection::open(path)?;
         connection.busy_timeout(PATIENCE)?;
-        for statement in [fence::TABLE, ENTRIES, BY_ACCOUNT] {
+        for statement in [Dialect::Sqlite.table(), ENTRIES, BY_ACCOUNT] {
             connection.execute(statement, ())?;
         }
-        Ok(Self { connection: Mutex::new(connection), part })
+        Ok(Self { connection: Mutex::new(connection) })
     }
 
     /// Takes the database over from owners with lower epochs. Their entries stay, but they can write no more.
-    pub(crate) fn raise(&self, epoch: u64) -> Result<(), Refused> {
+    pub(crate) fn raise(&self, fence: &Fence) -> Result<(), Refused> {
         let mut connection = self.lock();
         let transaction = connection.transaction_with_behavior(TransactionBehavior::Immediate)?;
-        transaction.execute(fence::RAISE, (&self.part, epoch.cast_signed()))?;
-        self.check(&transaction, epoch)?;
+        transaction.execute_batch(&fence.raise(Dialect::Sqlite))?;
+        check(&transaction, fence)?;
         Ok(transaction.commit()?)
     }
 
     /// Books an entry unless it is already booked. Returns the balance after it.
-    pub(crate) fn post(&self, epoch: u64, entry: &Entry) -> Result<i64, Refused> {
+    pub(crate) fn post(&self, fence: &Fence, entry: &Entry) -> Result<i64, Refused> {
         let mut connection = self.lock();
         let transaction = connection.transaction_with_behavior(TransactionBehavior::Immediate)?;
-        self.check(&transaction, epoch)?;
+        check(&transaction, fence)?;
         let balance = book(&transaction, entry)?;
         transaction.commit()?;
         Ok(balance)
@@ -93,12 +92,13 @@ impl Store {
         // A transaction that a panic left open was rolled back when it was dropped.
         self.connection.lock().unwrap_or_else(PoisonError::into_inner)
     }
+}
 
-    /// Checks, within a transaction, that an owner at this epoch may write.
-    fn check(&self, transaction: &Transaction<'_>, epoch: u64) -> Result<(), Refused> {
-        let stored = transaction.query_row(fence::READ_SQLITE, [&self.part], |row| row.get(0)).optional()?;
-        Ok(fence::check(&self.part, epoch, stored)?)
-    }
+/// Checks, within a transaction, that the owner of a fence may write.
+fn check(transaction: &Transaction<'_>, fence: &Fence) -> Result<(), Refused> {
+    let stored: Option<String> =
+        transaction.query_row(&fence.read(Dialect::Sqlite), (), |row| row.get(0)).optional()?;
+    Ok(fence.check(stored.as_deref())?)
 }
 
 fn book(transaction: &Transaction<'_>, entry: &Entry) -> Result<i64, Refused> {

@@ -1,8 +1,11 @@
 //! Keeps the wallets in SQLite, one row each. Nodes on several machines need a database server in its place.
 
-use std::{iter::successors, path::PathBuf, sync::Arc};
+use std::{path::PathBuf, sync::Arc};
 
-use outpost::{AsKey as _, BoxError, Context, HashRange, Key, ModuleName, Store, Stored, fence};
+use outpost::{
+    AsKey as _, BoxError, Context, HashRange, Key, Store, Stored,
+    fence::{Dialect, Fence},
+};
 use rusqlite::{Connection, OptionalExtension as _, TransactionBehavior};
 use tokio::{sync::Mutex, task::spawn_blocking};
 
@@ -10,7 +13,7 @@ use crate::Money;
 
 /// The schema. The hash lets a shard find its reminders after a crash, without a look at other wallets.
 const SCHEMA: &str = "
-    CREATE TABLE IF NOT EXISTS wallets (owner BLOB PRIMARY KEY, hash INTEGER, money TEXT, reminders BLOB);
+    CREATE TABLE IF NOT EXISTS wallets (owner BLOB PRIMARY KEY, hash INTEGER, money TEXT, reminders BLOB, answers BLOB);
     CREATE INDEX IF NOT EXISTS reminded ON wallets (hash) WHERE reminders <> x''";
 
 /// The connection of a node.
@@ -20,28 +23,25 @@ pub(crate) struct Database(Arc<Mutex<Connection>>);
 impl Database {
     pub(crate) async fn open(path: PathBuf) -> Result<Self, BoxError> {
         let database = Self(Arc::new(Mutex::new(spawn_blocking(|| Connection::open(path)).await??)));
-        database
-            .run(|sql| Ok(sql.execute_batch(&format!("BEGIN IMMEDIATE; {}; {SCHEMA}; COMMIT", fence::TABLE))?))
-            .await?;
+        let schema = format!("BEGIN IMMEDIATE; {}; {SCHEMA}; COMMIT", Dialect::Sqlite.table());
+        database.run(move |sql| Ok(sql.execute_batch(&schema)?)).await?;
         Ok(database)
     }
 
-    /// Returns the store of one shard. Before the shard serves, it shuts out its earlier owners, and the owners of the
-    /// shards that it was split from.
+    /// Returns the store of one shard. Before the shard serves, it shuts out its earlier owners.
     pub(crate) fn for_shard(&self, ctx: Context) -> Rows {
-        let (database, shard) = (self.clone(), ctx.module().clone());
-        ctx.on_activate(move |epoch| {
-            let shard = shard.clone();
+        let rows = Rows { database: self.clone(), ctx: ctx.clone() };
+        let database = self.clone();
+        rows.ctx.on_activate(move |_| {
+            let fence = ctx.fence();
             database.run(move |sql| {
                 let transaction = sql.transaction_with_behavior(TransactionBehavior::Immediate)?;
-                for name in successors(Some(shard.clone()), ModuleName::parent) {
-                    transaction.execute(fence::RAISE, (name.as_str(), epoch.cast_signed()))?;
-                }
-                check(&transaction, &shard, epoch)?;
+                transaction.execute_batch(&fence.raise(Dialect::Sqlite))?;
+                check(&transaction, &fence)?;
                 Ok(transaction.commit()?)
             })
         });
-        Rows { database: self.clone(), ctx }
+        rows
     }
 
     /// Runs statements on a thread that may block.
@@ -58,10 +58,10 @@ impl Database {
     }
 }
 
-/// Fails unless the shard's owner at `epoch` is its newest one.
-fn check(sql: &Connection, shard: &ModuleName, epoch: u64) -> Result<(), BoxError> {
-    let stored = sql.query_row(fence::READ_SQLITE, [shard.as_str()], |row| row.get(0)).optional()?;
-    Ok(fence::check(shard.as_str(), epoch, stored)?)
+/// Fails unless this owner of the shard is its newest one.
+fn check(sql: &Connection, fence: &Fence) -> Result<(), BoxError> {
+    let stored: Option<String> = sql.query_row(&fence.read(Dialect::Sqlite), (), |row| row.get(0)).optional()?;
+    Ok(fence.check(stored.as_deref())?)
 }
 
 /// The rows of one shard.
@@ -72,24 +72,29 @@ pub(crate) struct Rows {
 
 impl Store<Money> for Rows {
     async fn load(&self, key: &Key) -> Result<Option<Stored<Money>>, BoxError> {
-        let (key, query) = (key.clone(), "SELECT money, reminders FROM wallets WHERE owner = $1");
+        let key = key.clone();
+        let query = "SELECT money, reminders, answers FROM wallets WHERE owner = ?1";
         let row = self
             .database
             .run(move |sql| Ok(sql.query_row(query, [key.as_bytes()], |row| row.try_into()).optional()?));
-        let Some((money, reminders)): Option<(String, _)> = row.await? else { return Ok(None) };
-        Ok(Some(Stored { state: serde_json::from_str(&money)?, reminders }))
+        let Some((money, reminders, answers)): Option<(String, _, _)> = row.await? else { return Ok(None) };
+        Ok(Some(Stored { state: serde_json::from_str(&money)?, reminders, answers }))
     }
 
     async fn save(&self, key: &Key, wallet: Option<Stored<&Money>>) -> Result<(), BoxError> {
-        let row = wallet.map(|it| serde_json::to_string(it.state).map(|money| (money, it.reminders))).transpose()?;
-        let (key, shard, epoch) = (key.clone(), self.ctx.module().clone(), self.ctx.epoch());
+        let row = match wallet {
+            Some(Stored { state, reminders, answers }) => Some((serde_json::to_string(state)?, reminders, answers)),
+            None => None,
+        };
+        let key = key.clone();
+        let fence = self.ctx.fence();
         let saved = self.database.run(move |sql| {
             let transaction = sql.transaction_with_behavior(TransactionBehavior::Immediate)?;
-            check(&transaction, &shard, epoch)?;
-            transaction.execute("DELETE FROM wallets WHERE owner = $1", [key.as_bytes()])?;
-            if let Some((money, reminders)) = row {
-                let values = (key.as_bytes(), key.key_hash(), money, reminders);
-                transaction.execute("INSERT INTO wallets VALUES ($1, $2, $3, $4)", values)?;
+            check(&transaction, &fence)?;
+            transaction.execute("DELETE FROM wallets WHERE owner = ?1", [key.as_bytes()])?;
+            if let Some((money, reminders, answers)) = row {
+                let values = (key.as_bytes(), key.key_hash(), money, reminders, answers);
+                transaction.execute("INSERT INTO wallets VALUES (?1, ?2, ?3, ?4, ?5)", values)?;
             }
             Ok(transaction.commit()?)
         });
@@ -97,9 +102,11 @@ impl Store<Money> for Rows {
     }
 
     async fn reminders(&self, range: HashRange) -> Result<Vec<(Key, Vec<u8>)>, BoxError> {
+        // With the casts, a damaged row is the problem of its own wallet, and does not fail the query.
+        let query = "SELECT CAST(owner AS BLOB), CAST(reminders AS BLOB) FROM wallets \
+                     WHERE reminders <> x'' AND hash BETWEEN ?1 AND ?2 AND owner IS NOT NULL";
         let found = self.database.run(move |sql| {
-            let mut query =
-                sql.prepare("SELECT owner, reminders FROM wallets WHERE reminders <> x'' AND hash BETWEEN $1 AND $2")?;
+            let mut query = sql.prepare(query)?;
             let rows = query.query_map([range.first(), range.last()], |row| {
                 Ok((Key::new(&row.get::<_, Vec<u8>>(0)?), row.get(1)?))
             })?;

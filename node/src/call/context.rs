@@ -118,6 +118,13 @@ impl CallContext {
         Self { baggage, ..self }
     }
 
+    /// Runs `body` in the current context, but without its deadline.
+    #[inline]
+    pub(crate) fn without_deadline<T>(body: impl FnOnce() -> T) -> T {
+        let current = CURRENT.get();
+        if current.deadline.is_none() { body() } else { Self { deadline: None, ..current }.enter(body) }
+    }
+
     /// Returns the context for the code of `module`, which serves the call.
     #[inline]
     pub(crate) fn within(self, module: CallPath) -> Self {

@@ -47,7 +47,9 @@ pub(crate) fn as_from_wire(status: Status) -> Status {
     let details = bytes::Bytes::copy_from_slice(status.details());
     let mut headers = status.metadata().clone().into_headers();
     // A node's report on a call that the module made does not apply to this call.
-    headers::strip(&mut headers);
+    if CallError::behind(&status).is_none() {
+        headers::strip(&mut headers);
+    }
     let metadata = MetadataMap::from_headers(headers);
     Status::with_details_and_metadata(status.code(), status.message(), details, metadata)
 }

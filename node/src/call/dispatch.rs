@@ -33,7 +33,12 @@ use super::{
     context::deadline,
     direct_answer::as_from_wire,
     link::headers,
-    retry::{self, delivery, lost_hosts::LostHosts},
+    retry::{
+        self,
+        dedupe::{EarlierTries, REPEATED_WITHIN},
+        delivery,
+        lost_hosts::LostHosts,
+    },
     shard::fan_out,
 };
 use crate::{BoxError, machine::probes};
@@ -131,11 +136,17 @@ impl Call<'_> {
         let mut lost_hosts = LostHosts::default();
         // The result of the last try, if the module may have run.
         let mut lost = None;
+        // No try runs at a lower epoch.
+        let first_epoch = self.slot.epoch().unwrap_or_default();
+        let began = Instant::now();
         loop {
-            let Some(request) = outgoing.request() else {
+            let Some(mut request) = outgoing.request() else {
                 // The request is too large to remember, so it was sent once.
                 return lost.unwrap_or_else(|| Err(CallError::Panicked.into()));
             };
+            if lost.is_some() && self.method.delivery == Delivery::Dedupe {
+                headers::write_repeat(request.headers_mut(), first_epoch);
+            }
             let ended = match self.find(request).await {
                 Ok(answer) => self.whole(answer).await,
                 Err(status) => Err(status),
@@ -155,7 +166,7 @@ impl Call<'_> {
                         Target::Hosts(hosts) => hosts.replicated,
                         other => matches!(other, Target::Pool(_) | Target::External(_)),
                     };
-                    let found = !replicated && self.slot.answers_travel();
+                    let found = !replicated && self.slot.answers_travel() && began.elapsed() < REPEATED_WITHIN;
                     tries.again(self.method.delivery, found, &self.slot.budget)
                 }
             };
@@ -395,6 +406,12 @@ impl Call<'_> {
         mut request: Request,
     ) -> Result<Answer, Status> {
         delivery::identify(request.headers_mut(), true)?;
+        let earlier = match headers::take_repeat(request.headers_mut()) {
+            None => EarlierTries::None,
+            // A take-over has begun with other answers than the ones that the earlier try has left.
+            Some(epoch) if epoch < self.slot.fence() => EarlierTries::Lost,
+            Some(_) => EarlierTries::Remembered,
+        };
         let (key, request) = kept.take_in(self.path, self.context.baggage, request).await?;
         let key = key.with_hash(self.address.and_then(Address::hash));
         let run = || {
@@ -416,7 +433,7 @@ impl Call<'_> {
                 }
             }
         };
-        let reply = kept.answer(key, run).await?;
+        let reply = kept.answer(key, earlier, run).await?;
         may_answer(&pass, self.slot)?;
         Ok(Answer { response: reply.response(), pass: Some(pass), from: None, shard: None })
     }
@@ -463,7 +480,9 @@ impl Call<'_> {
             }
         })?;
         // The module may hand on a status that it got from a call of its own, with a node's report on that call.
-        headers::strip(response.headers_mut());
+        if CallError::inside(&response).is_none() {
+            headers::strip(response.headers_mut());
+        }
         Ok(Answer { response, pass: Some(pass), from: None, shard: None })
     }
 }

@@ -1,6 +1,6 @@
 //! The errors with which the framework ends calls, and the one table that turns them into gRPC codes.
 
-use std::time::Duration;
+use std::{error::Error as _, sync::Arc, time::Duration};
 
 use outpost_proto::{
     id::{Epoch, ModuleName, NodeId},
@@ -9,7 +9,7 @@ use outpost_proto::{
 };
 use tonic::{Code, Status, metadata::MetadataValue};
 
-use super::{Exceeded, link::headers};
+use super::{Exceeded, Response, link::headers};
 use crate::security::CallDenied;
 
 /// The reason why the framework, not a module, ended a call.
@@ -115,9 +115,60 @@ pub(crate) enum CallError {
     BadRequest(String),
     #[error("the module's response can't be translated: {0}")]
     BadResponse(String),
+    #[error("module `{module}` may have lost the answer of an earlier try of this call, and does not run it again")]
+    Forgotten { module: ModuleName },
+    #[error("{0}")]
+    EntityBusy(String),
+    #[error("{0}")]
+    EntitiesFull(String),
+    #[error("entities call each other in a circle: {0}; let a reminder make one of the calls")]
+    EntityCircle(String),
+    #[error("the store of `{module}` has failed to load the entity; `outpost status` has its error")]
+    NotLoaded { module: ModuleName },
+    #[error("the store of `{module}` has failed to save the entity; `outpost status` has its error")]
+    NotSaved { module: ModuleName },
+    #[error("module `{module}` has run this call, and its entity has not kept the answer")]
+    EntityAnswerNotKept { module: ModuleName },
+    #[error("the reminder has fired already, or was cancelled")]
+    NoFiring,
 }
 
 impl CallError {
+    /// Returns the status for an error that the framework finds inside a module's server, such as a busy entity.
+    ///
+    /// The status has the error as its source. A source never crosses a call. So it tells this status from one that the
+    /// module hands on from a call of its own, which loses its outcome and its reason.
+    pub(crate) fn into_inside_status(self) -> Status {
+        let mut status = self.status();
+        status.set_source(Arc::new(self));
+        status
+    }
+
+    /// Returns the error behind a status of [`CallError::into_inside_status`].
+    pub(crate) fn behind(status: &Status) -> Option<&Self> {
+        status.source()?.downcast_ref()
+    }
+
+    /// Returns the error behind a server's response, if it has a status of [`CallError::into_inside_status`].
+    pub(crate) fn inside(response: &Response) -> Option<&Self> {
+        Self::behind(response.extensions().get()?)
+    }
+
+    fn status(&self) -> Status {
+        let (code, outcome, reason) = self.row();
+        let mut status = Status::new(code, self.to_string());
+        let metadata = status.metadata_mut();
+        metadata.insert(keys::OUTCOME, MetadataValue::from_static(outcome));
+        metadata.insert(keys::REASON, MetadataValue::from_static(reason));
+        if let Some(epoch) = self.epoch() {
+            metadata.insert(keys::EPOCH, epoch.0.into());
+        }
+        if let Some(host) = self.lost_host().and_then(|host| host.parse().ok()) {
+            metadata.insert(keys::LOST_HOST, host);
+        }
+        status
+    }
+
     /// Returns what callers get: the gRPC code, whether the module may have run, and a reason for programs. The reason
     /// never changes, even if the text does. docs/errors.md has the same table.
     fn row(&self) -> (Code, &'static str, &'static str) {
@@ -158,7 +209,17 @@ impl CallError {
             Self::HeadersTooLarge { .. } => (Code::ResourceExhausted, NO, "headers-too-large"),
             Self::TooDeep(_) => (Code::ResourceExhausted, NO, "too-deep"),
             Self::WaitCycle(_) => (Code::FailedPrecondition, NO, "wait-cycle"),
-            Self::AnswerNotKept { .. } => (Code::FailedPrecondition, MAYBE, "answer-not-kept"),
+            Self::AnswerNotKept { .. } | Self::EntityAnswerNotKept { .. } => {
+                (Code::FailedPrecondition, MAYBE, "answer-not-kept")
+            }
+            // The node that repeats a call gives its caller the error of the earlier try.
+            Self::Forgotten { .. } => (Code::FailedPrecondition, NO, "forgotten"),
+            Self::EntityBusy(_) => (Code::Aborted, NO, "entity-busy"),
+            Self::EntitiesFull(_) => (Code::ResourceExhausted, NO, "entities-full"),
+            Self::EntityCircle(_) => (Code::FailedPrecondition, NO, "entity-circle"),
+            Self::NotLoaded { .. } => (Code::Unavailable, NO, headers::NOT_LOADED),
+            Self::NotSaved { .. } => (Code::Unavailable, MAYBE, "not-saved"),
+            Self::NoFiring => (Code::Aborted, NO, "no-firing"),
             Self::Malformed(_) => (Code::InvalidArgument, NO, "malformed"),
             Self::BadRequest(_) | Self::BadCompression(_) => (Code::InvalidArgument, NO, "bad-request"),
             Self::BadResponse(_) => (Code::Internal, MAYBE, "bad-response"),
@@ -199,18 +260,7 @@ impl CallError {
 
 impl From<CallError> for Status {
     fn from(error: CallError) -> Self {
-        let (code, outcome, reason) = error.row();
-        let mut status = Status::new(code, error.to_string());
-        let metadata = status.metadata_mut();
-        metadata.insert(keys::OUTCOME, MetadataValue::from_static(outcome));
-        metadata.insert(keys::REASON, MetadataValue::from_static(reason));
-        if let Some(epoch) = error.epoch() {
-            metadata.insert(keys::EPOCH, epoch.0.into());
-        }
-        if let Some(host) = error.lost_host().and_then(|host| host.parse().ok()) {
-            metadata.insert(keys::LOST_HOST, host);
-        }
-        status
+        error.status()
     }
 }
 
@@ -265,6 +315,12 @@ mod tests {
             CallError::Interrupted { module: module() },
             CallError::Malformed("it has no path".to_owned()),
             CallError::Abandoned(Duration::from_secs(30)),
+            CallError::EntityBusy(String::new()),
+            CallError::EntitiesFull(String::new()),
+            CallError::EntityCircle(String::new()),
+            CallError::NotLoaded { module: module() },
+            CallError::NotSaved { module: module() },
+            CallError::NoFiring,
         ]
     }
 

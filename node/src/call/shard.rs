@@ -73,8 +73,37 @@ impl Address {
 pub(crate) trait Census: fmt::Debug + Send + Sync {
     /// Returns the number of entities in memory.
     fn entities(&self) -> u64;
-    /// Returns the next reminders of one key or of all, without their shard, and the number of all that match.
-    fn reminders(&self, key: Option<&Key>, limit: usize) -> (Vec<admin::Reminder>, u64);
+    /// Returns the number of parked reminders.
+    fn parked(&self) -> u64;
+    /// Returns the next reminders of a selection, without their shard, and the number of all that it has.
+    fn reminders(&self, selection: &Selection, limit: usize) -> (Vec<admin::Reminder>, u64);
+    /// Leaves an order for the shard's own task.
+    fn unpark(&self, order: UnparkOrder);
+}
+
+/// The reminders that an operator asks about. The default is all.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Selection {
+    pub(crate) key: Option<Key>,
+    pub(crate) name: Option<String>,
+    pub(crate) only_parked: bool,
+}
+
+/// The ways in which an operator ends the parking of a reminder.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Unpark {
+    /// The reminder gets all of its attempts anew.
+    Retry,
+    Cancel,
+}
+
+/// An operator's order for the parked reminders of a shard.
+#[derive(Debug)]
+pub(crate) struct UnparkOrder {
+    pub(crate) selection: Selection,
+    pub(crate) action: Unpark,
+    /// Gets the number of changed reminders, or an error for people.
+    pub(crate) done: tokio::sync::oneshot::Sender<Result<u64, String>>,
 }
 
 /// The facts that this node has about a shard. All services of the module share them.
@@ -112,6 +141,10 @@ impl Usage {
 
     pub(crate) fn entities(&self) -> u64 {
         self.census.as_ref().map_or(0, |census| census.entities())
+    }
+
+    pub(crate) fn parked_reminders(&self) -> u64 {
+        self.census.as_ref().map_or(0, |census| census.parked())
     }
 
     pub(crate) fn is_here(&self) -> bool {

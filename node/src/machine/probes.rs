@@ -39,6 +39,12 @@ pub enum Rule {
     SplitSealsFirst,
     /// An entity stays in its table while a call uses it. So a key never has two locks.
     EntityStaysWhileUsed,
+    /// A node's repeat of a `DEDUPE` call does not run after a take-over.
+    RepeatNeedsMemory,
+    /// A method that may change its entity runs to its end, whoever hangs up.
+    WriterRunsOn,
+    /// A store refuses the writes of another cluster.
+    FenceKnowsItsCluster,
 }
 
 #[cfg(not(feature = "simulation"))]

@@ -133,6 +133,15 @@ impl Identity {
     }
 }
 
+/// Checks that a data directory can be made, and that no process uses it. Blocks on the disk.
+///
+/// # Errors
+/// The errors of [`Identity::load`] for such a directory.
+pub(crate) fn check_free(dir: &Path) -> Result<(), IdentityError> {
+    create(dir).map_err(io_error("create", dir))?;
+    lock(dir).map(drop)
+}
+
 /// Records that the cluster knows of a start, and forgets the starts before it. Blocks on the disk.
 ///
 /// # Errors

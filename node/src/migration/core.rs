@@ -399,6 +399,16 @@ impl Core {
         instance.phase = Phase::Failed { error, again, epoch, move_id };
     }
 
+    /// Ends the pauses after the failures of a module and its shards.
+    pub(crate) fn retry_now(&mut self, module: &ModuleName) {
+        self.failures.retain(|shard, _| shard.module() != module.as_str());
+        for (_, instance) in self.instances.iter_mut().filter(|(shard, _)| shard.module() == module.as_str()) {
+            if let Phase::Failed { again, .. } | Phase::Resting { again, .. } = &mut instance.phase {
+                *again = Tick::ZERO;
+            }
+        }
+    }
+
     /// Returns what the node runs, for other nodes.
     pub(crate) fn hosting(&self) -> BTreeMap<ModuleName, Hosted> {
         let hosted = self.instances.iter().map(|(module, instance)| {
@@ -468,7 +478,7 @@ impl Core {
                 Some(_) => Want::Serve { epoch, since: *since, exclusive: true, active: *active },
             },
             Hosting::Exclusive { owner, moving: Some(moving), .. } if moving.to == self.me => {
-                Want::Prepare { id: moving.id, chosen: moving.chosen, from: owner.clone() }
+                Want::Prepare { id: moving.id, chosen: moving.is_chosen(), from: owner.clone() }
             }
             _ => Want::Nothing,
         }

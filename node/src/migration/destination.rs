@@ -207,7 +207,7 @@ mod tests {
     use super::*;
     use crate::{
         membership::Hosted,
-        placement::{AssignmentChange, scheduler::world::World},
+        placement::{AssignmentChange, MoveCause, scheduler::world::World},
     };
 
     fn node(name: &str) -> NodeId {
@@ -361,7 +361,8 @@ mod tests {
 
         world.assignment("mail", AssignmentChange::Replicate([node("b")].into()));
         assert_eq!(since(&state, &world.state, &known), "mail");
-        world.assignment("cart", AssignmentChange::BeginMove { to: world.incarnation("c"), chosen: true });
+        world
+            .assignment("cart", AssignmentChange::BeginMove { to: world.incarnation("c"), cause: MoveCause::Operator });
         world.assignment("cart", AssignmentChange::Handover);
         assert_eq!(since(&state, &world.state, &known), "cart mail");
         assert_eq!(

@@ -45,8 +45,8 @@ pub(crate) use crate::{
     consensus::Log,
     machine::{LeaseEnd, clock},
     membership::{Hosted, Inside, Instance as Stage, Lifecycle, Member, Members, Membership},
-    module::{Built, Context, ErasedFactory, Held, Limits, StartError, Supply, Throttles, start},
-    placement::{Command as LogCommand, State, StateClass},
+    module::{Built, Context, ErasedFactory, Held, Limits, Ownership, StartError, Supply, Throttles, start},
+    placement::{Claim, Command as LogCommand, State, StateClass},
     security::NodeTls,
     supervision::Supervisor,
 };
@@ -160,6 +160,8 @@ pub(crate) struct Driver {
     transfers: Arc<Semaphore>,
     /// The version of the spec whose budgets are in force.
     spec: Option<u64>,
+    /// The adoptions that the instances have been told of.
+    adoptions: BTreeMap<ModuleName, Claim>,
     /// The jobs of each instance: its start, its filling, its activation, its sealing.
     doing: HashMap<InstanceId, Vec<AbortHandle>>,
     /// The modules that are being sealed, on any node.
@@ -240,6 +242,7 @@ impl Driver {
             proposing: Arc::new(Semaphore::new(proposals::IN_FLIGHT)),
             transfers: Arc::new(Semaphore::new(TRANSFERS)),
             spec: None,
+            adoptions: BTreeMap::new(),
             doing: HashMap::new(),
             sealing: Arc::default(),
             events: mpsc::channel(QUEUE),
@@ -401,6 +404,7 @@ impl Driver {
         let state = Arc::clone(&self.state.borrow_and_update());
         if std::mem::replace(&mut self.decided, state.index) != state.index {
             self.follow_splits(&state);
+            self.follow_adoptions(&state);
         }
         let (version, spec) = state.spec();
         if self.spec.replace(version) != Some(version) {
@@ -414,6 +418,16 @@ impl Driver {
             runnable.supervisor.start_failed(module, error);
         }
         self.core.on_event(self.now(), event, &state)
+    }
+
+    fn follow_adoptions(&mut self, state: &State) {
+        if self.adoptions == state.adoptions {
+            return;
+        }
+        let before = std::mem::replace(&mut self.adoptions, state.adoptions.clone());
+        for (module, _) in state.adoptions.iter().filter(|(module, claim)| before.get(*module) != Some(claim)) {
+            self.retry_now(module);
+        }
     }
 
     fn done(&mut self, job: Result<Done, JoinError>) -> Event {
@@ -532,7 +546,8 @@ impl Driver {
             StartError::FactoryPanicked { module: module.clone(), message }
         })?;
         let gate = Gate::closed(Arc::clone(&self.deps.lease_end), Arc::clone(&self.sealing));
-        let running = Running::new(module, &runnable.supervisor, state, gate);
+        let ownership = Ownership::new(module, &self.deps.me, self.deps.log.state());
+        let running = Running::new(module, &runnable.supervisor, state, gate, ownership);
         let channel = Channel::of_module(Arc::clone(&runnable.declared), Arc::clone(&self.deps.table));
         let context = Context::new(module.clone(), range, channel, running.tasks.clone(), running.ownership.clone());
         let (table, config, state) = (Arc::clone(&self.deps.table), runnable.config.clone(), running.state.clone());
@@ -657,7 +672,15 @@ impl Driver {
             let heir_since = self.core.heir_since(&module, &state);
             let has_served = instance.checkpoints.take().map(|(writer, _task)| writer);
             let writer = has_served.or_else(|| heir_since.and_then(|_| self.checkpoint_writer(&instance)));
+            // Another node may have newer entities than a released instance, or than a mere copy.
+            let saves = !matches!(own, Own::Given | Own::Nothing);
+            let supervisor = self.modules.get(&module).map(|runnable| Arc::clone(&runnable.supervisor));
             ends.spawn(async move {
+                let saved = if saves { instance.running.save_entities(grace).await } else { Ok(()) };
+                // A checkpoint has the entities too.
+                if let (Err(error), Some(supervisor), None) = (saved, supervisor, &writer) {
+                    supervisor.state_lost(&module, &error.to_string());
+                }
                 let left = instance.running.stop(grace).await;
                 // No other node has this state. With a last checkpoint, the next start loses nothing.
                 if let Some(writer) = writer {

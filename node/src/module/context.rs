@@ -4,7 +4,7 @@ use std::{
     ops::Deref,
     panic::AssertUnwindSafe,
     sync::{
-        Arc, Mutex, PoisonError,
+        Arc, Mutex, MutexGuard, PoisonError,
         atomic::{AtomicU64, Ordering},
     },
     time::Duration,
@@ -12,15 +12,23 @@ use std::{
 
 use futures_util::{FutureExt as _, future::BoxFuture};
 use outpost_proto::{
-    id::{Epoch, ModuleName},
+    id::{Epoch, Incarnation, ModuleName},
     shard::HashRange,
     text::with_causes,
 };
-use tokio::time::{sleep, timeout};
+use tokio::{
+    sync::watch,
+    time::{sleep, timeout},
+};
 use tokio_util::sync::WaitForCancellationFuture;
 
-use super::{Restart, Tasks};
-use crate::{BoxError, call::Channel, supervision::Supervisor};
+use super::{Restart, Tasks, checkpoint_requests::CheckpointRequests, fence::Fence};
+use crate::{
+    BoxError,
+    call::Channel,
+    placement::{Claim, State},
+    supervision::Supervisor,
+};
 
 /// The failed health checks in a row that fail a module. Kubernetes' probes have the same default.
 const FAILED_CHECKS: u32 = 3;
@@ -62,7 +70,7 @@ pub struct Context {
     range: HashRange,
     channel: Channel,
     pub(super) tasks: Tasks,
-    ownership: Ownership,
+    pub(super) ownership: Ownership,
 }
 
 impl Context {
@@ -89,12 +97,30 @@ impl Context {
 
     /// Returns the epoch at which this instance serves the module, or 0 before it has served.
     ///
-    /// The epoch is the module's fencing token: it grows with each change of the owner and each restart, and is never used
-    /// again. A replaced owner may not know yet that it was replaced. So a store should refuse writes with a lower epoch
-    /// than the highest one that it has seen.
+    /// The epoch grows with each change of the owner and each restart, and is never used
+    /// again in this cluster. Another cluster has the same epochs, so protect a database with [`Context::fence`].
     #[must_use]
     pub fn epoch(&self) -> u64 {
-        self.ownership.epoch.load(Ordering::SeqCst)
+        self.ownership.epoch().0
+    }
+
+    /// Returns the right of this instance to write to its module's database, at its present epoch: see
+    /// [`fence`](crate::fence). Ask for it anew in each hook and each call.
+    #[must_use]
+    pub fn fence(&self) -> Fence {
+        let Owned { claim, holder, .. } = &*self.ownership.0;
+        Fence {
+            shard: self.module.clone(),
+            claim: claim.lock().unwrap_or_else(PoisonError::into_inner).clone(),
+            epoch: self.epoch(),
+            holder: holder.clone(),
+            tasks: Some(self.tasks.clone()),
+        }
+    }
+
+    /// Sets the work that saves the instance's entities, if its node stops and no other node takes them.
+    pub(super) fn on_last_save(&self, save: impl Fn() -> Work + Send + Sync + 'static) {
+        self.ownership.hooks().last_save = Some(Arc::new(save));
     }
 
     /// Registers a hook that runs whenever this instance becomes the one that serves. The hook gets the new epoch. It runs
@@ -110,11 +136,11 @@ impl Context {
         F: Future<Output = Result<(), E>> + Send + 'static,
         E: Into<BoxError>,
     {
-        let hook = move |epoch| -> BoxFuture<'static, Result<(), BoxError>> {
+        let hook = move |epoch| -> Work {
             let run = hook(epoch);
             Box::pin(async move { run.await.map_err(Into::into) })
         };
-        self.ownership.hooks.lock().unwrap_or_else(PoisonError::into_inner).push(Arc::new(hook));
+        self.ownership.hooks().on_activate.push(Arc::new(hook));
     }
 
     /// Returns the hashes of the keys that this instance owns. A module that is not split owns all.
@@ -123,8 +149,7 @@ impl Context {
         self.range
     }
 
-    /// Returns the name of the module, with its shard if it is sharded: `cart/17`. Each shard has epochs of its own, so this
-    /// is the name to [fence](crate::fence) by.
+    /// Returns the name of the module, with its shard if it is sharded: `cart/17`.
     #[must_use]
     pub fn module(&self) -> &ModuleName {
         &self.module
@@ -263,42 +288,99 @@ fn shared<T>(function: impl FnMut() -> T + Send) -> impl Fn() -> T + Clone + Sen
 
 debug_fields!(Context { module });
 
-/// A hook of [`Context::on_activate`].
-type Hook = Arc<dyn Fn(u64) -> BoxFuture<'static, Result<(), BoxError>> + Send + Sync>;
+type Work = BoxFuture<'static, Result<(), BoxError>>;
 
-/// The epoch at which an instance of a module serves, and the hooks that run before it does.
-#[derive(Clone, Default)]
-pub(crate) struct Ownership {
-    epoch: Arc<AtomicU64>,
-    hooks: Arc<Mutex<Vec<Hook>>>,
+/// The terms on which an instance of a module serves, and the hooks that run before and after it does. Cheap to clone.
+#[derive(Debug, Clone)]
+pub(crate) struct Ownership(Arc<Owned>);
+
+struct Owned {
+    module: ModuleName,
+    epoch: AtomicU64,
+    /// The cluster's claim to the module's data, as it was at the last activation.
+    claim: Mutex<Claim>,
+    /// The name of this process in a fence.
+    holder: String,
+    state: watch::Receiver<Arc<State>>,
+    hooks: Mutex<InstanceHooks>,
+    checkpoints: CheckpointRequests,
+}
+
+debug_fields!(Owned { epoch });
+
+#[derive(Default)]
+struct InstanceHooks {
+    on_activate: Vec<Arc<dyn Fn(u64) -> Work + Send + Sync>>,
+    last_save: Option<Arc<dyn Fn() -> Work + Send + Sync>>,
+}
+
+/// The ownership of an instance outside of any node.
+impl Default for Ownership {
+    fn default() -> Self {
+        let state = State { cluster: "detached".to_owned(), ..State::default() };
+        Self::held_by(&ModuleName::node(), "detached".to_owned(), watch::channel(Arc::new(state)).1)
+    }
 }
 
 impl Ownership {
+    pub(crate) fn new(module: &ModuleName, me: &Incarnation, state: watch::Receiver<Arc<State>>) -> Self {
+        Self::held_by(module, format!("{}@{}", me.node, me.generation), state)
+    }
+
+    fn held_by(module: &ModuleName, holder: String, state: watch::Receiver<Arc<State>>) -> Self {
+        let claim = Mutex::new(state.borrow().claim(module));
+        let module = module.clone();
+        Self(Arc::new(Owned {
+            module,
+            epoch: AtomicU64::new(0),
+            claim,
+            holder,
+            state,
+            hooks: Mutex::default(),
+            checkpoints: CheckpointRequests::default(),
+        }))
+    }
+
+    fn hooks(&self) -> MutexGuard<'_, InstanceHooks> {
+        self.0.hooks.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(crate) fn checkpoints(&self) -> &CheckpointRequests {
+        &self.0.checkpoints
+    }
+
     /// Raises the epoch. A restart may have raised it further already.
     pub(crate) fn set(&self, epoch: Epoch) {
-        self.epoch.fetch_max(epoch.0, Ordering::SeqCst);
+        self.0.epoch.fetch_max(epoch.0, Ordering::SeqCst);
     }
 
     pub(crate) fn epoch(&self) -> Epoch {
-        Epoch(self.epoch.load(Ordering::SeqCst))
+        Epoch(self.0.epoch.load(Ordering::SeqCst))
     }
 
     /// Returns whether the module has hooks to run before it serves.
     pub(crate) fn has_hooks(&self) -> bool {
-        !self.hooks.lock().unwrap_or_else(PoisonError::into_inner).is_empty()
+        !self.hooks().on_activate.is_empty()
     }
 
     pub(crate) fn drop_hooks(&self) {
-        let _hooks = std::mem::take(&mut *self.hooks.lock().unwrap_or_else(PoisonError::into_inner));
+        let _hooks = std::mem::take(&mut *self.hooks());
     }
 
-    /// Sets the epoch, and runs the hooks.
+    /// Returns the work of [`Context::on_last_save`].
+    pub(crate) fn last_save(&self) -> Option<Work> {
+        self.hooks().last_save.as_ref().map(|save| save())
+    }
+
+    /// Sets the epoch and the claim, and runs the hooks.
     ///
     /// # Errors
     /// The first error of a hook. A panic counts as an error.
     pub(crate) async fn activate(&self, epoch: Epoch) -> Result<(), BoxError> {
         self.set(epoch);
-        let hooks = self.hooks.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let claim = self.0.state.borrow().claim(&self.0.module);
+        *self.0.claim.lock().unwrap_or_else(PoisonError::into_inner) = claim;
+        let hooks = self.hooks().on_activate.clone();
         for hook in hooks {
             let run = AssertUnwindSafe(async move { hook(epoch.0).await }).catch_unwind();
             run.await.unwrap_or_else(|panic| {
@@ -309,5 +391,3 @@ impl Ownership {
         Ok(())
     }
 }
-
-debug_fields!(Ownership { epoch });

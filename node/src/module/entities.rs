@@ -10,12 +10,16 @@
 //! state, so it moves, splits and is checkpointed like any other.
 
 mod alarm;
+mod answers;
 mod entity;
 mod eviction;
+mod parking;
 mod reminder;
+mod run_to_end;
 mod schedule;
 mod snapshot;
 mod store;
+mod store_health;
 mod table;
 mod turn;
 
@@ -25,6 +29,8 @@ use std::{
     time::Duration,
 };
 
+use futures_util::{FutureExt as _, future::BoxFuture};
+use outpost_proto::id::Timestamp;
 use tokio::sync::{Mutex, Semaphore};
 
 use super::{Context, Held, Needs, Parameter, Restart, State, Supply};
@@ -34,6 +40,7 @@ pub use entity::{Entity, EntityState};
 pub use reminder::Reminder;
 use store::ErasedStore;
 pub use store::{Store, Stored};
+use store_health::StoreHealth;
 use table::Table;
 pub use turn::EntityService;
 
@@ -46,13 +53,18 @@ pub struct Entities<T> {
     context: Context,
     class: StateClass,
     store: Option<Box<dyn ErasedStore<T>>>,
+    store_timeout: Duration,
+    health: StoreHealth,
     idle: Option<Duration>,
     memory: u64,
     max_wait: Duration,
     max_loads: u16,
     reminder_rate: u32,
+    reminder_attempts: u32,
     throttles: Arc<OnceLock<Throttles>>,
     clock: ClusterClock,
+    /// The time at which the factory ran.
+    began: Timestamp,
     /// Held while entities are evicted.
     evicting: Mutex<()>,
 }
@@ -62,6 +74,8 @@ pub struct Entities<T> {
 pub(crate) struct Throttles {
     loads: Semaphore,
     reminders: Pace,
+    /// Held by a reminder that was under way at a crash. So it takes no other such reminder down with it.
+    suspect: Mutex<()>,
 }
 
 impl<T: EntityState> Parameter for Entities<T> {
@@ -78,24 +92,37 @@ impl<T: EntityState> Parameter for Entities<T> {
             context: supply.context.clone(),
             class: supply.class,
             store: None,
+            store_timeout: Duration::from_secs(10),
+            health: StoreHealth::new(supply.context.clone()),
             idle: None,
             memory: 64 << 20,
             max_wait: Duration::from_secs(5),
             max_loads: 64,
             reminder_rate: 1000,
+            reminder_attempts: 20,
             throttles: Arc::clone(&supply.throttles),
             clock: supply.clock.clone(),
+            began: supply.clock.now(),
             evicting: Mutex::default(),
         }
     }
 }
 
 impl<T: EntityState> Entities<T> {
-    /// Keeps the entities in a store. An entity is loaded by its first call. It is saved when it leaves memory. In a
+    /// Keeps the entities in a store. An entity is loaded by its first call. It is saved when it leaves memory, when a
+    /// reminder fires, and when its node stops and no other node takes it. In a
     /// [`durable`](crate::Module::durable) module, each change is saved before its call is answered.
     #[must_use]
     pub fn store(self, store: impl Store<T>) -> Self {
         Self { store: Some(Box::new(store)), idle: self.idle.or(Some(Duration::from_secs(15 * 60))), ..self }
+    }
+
+    /// Limits how long a load or a save may take. The default is 10 seconds.
+    ///
+    /// A save that is given up may still reach the database. So the shard then restarts, at an epoch that fences it off.
+    #[must_use]
+    pub fn store_timeout(self, limit: Duration) -> Self {
+        Self { store_timeout: limit, ..self }
     }
 
     /// Ends an entity that has had no call for this long, or up to a quarter and a second longer. The time begins again
@@ -136,30 +163,33 @@ impl<T: EntityState> Entities<T> {
         Self { reminder_rate: per_second.max(1), ..self }
     }
 
+    /// Limits the attempts of one firing of a reminder. After the last one, the reminder is parked. The default is 20, which
+    /// take about an hour.
+    #[must_use]
+    pub fn reminder_attempts(self, attempts: u32) -> Self {
+        Self { reminder_attempts: attempts.max(1), ..self }
+    }
+
     /// Joins the entities with their methods. The result implements tonic's trait of the service.
     ///
     /// Call this after the [`Context::on_activate`] that raises the store's fence: hooks run in their order, and the
     /// entities add one that reads the store.
     pub fn serve<S>(self, methods: S) -> Keyed<S, T> {
         let entities = Arc::new(self);
-        let (context, [activated, swept, reminded]) = (&entities.context, [(); 3].map(|()| Arc::clone(&entities)));
+        let context = &entities.context;
         if entities.store.is_some() || entities.is_durable() {
+            let activated = Arc::clone(&entities);
             context.on_activate(move |epoch| Arc::clone(&activated).activate(epoch));
         }
+        if entities.store.is_some() {
+            let saved = Arc::clone(&entities);
+            context.on_last_save(move || Arc::clone(&saved).save_all().boxed());
+        }
+        let swept = Arc::clone(&entities);
         context.supervise("eviction", Restart::Always, move || Arc::clone(&swept).sweep());
-        context.supervise("reminders", Restart::Always, move || {
-            let entities = Arc::clone(&reminded);
-            async move {
-                alarm::ring(
-                    &entities.context,
-                    &entities.table.schedule,
-                    &entities.throttles().reminders,
-                    &entities.clock,
-                )
-                .await
-            }
-        });
-        Keyed { methods, entities }
+        let reminded = Arc::clone(&entities);
+        context.supervise("reminders", Restart::Always, move || Arc::clone(&reminded).remind());
+        Keyed(Arc::new(Served { methods, entities }))
     }
 
     fn is_durable(&self) -> bool {
@@ -167,9 +197,18 @@ impl<T: EntityState> Entities<T> {
     }
 
     fn throttles(&self) -> &Throttles {
-        let new =
-            || Throttles { loads: Semaphore::new(self.max_loads.into()), reminders: Pace::new(self.reminder_rate) };
-        self.throttles.get_or_init(new)
+        self.throttles.get_or_init(|| Throttles {
+            loads: Semaphore::new(self.max_loads.into()),
+            reminders: Pace::new(self.reminder_rate),
+            suspect: Mutex::default(),
+        })
+    }
+
+    /// Runs work inside the gate, to its end even if the future is dropped. Returns `None` if the work panics, or is cut
+    /// off. The caller must be inside the gate.
+    async fn finish<R: Send + 'static>(&self, name: &'static str, work: BoxFuture<'static, R>) -> Option<R> {
+        let tasks = &self.context.tasks;
+        tasks.finish(name, tasks.gate().part(), tasks.own_context(), work).await.ok()?
     }
 }
 
@@ -181,7 +220,10 @@ impl<T> fmt::Debug for Entities<T> {
 
 /// A service whose methods `S` each get the entity of their key. [`Entities::serve`] makes one.
 #[derive(Debug)]
-pub struct Keyed<S, T> {
+pub struct Keyed<S, T>(Arc<Served<S, T>>);
+
+#[derive(Debug)]
+struct Served<S, T> {
     methods: S,
     entities: Arc<Entities<T>>,
 }
@@ -190,6 +232,13 @@ impl<S, T> Keyed<S, T> {
     /// Returns the methods.
     #[inline]
     pub fn methods(&self) -> &S {
-        &self.methods
+        &self.0.methods
+    }
+}
+
+impl<S, T> Clone for Keyed<S, T> {
+    #[inline]
+    fn clone(&self) -> Self {
+        Self(Arc::clone(&self.0))
     }
 }

@@ -1,77 +1,189 @@
-//! Fences a module's own database: SQL statements and a check that keep a replaced owner from writing.
+//! Fences a module's own database, so that neither a replaced owner nor another cluster can write to it.
 //!
 //! ```text
-//! epoch 4: BEGIN, check: 4 ─ write ─ COMMIT              BEGIN, check: 5, not mine ─ ROLLBACK
-//! epoch 5:                               └─▶ raise to 5 ─ load ─ serve: BEGIN, check: 5 ─ write ─ COMMIT
+//! epoch 4: BEGIN, check: mine ─ write ─ COMMIT              BEGIN, check: not mine ─ ROLLBACK
+//! epoch 5:                                  └─▶ raise ─ check ─ load ─ serve: BEGIN, check: mine ─ write ─ COMMIT
 //! ```
 //! A lease says who may serve. But a process that was paused, or whose clock was, may learn too late that its lease has
-//! expired. What it has begun to write must not reach the database. So each transaction that writes checks first whether
-//! the epoch in the database is still the writer's. The database can't be paused half-way, so it has the last word.
+//! expired. And a second cluster knows nothing of the first one's leases. So the database has the last word: it keeps a
+//! token for each shard, which names the cluster, the epoch and the process that may write.
 //!
 //! The rule, for a module that is [`durable`](crate::Module::durable):
-//! 1. In [`Context::on_activate`](crate::Context::on_activate), in one transaction: execute [`RAISE`], then read and check
-//!    the epoch as in step 2. Only then load what the module keeps of the database in memory.
-//! 2. In each transaction that writes, before anything else: read the epoch with [`READ_SQLITE`] or [`READ_POSTGRES`], and
-//!    [`check`] it against [`Context::epoch`](crate::Context::epoch). Roll back if the check fails.
+//! 1. Once, execute [`Dialect::table`].
+//! 2. In [`Context::on_activate`](crate::Context::on_activate), execute [`Fence::raise`]. Then read and check the token as in
+//!    step 3. Only then load what the module keeps of the database in memory.
+//! 3. In each transaction that writes, before anything else: query [`Fence::read`], and [`Fence::check`] the result. Roll
+//!    back if the check fails.
 //!
-//! **Invariant:** of two transactions that check different epochs, the one with the lower epoch commits before the raise to
-//! the higher epoch, or not at all. So an owner that has raised the epoch sees everything that was written before.
+//! **Invariant:** a transaction that has checked a token commits before the token is replaced, or not at all. So an owner
+//! that has raised the fence sees everything that was written before.
 //!
-//! The statements work with any driver. Their parameters are `$1` and `$2`, bound by position, which both databases
-//! understand.
+//! **Invariant:** all tokens of a module name one cluster. Only an operator's `outpost adopt` changes that cluster.
+//!
+//! The statements have no parameters, and work with any driver.
 
-use crate::machine::probes::{self, Rule};
+mod sql;
 
-/// The statement that creates the table, unless it exists. The table has a row for each module.
-pub const TABLE: &str = "CREATE TABLE IF NOT EXISTS outpost_fence (part TEXT PRIMARY KEY, epoch BIGINT NOT NULL)";
+use outpost_proto::id::ModuleName;
 
-/// The statement that raises the epoch of the module `$1` to `$2`, unless the stored epoch is as high already. Check the
-/// epoch afterwards: the stored one may be higher.
-pub const RAISE: &str = "INSERT INTO outpost_fence (part, epoch) VALUES ($1, $2) \
-     ON CONFLICT (part) DO UPDATE SET epoch = excluded.epoch WHERE outpost_fence.epoch < excluded.epoch";
+use super::Tasks;
+use crate::{
+    machine::probes::{self, Rule},
+    placement::Claim,
+    supervision::Problem,
+};
+pub use sql::Dialect;
 
-/// The query for the epoch of the module `$1` in SQLite: one row with one number, or no row. Begin the transaction with
-/// `BEGIN IMMEDIATE`. A plain `BEGIN` locks the database only at the first write, which may fail after the check.
-pub const READ_SQLITE: &str = "SELECT epoch FROM outpost_fence WHERE part = $1";
-
-/// The query for the epoch of the module `$1` in PostgreSQL: one row with one number, or no row. The query locks the row,
-/// so a new owner can raise the epoch only after the transaction has ended.
-pub const READ_POSTGRES: &str = "SELECT epoch FROM outpost_fence WHERE part = $1 FOR UPDATE";
-
-/// The error of a module that may not write: another owner has raised the epoch, or this owner has not.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("module `{part}` may not write at epoch {ours}: {}", why(*.ours, *.stored))]
-pub struct Fenced {
-    /// The module.
-    pub part: String,
-    /// The epoch of the owner that wants to write.
-    pub ours: u64,
-    /// The epoch in the database, if there is one.
-    pub stored: Option<u64>,
-}
-
-fn why(ours: u64, stored: Option<u64>) -> String {
-    match stored {
-        Some(stored) if stored > ours => format!(
-            "its database was taken over at epoch {stored}. If the cluster was founded anew, and nothing of the old one \
-             runs, delete the module's row of `outpost_fence`"
-        ),
-        Some(stored) => format!("its database is still at epoch {stored}; raise it in `Context::on_activate`"),
-        None => "its database has no epoch; raise it in `Context::on_activate`".to_owned(),
-    }
-}
-
-/// Checks whether an owner of the module `part` may write at epoch `ours`. `stored` is the epoch in the database, read in
-/// the same transaction.
+/// The right of one instance to write to its module's database. [`Context::fence`](crate::Context::fence) returns it.
 ///
-/// # Errors
-/// The owner may not write. Roll the transaction back, and let the call fail.
-pub fn check(part: &str, ours: u64, stored: Option<i64>) -> Result<(), Fenced> {
-    if probes::is_broken(Rule::FenceIsChecked) {
-        return Ok(());
+/// ```
+/// use outpost::fence::{Fence, Fenced};
+///
+/// let former = Fence::detached("ledger", "blue", 4)?;
+/// let new = Fence::detached("ledger", "blue", 5)?;
+/// assert!(new.may_replace(&former.token()));
+/// assert!(matches!(former.check(Some(&new.token())), Err(Fenced::Replaced { .. })));
+///
+/// let stranger = Fence::detached("ledger", "green", 9)?;
+/// assert!(!stranger.may_replace(&new.token()));
+/// # Ok::<_, outpost::BoxError>(())
+/// ```
+#[derive(Debug, Clone)]
+pub struct Fence {
+    pub(super) shard: ModuleName,
+    pub(super) claim: Claim,
+    pub(super) epoch: u64,
+    /// The process. Two copies of one data directory have the same cluster and the same epochs.
+    pub(super) holder: String,
+    /// The instance that hears of the checks.
+    pub(super) tasks: Option<Tasks>,
+}
+
+/// The reason why a module may not write.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum Fenced {
+    /// The data belongs to another cluster.
+    #[error(
+        "the database of `{module}` belongs to another cluster; if that cluster has ended for good, run `outpost adopt \
+         {module} --from {cluster}`"
+    )]
+    OtherCluster {
+        /// The module, without its shard.
+        module: String,
+        /// The name under which the other cluster owns the data.
+        cluster: String,
+    },
+    /// Another owner has raised the fence.
+    #[error("`{shard}` may not write at epoch {ours}: {holder} has taken its database over, at epoch {stored}")]
+    Replaced {
+        /// The module, or its shard.
+        shard: ModuleName,
+        /// The epoch of the owner that wants to write.
+        ours: u64,
+        /// The epoch in the database.
+        stored: u64,
+        /// The node and the generation of the other owner.
+        holder: String,
+    },
+    /// The database does not know this owner.
+    #[error(
+        "the fence in the database of `{shard}` is behind epoch {ours}: the database was restored or replaced, and may \
+         have lost changes, or `Context::on_activate` does not raise the fence"
+    )]
+    Behind {
+        /// The module, or its shard.
+        shard: ModuleName,
+        /// The epoch of the owner that wants to write.
+        ours: u64,
+    },
+}
+
+/// The parts of a token.
+struct Token<'a> {
+    owner: &'a str,
+    epoch: u64,
+    holder: &'a str,
+}
+
+impl<'a> Token<'a> {
+    fn parse(text: &'a str) -> Self {
+        let mut words = text.splitn(3, ' ');
+        let owner = words.next().unwrap_or_default();
+        let epoch = words.next().and_then(|epoch| epoch.parse().ok()).unwrap_or_default();
+        Self { owner, epoch, holder: words.next().unwrap_or_default() }
     }
-    let stored = stored.map(|epoch| u64::try_from(epoch).unwrap_or_default());
-    if stored == Some(ours) { Ok(()) } else { Err(Fenced { part: part.to_owned(), ours, stored }) }
+}
+
+impl Fence {
+    /// Creates a fence outside of any node, for a module's own tests. `shard` is `"cart"` or `"cart/17"`.
+    ///
+    /// # Errors
+    /// `shard` is no such name, or `cluster` is not 1 to 64 lowercase letters, digits, dots and hyphens.
+    pub fn detached(shard: &str, cluster: &str, epoch: u64) -> Result<Self, crate::BoxError> {
+        if !Claim::is_owner(cluster) {
+            return Err(format!("`{cluster}` can't name a cluster; use lowercase letters and digits").into());
+        }
+        let shard = ModuleName::parse_shard(shard)?;
+        let claim = Claim { owner: cluster.to_owned(), replaces: Vec::new() };
+        Ok(Self { shard, claim, epoch, holder: "detached".to_owned(), tasks: None })
+    }
+
+    /// Returns the text that the database has while this owner may write.
+    #[must_use]
+    pub fn token(&self) -> String {
+        format!("{} {} {}", self.claim.owner, self.epoch, self.holder)
+    }
+
+    /// Returns whether a raise replaces a stored token by [`Fence::token`]. This is for a database without SQL, which must
+    /// compare and replace in one step.
+    #[must_use]
+    pub fn may_replace(&self, stored: &str) -> bool {
+        let stored = Token::parse(stored);
+        if stored.owner == self.claim.owner || probes::is_broken(Rule::FenceKnowsItsCluster) {
+            return stored.epoch < self.epoch;
+        }
+        self.claim.replaces.iter().any(|replaced| replaced == stored.owner)
+    }
+
+    /// Checks whether this owner may write. `stored` is the result of [`Fence::read`], in the same transaction.
+    ///
+    /// `outpost status` shows a refusal. An instance that serves then restarts, and so raises the fence and loads anew.
+    ///
+    /// # Errors
+    /// The owner may not write. Roll the transaction back, and let the call fail.
+    pub fn check(&self, stored: Option<&str>) -> Result<(), Fenced> {
+        let checked = if probes::is_broken(Rule::FenceIsChecked) { Ok(()) } else { self.compare(stored) };
+        // An owner without a lease is refused as a matter of course.
+        let Some(tasks) = self.tasks.as_ref().filter(|tasks| tasks.gate().may_answer().is_ok()) else { return checked };
+        match &checked {
+            Ok(()) => tasks.supervisor().problem_ends(Problem::Fence, &self.shard),
+            Err(fenced) => {
+                tasks.supervisor().problem_begins(Problem::Fence, &self.shard, &fenced.to_string());
+                if tasks.serves() {
+                    tasks.fail(fenced.to_string());
+                }
+            }
+        }
+        checked
+    }
+
+    fn compare(&self, stored: Option<&str>) -> Result<(), Fenced> {
+        let Some(stored) = stored.filter(|stored| !self.may_replace(stored)).map(Token::parse) else {
+            return Err(Fenced::Behind { shard: self.shard.clone(), ours: self.epoch });
+        };
+        if stored.owner != self.claim.owner {
+            return Err(Fenced::OtherCluster {
+                module: self.shard.module().to_owned(),
+                cluster: stored.owner.to_owned(),
+            });
+        }
+        if stored.epoch != self.epoch || stored.holder != self.holder {
+            let holder = stored.holder.to_owned();
+            return Err(Fenced::Replaced { shard: self.shard.clone(), ours: self.epoch, stored: stored.epoch, holder });
+        }
+        Ok(())
+    }
 }
 
 #[cfg(test)]
@@ -79,13 +191,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_the_epoch_that_is_stored_may_write() {
-        assert_eq!(check("ledger", 5, Some(5)), Ok(()));
-        for (stored, remedy) in [(Some(6), "taken over at epoch 6"), (Some(4), "on_activate"), (None, "on_activate")] {
-            let error = check("ledger", 5, stored).unwrap_err();
-            assert_eq!(error.stored, stored.map(|epoch| epoch as u64));
-            let text = error.to_string();
-            assert!(text.starts_with("module `ledger` may not write at epoch 5") && text.contains(remedy), "{text}");
+    fn only_the_stored_token_may_write() {
+        let fence = Fence::detached("cart/3", "blue", 5).unwrap();
+        assert_eq!(fence.check(Some("blue 5 detached")), Ok(()));
+        let cases = [
+            (Some("blue 6 n2@7"), "n2@7 has taken its database over, at epoch 6"),
+            (Some("blue 5 copy@1"), "copy@1 has taken its database over, at epoch 5"),
+            (Some("blue 4 n2@7"), "is behind epoch 5"),
+            (None, "is behind epoch 5"),
+            (Some("green 5 detached"), "`outpost adopt cart --from green`"),
+            (Some("green 1 n1@1"), "`outpost adopt cart --from green`"),
+        ];
+        for (stored, part) in cases {
+            let text = fence.check(stored).unwrap_err().to_string();
+            assert!(text.contains(part), "{stored:?}: {text}");
         }
     }
 }

@@ -1,6 +1,9 @@
 //! Checks whether the modules of an application fit together. Pure: names in, a graph or errors out.
 
-use std::collections::{BTreeSet, HashMap};
+use std::{
+    collections::{BTreeSet, HashMap},
+    time::Duration,
+};
 
 use outpost_proto::{
     graph::path,
@@ -8,7 +11,7 @@ use outpost_proto::{
 };
 
 pub(crate) use crate::call::Graph;
-use crate::placement::Budget;
+use crate::placement::{Budget, Count, Kind, StateClass};
 
 /// A dependency that a module declares.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -19,19 +22,84 @@ pub(crate) enum Dependency {
     Module(String),
 }
 
+/// A question that a registration answers once at most.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum Question {
+    State,
+    Hosts,
+    Clients,
+    Shards,
+    Key,
+    /// The routing of the method with this name.
+    Routing(String),
+}
+
+/// An answer of a registration.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Answer {
+    pub(crate) question: Question,
+    /// The answer as its author has written it: `.stateless()`.
+    pub(crate) code: String,
+}
+
 /// A module as the application registered it.
 #[derive(Debug)]
 pub(crate) struct Declared<'a> {
     pub(crate) name: &'a str,
     pub(crate) services: &'a [&'static str],
     pub(crate) depends_on: &'a [Dependency],
-    /// Whether the module declares both state and several hosts.
-    pub(crate) state_on_several: bool,
+    pub(crate) answers: &'a [Answer],
+    pub(crate) kind: Kind,
+    pub(crate) class: StateClass,
     /// The number of the factory's `State` parameters.
     pub(crate) states: usize,
-    /// Whether the module declares checkpoints.
-    pub(crate) checkpointed: bool,
+    pub(crate) checkpoint_every: Duration,
     pub(crate) budget: Budget,
+}
+
+impl Declared<'_> {
+    /// Returns the faults of the registration itself.
+    fn faults(&self, name: &ModuleName) -> Vec<ProgramError> {
+        let mut faults = Vec::new();
+        for answer in self.answers {
+            let first = self.first_answer(&answer.question);
+            if first != answer.code {
+                faults.push(ProgramError::Contradiction { module: name.clone(), first, second: answer.code.clone() });
+            }
+        }
+        // The checks below would judge only the last answer.
+        if !faults.is_empty() {
+            return faults;
+        }
+        if self.kind != Kind::Exclusive && (self.class.is_some() || self.states > 0) {
+            faults.push(ProgramError::StateOnSeveral(name.clone()));
+        } else if self.states > 0 && !self.class.travels() {
+            let declaration = self.first_answer(&Question::State);
+            faults.push(ProgramError::StateLeftBehind { module: name.clone(), declaration });
+        }
+        if self.states > 1 {
+            faults.push(ProgramError::SeveralStates(name.clone()));
+        }
+        if self.class == StateClass::Checkpointed && self.states == 0 {
+            faults.push(ProgramError::NoState(name.clone()));
+        }
+        let mut values = self.budget.faults();
+        if self.kind == Kind::Replicated(Count::Exactly(0)) {
+            values.push(("replicated", "it asks for 0 hosts; ask for 1 or more".to_owned()));
+        }
+        if self.class == StateClass::Checkpointed && self.checkpoint_every.is_zero() {
+            values.push(("checkpointed", "the time between two checkpoints is 0; choose a longer one".to_owned()));
+        }
+        for (key, problem) in values {
+            faults.push(ProgramError::Value { module: name.clone(), key, problem });
+        }
+        faults
+    }
+
+    fn first_answer(&self, question: &Question) -> String {
+        let first = self.answers.iter().find(|answer| answer.question == *question);
+        first.map(|answer| answer.code.clone()).unwrap_or_default()
+    }
 }
 
 /// A reason why modules do not fit together.
@@ -54,10 +122,31 @@ pub enum ProgramError {
         /// The module that was registered later.
         second: ModuleName,
     },
-    /// A module declares both state and several hosts.
+    /// A registration gives two answers to one question.
+    #[error("module `{module}` is registered with both `{first}` and `{second}`; remove one of the two")]
+    Contradiction {
+        /// The module.
+        module: ModuleName,
+        /// The first declaration.
+        first: String,
+        /// The declaration that contradicts the first one.
+        second: String,
+    },
+    /// A module's factory takes a state, and its registration says that no state moves.
     #[error(
-        "module `{0}` is replicated and declares state, but each node would have a separate state; remove one of the \
-         two declarations"
+        "the factory of module `{module}` takes a `State` or `Entities`, and with `{declaration}` a move would lose that \
+         state; remove `{declaration}`"
+    )]
+    StateLeftBehind {
+        /// The module.
+        module: ModuleName,
+        /// The declaration to remove.
+        declaration: String,
+    },
+    /// A module has both state and several hosts.
+    #[error(
+        "module `{0}` is replicated and has state, but each node would have a separate state; remove the state, or the \
+         replicas"
     )]
     StateOnSeveral(ModuleName),
     /// A module's factory has several `State` parameters.
@@ -68,9 +157,9 @@ pub enum ProgramError {
     /// A module declares checkpoints, but its factory has no `State` parameter.
     #[error("module `{0}` is checkpointed, and its factory has no `State` parameter to write; add one")]
     NoState(ModuleName),
-    /// A value of a module's budget is out of its range.
+    /// A value of a registration is out of its range.
     #[error("module `{module}` has an invalid `{key}`: {problem}")]
-    Budget {
+    Value {
         /// The module.
         module: ModuleName,
         /// The name of the value.
@@ -129,18 +218,7 @@ impl Program {
                     continue;
                 }
             };
-            if module.state_on_several {
-                errors.push(ProgramError::StateOnSeveral(name.clone()));
-            }
-            if module.states > 1 {
-                errors.push(ProgramError::SeveralStates(name.clone()));
-            }
-            if module.checkpointed && module.states == 0 {
-                errors.push(ProgramError::NoState(name.clone()));
-            }
-            for (key, problem) in module.budget.faults() {
-                errors.push(ProgramError::Budget { module: name.clone(), key, problem });
-            }
+            errors.extend(module.faults(&name));
             for service in module.services {
                 if let Some(first) = served.get(service) {
                     let (first, second, service) = (first.clone(), name.clone(), (*service).to_owned());
@@ -216,9 +294,11 @@ mod tests {
             name,
             services,
             depends_on,
-            state_on_several: false,
+            answers: &[],
+            kind: Kind::Exclusive,
+            class: StateClass::Fixed,
             states: 0,
-            checkpointed: false,
+            checkpoint_every: Duration::ZERO,
             budget: Budget::default(),
         }
     }

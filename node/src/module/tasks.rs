@@ -26,6 +26,7 @@ use futures_util::{FutureExt as _, future::BoxFuture};
 use outpost_proto::id::ModuleName;
 use tokio::{
     sync::watch,
+    task::JoinHandle,
     time::{sleep, timeout},
 };
 use tokio_util::{
@@ -34,7 +35,7 @@ use tokio_util::{
 };
 
 use crate::{
-    call::{CallContext, CallPath, Gate, panic_text},
+    call::{CallContext, CallPath, Gate, Pass, panic_text},
     supervision::{Incident, Problem, Supervisor, TaskState},
 };
 
@@ -117,6 +118,20 @@ impl Tasks {
 
     pub(super) fn gate(&self) -> &Arc<Gate> {
         &self.0.gate
+    }
+
+    pub(super) fn supervisor(&self) -> &Supervisor {
+        &self.0.supervisor
+    }
+
+    /// Returns whether the instance serves, and has not begun to move, to restart or to stop.
+    pub(super) fn serves(&self) -> bool {
+        self.0.shift.borrow().as_ref().is_some_and(|shift| !shift.ending.is_cancelled())
+    }
+
+    /// Returns the context of work that the module begins by itself.
+    pub(super) fn own_context(&self) -> CallContext {
+        CallContext::default().within(CallPath::of(self.0.supervisor.module().as_str()))
     }
 
     /// Returns a guard. Dropping the guard drops all tasks at once, without asking them to end.
@@ -225,6 +240,42 @@ impl Tasks {
         });
     }
 
+    /// Runs work that is inside the gate to its end, even if the result is dropped. A move and a stop wait for the work as
+    /// for a call. The result is `None` if they have cut the work off, or if it has panicked.
+    pub(super) fn finish<T: Send + 'static>(
+        &self,
+        name: &'static str,
+        mut pass: Pass,
+        context: CallContext,
+        work: BoxFuture<'static, T>,
+    ) -> JoinHandle<Option<T>> {
+        let this = self.clone();
+        let inside = async move {
+            // The work is dropped before its pass.
+            let mut work = AssertUnwindSafe(work).catch_unwind();
+            let ended = poll_fn(|cx| {
+                if pass.is_cut() {
+                    return Poll::Ready(None);
+                }
+                match work.poll_unpin(cx) {
+                    Poll::Ready(ended) => Poll::Ready(Some(ended)),
+                    Poll::Pending => pass.poll_cut(cx).map(|()| None),
+                }
+            });
+            ended.await
+        };
+        self.0.tracker.spawn(async move {
+            match this.0.end.run_until_cancelled(this.execute(name, context, inside)).await?? {
+                Ok(ended) => Some(ended),
+                Err(panic) => {
+                    this.0.supervisor.facts.panics.fetch_add(1, Ordering::Relaxed);
+                    tracing::error!(module = %this.0.shard, work = name, panic = panic_text(&*panic), "the module panicked");
+                    None
+                }
+            }
+        })
+    }
+
     /// Starts a task that runs while the instance serves. `start` must run no code of the module before its first poll.
     pub(super) fn supervise(&self, name: &'static str, restart: Restart, start: impl FnMut() -> Run + Send + 'static) {
         let (this, listed) = (self.clone(), Listed::new(self, name, restart.as_str()));
@@ -297,9 +348,8 @@ impl Tasks {
             // A task that returns because it was asked to has not done its work.
             ended.filter(|ended| ended.is_err() || !shift.ending.is_cancelled())
         };
-        let context = CallContext::default().within(CallPath::of(self.0.supervisor.module().as_str()));
         // The destructors of an interrupted run are the module's code too.
-        let ended = AssertUnwindSafe(self.execute(name, context, inside)).catch_unwind().await;
+        let ended = AssertUnwindSafe(self.execute(name, self.own_context(), inside)).catch_unwind().await;
         ended.unwrap_or_else(|panic| Some(Err(panicked(&*panic))))
     }
 

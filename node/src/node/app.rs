@@ -10,7 +10,6 @@ use crate::{
 pub(crate) use crate::{
     config::{Loaded, Sources},
     module::{Declared, Factory, Module, Program, StartError},
-    placement::{Kind, StateClass},
 };
 
 /// A program made of modules.
@@ -84,9 +83,11 @@ impl App {
                 name: &module.name,
                 services: &module.services,
                 depends_on: &module.depends_on,
-                state_on_several: module.class().is_some() && module.kind != Kind::Exclusive,
+                answers: &module.answers,
+                kind: module.kind,
+                class: module.class(),
                 states: module.states.len(),
-                checkpointed: module.class() == StateClass::Checkpointed,
+                checkpoint_every: module.checkpoint_every,
                 budget: module.budget.clone(),
             })
             .collect();

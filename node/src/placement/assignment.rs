@@ -86,9 +86,7 @@ pub(crate) struct Move {
     /// The index of the log entry that began the move.
     pub(crate) id: u64,
     pub(crate) to: Incarnation,
-    /// Whether an operator asked for the move.
-    #[serde(default)]
-    pub(crate) chosen: bool,
+    pub(crate) cause: MoveCause,
     /// The time at which the move began. `by` names who asked for it.
     #[serde(default)]
     pub(crate) at: Timestamp,
@@ -97,6 +95,24 @@ pub(crate) struct Move {
     /// The number of shards, if this is a split. The target is then the owner itself.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) split: Option<u16>,
+}
+
+impl Move {
+    /// Returns whether an operator asked for the move.
+    pub(crate) fn is_chosen(&self) -> bool {
+        self.cause == MoveCause::Operator
+    }
+}
+
+/// The reason for a move.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum MoveCause {
+    Operator,
+    /// The module may not stay: because of a rule, a drain, a stop or its failures.
+    Rules,
+    /// The move only evens out the load. Nobody has asked for it, so it cuts no call off.
+    Balance,
 }
 
 /// The previous owner of a module that is being handed over. It serves until it releases the module to the new owner.
@@ -133,8 +149,7 @@ pub(crate) enum AssignmentChange {
     Replicate(BTreeSet<NodeId>),
     BeginMove {
         to: Incarnation,
-        /// Whether an operator asked for the move. If not, it is for balance or for the rules.
-        chosen: bool,
+        cause: MoveCause,
     },
     AbortMove,
     /// Makes the target the owner. The target proposes this once its instance has as much of the state as it can get while
@@ -232,7 +247,7 @@ impl Assignment {
 
     /// Returns whether an operator chose the module's place, or the target of its move.
     pub(crate) fn is_chosen(&self) -> bool {
-        self.movement().map_or(self.chosen, |moving| moving.chosen)
+        self.movement().map_or(self.chosen, Move::is_chosen)
     }
 
     /// Returns whether the assignment names a node as a host, or as the source or target of a move.

@@ -19,6 +19,7 @@
 //! `TakeBack` is for a source that has not released the module, or for a target that has never served. If these nodes can't
 //! be asked, the module is taken over, as from any owner.
 
+mod adoption;
 mod batch;
 mod copy_on_write;
 mod external;
@@ -39,12 +40,13 @@ use outpost_proto::{
 use serde::{Deserialize, Serialize};
 
 use super::{
-    assignment::{Assignment, AssignmentChange, Hosting, Loss, Move, Source, Version},
+    assignment::{Assignment, AssignmentChange, Hosting, Loss, Move, MoveCause, Source, Version},
     audit::Audit,
     interface::Interface,
     shards::{Sharding, Shards},
     spec::{Kind, Spec, StateClass},
 };
+pub(crate) use adoption::Claim;
 use copy_on_write::CopyOnWrite;
 pub(crate) use programs::Packed;
 pub(crate) use split::Split;
@@ -81,6 +83,8 @@ pub(crate) struct State {
     pub(crate) specs: CopyOnWrite<VecDeque<SpecVersion>>,
     /// The highest epoch that an earlier cluster has used. Each new epoch is above it.
     pub(crate) epochs_above: Epoch,
+    /// The claims of the modules whose data an operator has adopted from another cluster.
+    pub(crate) adoptions: BTreeMap<ModuleName, Claim>,
     /// Members that must never come back, since a log may name them.
     pub(crate) retired: BTreeSet<RaftId>,
     /// The number of members that an operator wants to vote; 0 leaves it to the cluster.
@@ -211,7 +215,9 @@ pub(crate) struct Event {
 impl Event {
     /// Returns whether the event comes from a [`Notice`].
     pub(crate) fn is_notice(&self) -> bool {
-        ["task-", "module-", "problem-", "state-lost"].iter().any(|prefix| self.kind.starts_with(prefix))
+        ["task-", "module-", "entity-", "problem-", "reminders-", "state-lost"]
+            .iter()
+            .any(|prefix| self.kind.starts_with(prefix))
     }
 }
 
@@ -310,6 +316,8 @@ pub(crate) enum Command {
     /// The log of earlier versions calls an assignment a part.
     #[serde(rename = "part")]
     Assignment { module: ModuleName, expect: Version, change: AssignmentChange, why: String },
+    /// Lets a module take its database over from another cluster.
+    Adopt { module: ModuleName, from: String },
     /// Begins to split a module or a shard.
     Split(Split),
     /// Changes the assignments of many shards. Each change is accepted or refused by itself.
@@ -427,6 +435,7 @@ impl State {
         match command {
             Command::Batch(_) => unreachable!("a batch is applied by its members"),
             Command::Split(split) => self.begin_split(index, proposal, split),
+            Command::Adopt { module, from } => Ok(self.adopt(index, module, from)),
             Command::Found { cluster } => {
                 if !self.cluster.is_empty() {
                     return Err(CommandRejected::Founded);
@@ -746,21 +755,31 @@ impl State {
                 return Err(phase(&format!("{} has not begun to serve it yet", owner.node)));
             }
             // An operator gathers all shards. The balance must not take those away that are there already.
-            (AssignmentChange::BeginMove { to, chosen: true }, None, None) if *to == owner && module.is_shard() => (
-                "kept",
-                owner.node,
-                format!("{module} stays on {}", to.node),
-                Assignment { chosen: true, ..assignment },
-            ),
+            (AssignmentChange::BeginMove { to, cause: MoveCause::Operator }, None, None)
+                if *to == owner && module.is_shard() =>
+            {
+                (
+                    "kept",
+                    owner.node,
+                    format!("{module} stays on {}", to.node),
+                    Assignment { chosen: true, ..assignment },
+                )
+            }
             (AssignmentChange::BeginMove { to, .. }, None, None) if *to == owner => {
                 return Err(phase(&format!("it is on {}", to.node)));
             }
-            (AssignmentChange::BeginMove { to, chosen }, None, None) => {
+            (AssignmentChange::BeginMove { to, cause }, None, None) => {
                 self.in_force(to)?;
                 let text = format!("{module} moves from {} to {}", owner.node, to.node);
-                let (to, chosen, by) = (to.clone(), *chosen, proposal.by.clone());
                 let node = to.node.clone();
-                let moving = Some(Move { id: index, to, chosen, at: proposal.at, by, split: None });
+                let moving = Some(Move {
+                    id: index,
+                    to: to.clone(),
+                    cause: *cause,
+                    at: proposal.at,
+                    by: proposal.by.clone(),
+                    split: None,
+                });
                 let hosting = Hosting::Exclusive { owner, since, active, moving, from: None };
                 ("move-begun", node, text, Assignment { hosting, ..assignment })
             }
@@ -811,7 +830,7 @@ impl State {
                     text = format!("{text}; {left}");
                     lost = Some(loss(left));
                 }
-                ("moved", node, text, Assignment { hosting, chosen: from.by.chosen, lost, ..assignment })
+                ("moved", node, text, Assignment { hosting, chosen: from.by.is_chosen(), lost, ..assignment })
             }
             (AssignmentChange::AbortMove | AssignmentChange::Handover, None, _)
             | (AssignmentChange::TakeBack | AssignmentChange::Moved { .. }, _, None) => {

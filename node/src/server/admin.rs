@@ -16,11 +16,12 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use futures_util::{StreamExt as _, stream};
 use outpost_proto::{
     admin::v1::{
-        self as proto, AbortMoveRequest, ApplyRequest, AuditRequest, AuditResponse, Changed, CordonRequest,
-        DescribeRequest, DescribeResponse, DrainRequest, EventsRequest, ExplainRequest, ExplainResponse, ForgetRequest,
-        HistoryRequest, HistoryResponse, MoveRequest, PinRequest, PlanRequest, PlanResponse, RemindersRequest,
-        RemindersResponse, RollbackRequest, ScaleRequest, SetVotersRequest, SplitRequest, SplitResponse, TopRequest,
-        TopResponse, TrafficRequest, TrafficResponse, TreeRequest, TreeResponse, UnpinRequest, WatchRequest,
+        self as proto, AbortMoveRequest, AdoptRequest, ApplyRequest, AuditRequest, AuditResponse, Changed,
+        CordonRequest, DescribeRequest, DescribeResponse, DrainRequest, EventsRequest, ExplainRequest, ExplainResponse,
+        ForgetRequest, HistoryRequest, HistoryResponse, MoveRequest, PinRequest, PlanRequest, PlanResponse,
+        RemindersRequest, RemindersResponse, RollbackRequest, ScaleRequest, SetVotersRequest, SplitRequest,
+        SplitResponse, TopRequest, TopResponse, TrafficRequest, TrafficResponse, TreeRequest, TreeResponse,
+        UnparkRequest, UnparkResponse, UnpinRequest, WatchRequest,
         admin_server::{Admin, AdminServer},
     },
     external::TARGET,
@@ -39,8 +40,8 @@ use crate::{
     consensus::{LeaseView, ProposeError, view},
     membership::Member,
     placement::{
-        Asked, Assignment, AssignmentChange, Command, CommandRejected, Count, Declared, Document, Format, Hosting,
-        KindName, Move, Pin, Proposal, Spec, State, StateClass, document, scheduler,
+        Asked, Assignment, AssignmentChange, Claim, Command, CommandRejected, Count, Declared, Document, Format,
+        Hosting, KindName, Move, MoveCause, Notice, Pin, Proposal, Spec, State, StateClass, document, scheduler,
     },
     security::{Forbidden, Operator},
 };
@@ -90,12 +91,17 @@ impl Operators {
 
     /// Proposes a command. `by` is the name that the tool claims. It counts only if the operator has not proved a name.
     async fn propose(&self, asker: &Operator, by: String, command: Command) -> Result<u64, AdminError> {
+        let (kind, text) = told(&command);
+        self.record(asker, kind, text, Proposal::new(self.now(), by, command)).await
+    }
+
+    /// Makes a proposal in an operator's name, with an entry of this kind and text in the audit log.
+    async fn record(&self, asker: &Operator, kind: &str, text: String, proposal: Proposal) -> Result<u64, AdminError> {
         let by = match &asker.name {
             Some(name) => name.clone(),
-            None if by.is_empty() => format!("operator at {}", self.view.me),
-            None => by,
+            None if proposal.by.is_empty() => format!("operator at {}", self.view.me),
+            None => proposal.by.clone(),
         };
-        let (kind, text) = told(&command);
         let asked = Asked {
             id: rand::random(),
             node: self.view.me.to_string(),
@@ -108,7 +114,7 @@ impl Operators {
                 return Err(AdminError::TooLong { what, bytes: text.len() });
             }
         }
-        Ok(self.view.log.propose(Proposal { asked: Some(asked), ..Proposal::new(self.now(), by, command) }).await??)
+        Ok(self.view.log.propose(Proposal { asked: Some(asked), by, ..proposal }).await??)
     }
 
     fn module<'a>(&self, state: &'a State, name: &str) -> Result<(ModuleName, &'a Declared), AdminError> {
@@ -283,6 +289,7 @@ fn told(command: &Command) -> (&'static str, String) {
         }
         Command::Drain { node, why, .. } => ("drain", with(node.to_string(), why)),
         Command::Cordon { node, cordoned } => (if *cordoned { "cordon" } else { "uncordon" }, node.to_string()),
+        Command::Adopt { module, from } => ("adopt", format!("{module} from cluster {from}")),
         Command::Forget(node) => ("forget", node.to_string()),
         Command::SetVoters { count: 0 } => ("voters", "as many as the cluster chooses".to_owned()),
         Command::SetVoters { count } => ("voters", format!("{count} nodes vote")),
@@ -583,7 +590,7 @@ impl Admin for Operators {
         };
         if let Some(moving) = assignment.movement() {
             // An operator who asks again, having lost the answer or the patience, wants to follow this move.
-            if moving.to.node == node && moving.chosen {
+            if moving.to.node == node && moving.is_chosen() {
                 let placement = state.spec().0;
                 return Ok(Response::new(Changed { index: moving.id, placement, changed: false }));
             }
@@ -596,7 +603,7 @@ impl Admin for Operators {
             return Err(problem(format!("{} has not begun to serve it yet; try again", owner.node)).into());
         }
         let to = self.target(&state, &module, &node, lose_state).map_err(problem)?;
-        let change = AssignmentChange::BeginMove { to, chosen: true };
+        let change = AssignmentChange::BeginMove { to, cause: MoveCause::Operator };
         let index = self.propose(&asker, by, Command::Assignment { module, expect: *version, change, why }).await?;
         Ok(self.changed(index))
     }
@@ -714,6 +721,44 @@ impl Admin for Operators {
         }
         let index = self.propose(&asker, by, Command::Forget(node)).await?;
         Ok(self.changed(index))
+    }
+
+    async fn adopt(&self, request: Request<AdoptRequest>) -> Result<Response<Changed>, Status> {
+        let asker = asker(&request)?;
+        let AdoptRequest { module, from, by } = request.into_inner();
+        let state = self.state();
+        let (module, _) = self.module(&state, &module)?;
+        asker.may_change(&module).map_err(AdminError::from)?;
+        if !Claim::is_owner(&from) {
+            return Err(AdminError::NoCluster(from).into());
+        }
+        let claim = state.claim(&module);
+        if claim.owner == from || claim.replaces.contains(&from) {
+            return Ok(self.unchanged(&state));
+        }
+        let index = self.propose(&asker, by, Command::Adopt { module, from }).await?;
+        Ok(self.changed(index))
+    }
+
+    async fn unpark(&self, request: Request<UnparkRequest>) -> Result<Response<UnparkResponse>, Status> {
+        let asker = asker(&request)?;
+        let request = request.into_inner();
+        let (module, _) = self.module(&self.state(), &request.module)?;
+        asker.may_change(&module).map_err(AdminError::from)?;
+        let (kind, verb) =
+            if request.cancel { ("reminders-cancelled", "cancelled") } else { ("reminders-retried", "retried") };
+        let part =
+            |words: &str, value: &str| if value.is_empty() { String::new() } else { format!(" {words} {value:?}") };
+        let name = part("named", &request.name);
+        let key = part("of entity", &request.key);
+        let text = format!("the parked reminders{name}{key} in {module} are {verb}");
+        let notice = Proposal::of_notice(
+            self.now(),
+            &self.view.me,
+            Notice { module, kind: kind.to_owned(), text: text.clone() },
+        );
+        self.record(&asker, kind, text, Proposal { by: request.by.clone(), ..notice }).await?;
+        Ok(Response::new(reports::unpark(&self.facts, &self.view, &request).await))
     }
 
     async fn audit(&self, _: Request<AuditRequest>) -> Result<Response<AuditResponse>, Status> {

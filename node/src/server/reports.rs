@@ -12,10 +12,10 @@ use futures_util::future::join_all;
 use outpost_proto::{
     admin::v1::{
         BusyKey, BusyShard, MethodTraffic, NodeTraffic, Reminder, RemindersRequest, RemindersResponse, SupervisedNode,
-        TopRequest, TopResponse, TrafficResponse, TreeResponse,
+        TopRequest, TopResponse, TrafficResponse, TreeResponse, UnparkRequest, UnparkResponse,
     },
     cluster::v1::{
-        NodeRemindersRequest, NodeTopRequest, ReportRequest,
+        NodeRemindersRequest, NodeTopRequest, NodeUnparkRequest, ReportRequest,
         supervision_client::SupervisionClient,
         supervision_server::{Supervision, SupervisionServer},
     },
@@ -23,19 +23,21 @@ use outpost_proto::{
     shard::Key,
 };
 use tokio::{
-    sync::watch,
+    sync::{oneshot, watch},
     time::{sleep, timeout},
 };
 use tonic::{Code, Request, Response, Status, transport::Channel};
 
 use super::view::{Facts, View};
 use crate::{
-    call::{BOUNDS_US, CallError, Durations},
+    call::{BOUNDS_US, CallError, Durations, Selection, Shard, Unpark, UnparkOrder},
     machine::clock,
 };
 
 /// How long a node may take to answer.
 const TIMEOUT: Duration = Duration::from_secs(2);
+/// How long a shard may take to change its parked reminders.
+const UNPARK_TIMEOUT: Duration = Duration::from_secs(6);
 /// The most keys or reminders in an answer.
 const MAX_LISTED: usize = 1000;
 /// The age up to which a trace is named as an example.
@@ -75,6 +77,11 @@ impl Supervision for Reporter {
     async fn reminders(&self, request: Request<NodeRemindersRequest>) -> Result<Response<RemindersResponse>, Status> {
         let NodeRemindersRequest { cluster, request } = request.into_inner();
         Ok(Response::new(own_reminders(self.facts(&cluster)?, &request.unwrap_or_default())))
+    }
+
+    async fn unpark(&self, request: Request<NodeUnparkRequest>) -> Result<Response<UnparkResponse>, Status> {
+        let NodeUnparkRequest { cluster, request } = request.into_inner();
+        Ok(Response::new(own_unpark(self.facts(&cluster)?, &request.unwrap_or_default()).await))
     }
 }
 
@@ -235,10 +242,11 @@ pub(super) async fn reminders(facts: &Facts, view: &View, request: &RemindersReq
 
 fn own_reminders(facts: &Facts, request: &RemindersRequest) -> RemindersResponse {
     let key = (!request.key.is_empty()).then(|| Key::new(&request.key));
+    let selection = Selection { key, name: None, only_parked: request.parked };
     let lists =
         facts.module(&request.module).into_iter().flat_map(|module| module.whole.leaves()).filter_map(|shard| {
             let census = shard.usage().census.clone()?;
-            let (mut next, total) = census.reminders(key.as_ref(), MAX_LISTED.min(request.limit as usize));
+            let (mut next, total) = census.reminders(&selection, MAX_LISTED.min(request.limit as usize));
             next.iter_mut().for_each(|reminder| reminder.shard = shard.name.to_string());
             Some((next, total))
         });
@@ -254,4 +262,47 @@ fn next_of(request: &RemindersRequest, lists: impl Iterator<Item = (Vec<Reminder
         all.reminders.truncate(MAX_LISTED.min(request.limit as usize));
         all
     })
+}
+
+pub(super) async fn unpark(facts: &Facts, view: &View, request: &UnparkRequest) -> UnparkResponse {
+    let ask = |mut node: SupervisionClient<Channel>, cluster| async move {
+        node.unpark(NodeUnparkRequest { cluster, request: Some(request.clone()) }).await
+    };
+    let answers = ask_all(view, TIMEOUT + UNPARK_TIMEOUT, own_unpark(facts, request), ask).await;
+    let mut all = UnparkResponse { count: 0, problems: problems(&answers) };
+    for answer in answers.into_values().flatten() {
+        all.count += answer.count;
+        all.problems.extend(answer.problems);
+    }
+    all
+}
+
+async fn own_unpark(facts: &Facts, request: &UnparkRequest) -> UnparkResponse {
+    let selection = Selection {
+        key: (!request.key.is_empty()).then(|| Key::new(&request.key)),
+        name: (!request.name.is_empty()).then(|| request.name.clone()),
+        only_parked: true,
+    };
+    let action = if request.cancel { Unpark::Cancel } else { Unpark::Retry };
+    let order = |shard: &Arc<Shard>| {
+        let census = shard.usage().census.clone().filter(|census| census.parked() > 0)?;
+        let (done, answer) = oneshot::channel();
+        census.unpark(UnparkOrder { selection: selection.clone(), action, done });
+        let name = shard.name.clone();
+        Some(async move {
+            let answer = timeout(UNPARK_TIMEOUT, answer).await.ok().and_then(Result::ok);
+            let answer = answer.unwrap_or_else(|| Err("it is not done yet, or moves".to_owned()));
+            answer.map_err(|error| format!("{name}: {error}"))
+        })
+    };
+    let shards = facts.module(&request.module).into_iter().flat_map(|module| module.whole.leaves());
+    let orders: Vec<_> = shards.filter_map(order).collect();
+    let mut own = UnparkResponse::default();
+    for answer in join_all(orders).await {
+        match answer {
+            Ok(count) => own.count += count,
+            Err(problem) => own.problems.push(problem),
+        }
+    }
+    own
 }

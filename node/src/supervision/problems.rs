@@ -23,9 +23,9 @@ pub(crate) enum Problem {
     Store,
     /// A checkpoint is not written.
     Checkpoint,
-    /// An entity can't be read or written.
+    /// The stored reminders or answers of an entity can't be read.
     DamagedEntity,
-    /// Reminders have used up their attempts.
+    /// Reminders wait for an operator.
     ParkedReminders,
     /// The health checks of a module fail, and the module may not restart.
     Health,

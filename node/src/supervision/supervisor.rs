@@ -505,6 +505,7 @@ impl Supervisor {
     /// instances of the node.
     pub(crate) fn describe(&self, state: &str, hosting: &BTreeMap<ModuleName, Hosted>) -> admin::SupervisedModule {
         let terms = self.terms.borrow().clone();
+        let parked_reminders = self.facts.whole.leaves().iter().map(|shard| shard.usage().parked_reminders()).sum();
         let (limit, (record, now)) = (self.limit(), self.record());
         let worst = record.standings.values().map(|it| (it.down, it.escalation.is_exhausted(now, limit))).max();
         let state = match worst.unwrap_or_default() {
@@ -532,6 +533,7 @@ impl Supervisor {
                 + terms.pool.map_or(0, |pool| pool.waiting() as u64),
             refused: self.facts.counts.over_budget.load(Ordering::Relaxed),
             shed: self.facts.counts.shed.load(Ordering::Relaxed),
+            parked_reminders,
             problems: record.problems.report(self.class.is_some()),
             ..record.history.report()
         }

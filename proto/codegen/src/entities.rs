@@ -22,25 +22,45 @@ pub(crate) fn items(service: &str, service_trait: &Ident, methods: &[Method]) ->
                 request: #request,
             ) -> impl ::std::future::Future<Output = ::std::result::Result<#response, ::tonic::Status>> + ::std::marker::Send;
         });
-        let run = |entity| {
-            quote! { visit.run(::std::pin::pin!(<M as #keyed>::#ident(::outpost::Keyed::methods(&self), #entity, request.into_inner()))).await }
-        };
-        let (read, write) = (run(quote!(&entity)), run(quote!(turn.entity())));
-        let turn = match options.reads {
-            true => quote! { let entity = visit.read().await?; let answer = #read; },
-            false => quote! {
-                let mut turn = visit.write(request.metadata()).await?;
-                let answer = #write;
-                turn.end(answer.as_ref().err()).await?;
-            },
-        };
         let receiver = if *takes_arc { quote!(self: ::std::sync::Arc<Self>) } else { quote!(&self) };
         let (_, wrapped_key) = key_of(&options.key, &quote!(request.get_ref()));
+        let visit = quote! { let visit = keyed.visit(&OUTPOST_ENTITIES, #index, #wrapped_key).await?; };
+        let run = |entity| {
+            quote! { visit.run(::std::pin::pin!(<M as #keyed>::#ident(keyed.methods(), #entity, request.into_inner()))).await }
+        };
+        let body = if options.reads {
+            let read = run(quote!(&entity));
+            quote! {
+                let keyed: &Self = &self;
+                #visit
+                let entity = visit.read().await?;
+                #read.map(::tonic::Response::new)
+            }
+        } else {
+            let write = run(quote!(turn.entity()));
+            let recall = options.dedupe.then(|| {
+                quote! {
+                    if let ::std::option::Option::Some(response) = turn.recall(request.metadata())? {
+                        return ::std::result::Result::Ok(::tonic::Response::new(response));
+                    }
+                }
+            });
+            quote! {
+                let keyed = <Self as ::std::clone::Clone>::clone(&self);
+                ::outpost::Keyed::run_to_end(&self, async move {
+                    #visit
+                    let mut turn = visit.write(request.metadata()).await?;
+                    #recall
+                    let answer = #write;
+                    turn.end(answer.as_ref().ok()).await?;
+                    answer.map(::tonic::Response::new)
+                })
+                .await
+            }
+        };
         served.push(quote! {
             async fn #ident(#receiver, request: ::tonic::Request<#request>) -> ::std::result::Result<::tonic::Response<#response>, ::tonic::Status> {
-                let visit = ::outpost::Keyed::visit(&self, &OUTPOST_ENTITIES, #index, #wrapped_key).await?;
-                #turn
-                answer.map(::tonic::Response::new)
+                #body
             }
         });
         reminders.extend((!options.reads).then(|| {
@@ -53,8 +73,9 @@ pub(crate) fn items(service: &str, service_trait: &Ident, methods: &[Method]) ->
         }));
     }
     let file: File = parse_quote! {
-        /// The methods of the service, each with the entity of its key. One method at a time gets `&mut` of an entity.
-        /// Methods with `idempotency_level = NO_SIDE_EFFECTS` get `&`, and run together.
+        /// The methods of the service, each with the entity of its key. One method at a time gets `&mut` of an entity,
+        /// and runs to its end even if its caller goes away. Methods with `idempotency_level = NO_SIDE_EFFECTS` get `&`,
+        /// and run together.
         pub trait #keyed: ::std::marker::Send + ::std::marker::Sync + 'static {
             /// The state of one key.
             type State: ::outpost::EntityState;

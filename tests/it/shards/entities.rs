@@ -6,10 +6,6 @@ use futures_util::FutureExt as _;
 
 use super::*;
 
-fn waiting(step: Step) -> Step {
-    Step { waits: true, ..step }
-}
-
 fn calling(key: &str, next: Step) -> Step {
     Step { then: Some(Box::new(next)), ..add(key, 1) }
 }
@@ -204,11 +200,11 @@ async fn dedupe_keeps_a_busy_error_only_if_the_method_has_begun() {
         codes
     };
     rig.calls.shut(true);
-    tokio::select! {
-        biased;
-        _ = counters.add(Step { waits: true, ..add("ada", 0) }) => unreachable!(),
-        codes = calls() => assert_eq!(codes, [Code::Aborted; 2]),
-    }
+    let (holder, ()) = tokio::join!(biased; counters.add(waiting(add("ada", 0))), async {
+        assert_eq!(calls().await, [Code::Aborted; 2]);
+        rig.calls.shut(false);
+    });
+    holder.unwrap();
     assert_eq!(calls().await, [Code::Ok, Code::Aborted]);
 }
 

@@ -104,7 +104,12 @@ async fn registration_shards_a_service_and_other_keys_are_refused() {
             "no-key" => plain.sharded(),
             "no-field" => plain.keyed_by("key"),
             "no-method" => with_keys(plain).any_shard("list"),
-            "no-stream" => with_keys(plain).each_shard("List"),
+            "no-stream" => plain
+                .keyed_by("key")
+                .method_keyed_by("Append", "id")
+                .any_shard("Fill")
+                .each_shard("Follow")
+                .each_shard("List"),
             "n1" => with_keys(plain).shards(4),
             _ => with_keys(plain).shards(9),
         })

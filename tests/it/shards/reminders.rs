@@ -1,7 +1,7 @@
 //! Reminders fire, whatever happens to their entity meanwhile.
 
 use outpost_proto::admin::v1::{RemindersRequest, RemindersResponse};
-use outpost_tests::{keyed::v1::Later, scrape};
+use outpost_tests::scrape;
 
 use super::*;
 
@@ -10,9 +10,9 @@ fn later(key: &str, after_ms: u64, every_ms: u64) -> Step {
     Step { later: Some(Box::new(Later { step: Some(Box::new(add(key, 1))), after_ms, every_ms })), ..add(key, 0) }
 }
 
-async fn listed(cluster: &TestCluster, fact: impl Fn(&RemindersResponse) -> bool) -> RemindersResponse {
+pub(super) async fn listed(cluster: &TestCluster, fact: impl Fn(&RemindersResponse) -> bool) -> RemindersResponse {
     until("a list of reminders", async || {
-        let request = RemindersRequest { module: "counter".to_owned(), key: String::new(), limit: 3 };
+        let request = RemindersRequest { module: "counter".to_owned(), limit: 3, ..RemindersRequest::default() };
         let list = cluster.any_admin().reminders(request).await.unwrap().into_inner();
         if fact(&list) { Ok(list) } else { Err(format!("{list:?}")) }
     })
@@ -68,6 +68,7 @@ async fn durable_reminders_outlive_failures_and_a_crash_and_catch_up_at_their_ra
         let step = Some(Box::new(Step { waits: true, ..add(key, 1) }));
         counters.add(Step { later: Some(Box::new(Later { step, ..Later::default() })), ..add(key, 0) }).await.unwrap();
     }
+    rig.calls.reached(25).await;
     rig.is_broken.store(true, SeqCst);
     rig.calls.shut(false);
     listed(&cluster, |list| list.total == 25 && list.reminders[0].error.contains("failed to save")).await;

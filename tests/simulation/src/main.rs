@@ -122,6 +122,12 @@ enum Broken {
     EarlySplit,
     /// An entity leaves memory while a call or a save uses it.
     EarlyEviction,
+    /// A node repeats a `DEDUPE` call at an owner that has lost the first answer in a crash.
+    BlindRepeat,
+    /// A method that changes its entity ends with its caller.
+    TornEntity,
+    /// A fenced store takes what another cluster writes at a higher epoch.
+    TwoClusters,
 }
 
 #[derive(Debug, Clone, Copy, ValueEnum)]
@@ -149,6 +155,9 @@ impl Options {
             Broken::EndlessWait => Rule::WaitingEnds,
             Broken::EarlySplit => Rule::SplitSealsFirst,
             Broken::EarlyEviction => Rule::EntityStaysWhileUsed,
+            Broken::BlindRepeat => Rule::RepeatNeedsMemory,
+            Broken::TornEntity => Rule::WriterRunsOn,
+            Broken::TwoClusters => Rule::FenceKnowsItsCluster,
         });
         let with = self.with.iter().map(|extra| match extra {
             Extra::Suspend => Fault::Suspend,

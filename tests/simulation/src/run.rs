@@ -181,6 +181,7 @@ impl World {
             self.clients.spawn(shards::call(format!("k{client}"), Arc::clone(&board), Rc::clone(&orders)));
             self.clients.spawn(clients::call(format!("c{client}"), board, orders, pause_ms, favourite));
         }
+        self.clients.spawn(crate::state::rival());
         self.orders.borrow_mut().crowds = true;
         let (board, orders) = (Arc::clone(&self.clients.board), Rc::clone(&self.orders));
         self.clients.spawn(clients::crowd(board, orders, favourite));

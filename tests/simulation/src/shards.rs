@@ -11,6 +11,7 @@ use std::{
     time::{Duration, UNIX_EPOCH},
 };
 
+use futures_util::FutureExt as _;
 use outpost::{BoxError, Context, Entities, Entity, HashRange, Key, Module, Store, Stored};
 use tokio::time::{sleep, timeout};
 use tonic::{Request, Status};
@@ -48,6 +49,8 @@ struct Notes {
     answered: BTreeMap<(&'static str, u32), Vec<(String, u64)>>,
     /// The answered calls that have set a reminder.
     promised: Vec<KeyedEntry>,
+    /// The first halves of the calls that were dropped although no move, restart or stop had begun.
+    torn: BTreeSet<String>,
 }
 
 thread_local! {
@@ -78,11 +81,20 @@ pub fn has_keys(name: &str) -> bool {
 }
 
 /// A method that runs.
-struct Writer((String, u64, u32));
+struct Writer<'a> {
+    ctx: &'a Context,
+    place: (String, u64, u32),
+    /// The entry that stands for the first half of the method's change, until the change is whole.
+    half: Option<String>,
+}
 
-impl Drop for Writer {
+impl Drop for Writer<'_> {
     fn drop(&mut self) {
-        NOTES.with_borrow_mut(|notes| notes.writers.remove(&self.0));
+        let may_be_cut = self.ctx.draining().now_or_never().is_some();
+        NOTES.with_borrow_mut(|notes| {
+            notes.writers.remove(&self.place);
+            notes.torn.extend(self.half.take().filter(|_| !may_be_cut));
+        });
     }
 }
 
@@ -91,11 +103,22 @@ struct Shard(Context);
 impl Shard {
     async fn push(&self, list: &mut Entity<List>, KeyedEntry { key, id, work_ms, .. }: KeyedEntry) -> Listed {
         let (shard, epoch) = (self.0.module().to_string(), self.0.epoch());
-        let writer = Writer((shard.clone(), epoch, key));
-        if !NOTES.with_borrow_mut(|notes| notes.writers.insert(writer.0.clone())) || !self.0.range().contains(&key) {
+        let half = format!("half-{id}");
+        let mut writer = Writer { ctx: &self.0, place: (shard.clone(), epoch, key), half: Some(half.clone()) };
+        if !NOTES.with_borrow_mut(|notes| notes.writers.insert(writer.place.clone())) || !self.0.range().contains(&key)
+        {
             book::violation("INV-8", format!("{id} writes key {key} in `{shard}`, which has another writer"));
         }
+        if let Some(torn) = list.last().filter(|last| NOTES.with_borrow(|notes| notes.torn.contains(*last))) {
+            book::violation(
+                "INV-8, torn",
+                format!("{id} finds {torn} in `{shard}`: a caller has ended a method half-way"),
+            );
+        }
+        list.push(half);
         sleep(Duration::from_millis(work_ms.into())).await;
+        list.pop();
+        writer.half = None;
         if list.contains(&id) {
             book::violation("I4", format!("{id} has its effect twice in `{shard}`"));
         }
@@ -148,7 +171,9 @@ impl Store<List> for Shard {
     }
 
     async fn save(&self, key: &Key, entity: Option<Stored<&List>>) -> Result<(), BoxError> {
-        self.row(key, |row| *row = entity.map(|it| Stored { state: it.state.clone(), reminders: it.reminders })).await
+        let stored =
+            entity.map(|Stored { state, reminders, answers }| Stored { state: state.clone(), reminders, answers });
+        self.row(key, |row| *row = stored).await
     }
 
     async fn reminders(&self, _: HashRange) -> Result<Vec<(Key, Vec<u8>)>, BoxError> {
@@ -220,11 +245,17 @@ fn answered(module: &'static str, entry: KeyedEntry, Listed { ids, shard, epoch 
     });
 }
 
-/// Checks that each reminder has fired.
+/// Checks that each reminder has fired, or is parked since it was under way at two crashes.
 pub fn last_check() {
     NOTES.with_borrow(|notes| {
         for KeyedEntry { key, id, .. } in &notes.promised {
-            if notes.rows[&Key::new(key)].1.as_ref().is_none_or(|row| !row.state.contains(id)) {
+            let is_parked = |row: &Stored<List>| {
+                let reminders = String::from_utf8_lossy(&row.reminders);
+                // The reason follows the request, before the next reminder's method.
+                let own = reminders.split_once(id).and_then(|(_, rest)| rest.split(SERVICES[1]).next());
+                own.is_some_and(|own| own.contains("two crashes"))
+            };
+            if notes.rows[&Key::new(key)].1.as_ref().is_none_or(|row| !row.state.contains(id) && !is_parked(row)) {
                 book::violation("a reminder fires", format!("key {key} lacks {id}"));
             }
         }

@@ -3,7 +3,7 @@
 //! ```text
 //! pad      ephemeral, copied before it moves     empty after a crash of its owner
 //! shelf    checkpointed                          after a crash, what the newest checkpoint has
-//! ledger   durable, in a store with a fence      whatever happens, all that was acknowledged
+//! ledger   durable, in a store with a fence      whatever happens, all that was acknowledged, and nothing of another cluster
 //! ```
 //! Each holds a list of the entries that were added. What a list must be at an epoch is known when the placement's records
 //! of that epoch are: so what is noted amid a millisecond is checked at its end.
@@ -17,8 +17,10 @@ use std::{
     time::Duration,
 };
 
+use futures_util::TryFutureExt as _;
 use outpost::{
-    BoxError, Context, Snapshot, SnapshotReader, SnapshotWriter, State, fence,
+    BoxError, Context, Snapshot, SnapshotReader, SnapshotWriter, State,
+    fence::{Fence, Fenced},
     simulation::{self, Record},
 };
 use tokio::{sync::oneshot, time::sleep};
@@ -42,6 +44,8 @@ pub const PAD: &str = "pad";
 pub const SHELF: &str = "shelf";
 /// The durable one.
 pub const LEDGER: &str = "ledger";
+/// The id of the second cluster.
+const RIVAL: &str = "rival";
 /// How long something is usually on its way to the store at the most, in milliseconds.
 const WAY: u64 = 40;
 /// And if it has to be sent again and again: longer than a lease, and than callers wait.
@@ -210,8 +214,9 @@ impl ledger_server::Ledger for Booking {
     async fn append(&self, request: Request<Entry>) -> Result<Response<Appended>, Status> {
         let Entry { id, work_ms } = request.into_inner();
         let epoch = self.ctx.epoch();
+        let cluster = cluster_of(&self.ctx.fence().token());
         sleep(Duration::from_millis(work_ms.into())).await;
-        let place = at_the_store(epoch, Some(id.clone())).await;
+        let place = at_the_store(cluster, epoch, Some(id.clone())).await;
         let place = place.map_err(|fenced| Status::aborted(fenced.to_string()))?;
         Ok(Response::new(Appended { id, node: me(), generation: 0, epoch, place }))
     }
@@ -220,19 +225,38 @@ impl ledger_server::Ledger for Booking {
 /// # Errors
 /// None.
 pub async fn ledger(admit: Admit, ctx: Context) -> Result<Watched<LedgerServer<impl ledger_server::Ledger>>, BoxError> {
-    ctx.on_activate(|epoch| async move { at_the_store(epoch, None).await.map(drop).map_err(BoxError::from) });
+    let cluster = cluster_of(&ctx.fence().token());
+    ctx.on_activate(move |epoch| at_the_store(cluster.clone(), epoch, None).map_ok(drop));
     Ok(LedgerServer::with_interceptor(Booking { ctx }, admit))
 }
 
+fn cluster_of(token: &str) -> String {
+    token.split(' ').next().unwrap_or_default().to_owned()
+}
+
+/// Plays a second cluster that was started on the ledger's store by mistake. Its epochs climb over those of the first.
+pub async fn rival() {
+    for epoch in 1_u64.. {
+        sleep(Duration::from_millis(rand::random_range(100..2000))).await;
+        if book::lists(|lists| lists.fence.is_some()) && at_the_store(RIVAL.to_owned(), epoch * 10, None).await.is_ok()
+        {
+            // The store itself notices such a write.
+            let _ = at_the_store(RIVAL.to_owned(), epoch * 10, Some(format!("{RIVAL}-{epoch}"))).await;
+        }
+    }
+}
+
 /// Sends an entry to the store, or only the epoch. What was sent arrives, whatever becomes of the sender.
-async fn at_the_store(epoch: u64, id: Option<String>) -> Result<u64, fence::Fenced> {
+async fn at_the_store(cluster: String, epoch: u64, id: Option<String>) -> Result<u64, Fenced> {
+    // The node's own fence would report to its supervisor, from the store's thread of events.
+    let fence = Fence::detached(LEDGER, &cluster, epoch).expect("the names are valid");
     let (done, answer) = oneshot::channel();
     let long = id.is_some() && rand::random_ratio(1, 16);
     let now_ms = book::now_ms();
     book::lists(|lists| {
         let way = if long && lists.slow { LONG_WAY } else { WAY };
         let at = now_ms + rand::random_range(1..way);
-        lists.under_way.push(Sent { at, epoch, id, node: me(), done });
+        lists.under_way.push(Sent { at, fence, epoch, id, node: me(), done });
     });
     match answer.await {
         Ok(answer) => answer,
@@ -246,10 +270,11 @@ async fn at_the_store(epoch: u64, id: Option<String>) -> Result<u64, fence::Fenc
 struct Sent {
     /// When it arrives, in milliseconds.
     at: u64,
+    fence: Fence,
     epoch: u64,
     id: Option<String>,
     node: String,
-    done: oneshot::Sender<Result<u64, fence::Fenced>>,
+    done: oneshot::Sender<Result<u64, Fenced>>,
 }
 
 /// What an instance began to serve with.
@@ -293,7 +318,7 @@ pub struct Lists {
     pub slow: bool,
     /// The store: what is on its way to it, its epoch, and what it holds.
     under_way: Vec<Sent>,
-    fence: Option<u64>,
+    fence: Option<(String, u64)>,
     stored: Vec<String>,
 }
 
@@ -450,12 +475,12 @@ impl Lists {
     pub fn arrive(&mut self, now_ms: u64) -> Vec<(String, String)> {
         self.now_ms = now_ms;
         let mut added = Vec::new();
-        for Sent { epoch, id, node, done, .. } in
+        for Sent { fence, epoch, id, node, done, .. } in
             self.under_way.extract_if(.., |sent| sent.at <= now_ms).collect::<Vec<_>>()
         {
             let answer = match &id {
-                Some(id) => self.write(epoch, id),
-                None => self.raise(epoch).map(|()| 0),
+                Some(id) => self.write(&fence, epoch, id),
+                None => self.raise(&fence, epoch).map(|()| 0),
             };
             added.extend(id.filter(|_| answer.is_ok()).map(|id| (id, node)));
             // Whoever sent it may have ended.
@@ -464,19 +489,25 @@ impl Lists {
         added
     }
 
-    fn raise(&mut self, epoch: u64) -> Result<(), fence::Fenced> {
-        if self.fence.is_none_or(|stored| stored < epoch) {
-            self.fence = Some(epoch);
+    fn token(&self) -> Option<&str> {
+        self.fence.as_ref().map(|(token, _)| token.as_str())
+    }
+
+    fn raise(&mut self, fence: &Fence, epoch: u64) -> Result<(), Fenced> {
+        if self.token().is_none_or(|stored| fence.may_replace(stored)) {
+            self.fence = Some((fence.token(), epoch));
         }
-        fence::check(LEDGER, epoch, self.fence.map(u64::cast_signed))
+        fence.check(self.token())
     }
 
     /// A transaction of the store.
-    fn write(&mut self, epoch: u64, id: &str) -> Result<u64, fence::Fenced> {
-        fence::check(LEDGER, epoch, self.fence.map(u64::cast_signed))?;
-        if self.fence.is_some_and(|stored| epoch < stored) {
+    fn write(&mut self, fence: &Fence, epoch: u64, id: &str) -> Result<u64, Fenced> {
+        fence.check(self.token())?;
+        if self.fence.as_ref().is_some_and(|(_, stored)| epoch < *stored) {
             let text = format!("the store took {id} at epoch {epoch}, and its fence is at {:?}", self.fence);
             self.violated("I6", text);
+        } else if cluster_of(&fence.token()) == RIVAL {
+            self.violated("I6, INV-12", format!("the store took {id}, which a second cluster wrote at epoch {epoch}"));
         }
         if self.stored.iter().any(|known| known == id) {
             self.violated("INV-2, I4", format!("the store has {id}, and got it again at epoch {epoch}"));

@@ -3,6 +3,7 @@
 //! - `fleet`, or nothing: two modules with one host at a time, and one module on every node;
 //! - `kinds`: only the first two of these modules;
 //! - `library`: these two, and a module with each type of field and with HTTP rules;
+//! - `wallets`: the example;
 //! - `whole`, `precopied`, `checkpointed`, or the address of a database: module `store` with that kind of state.
 //!   With `TEST_SHARDED`, a `whole` store is registered as sharded.
 
@@ -24,6 +25,7 @@ fn main() -> ExitCode {
         "" | "fleet" => return fleet().main(),
         "kinds" => return app(Obedient::default()).main(),
         "library" => return outpost_tests::library::app(Obedient::default()).main(),
+        "wallets" => return wallets::app().main(),
         "whole" if std::env::var_os("TEST_SHARDED").is_some() => with_keys(store::<Whole>(&process)).shards(8),
         "whole" => store::<Whole>(&process),
         "precopied" => store::<PreCopied>(&process),

@@ -16,9 +16,9 @@ const NEW: u64 = 5;
 
 fn owners() -> Owners {
     let folder = tempfile::tempdir().unwrap();
-    let open = || Store::open(&folder.path().join("ledger.db"), "ledger".to_owned()).unwrap();
+    let open = || Store::open(&folder.path().join("ledger.db")).unwrap();
     let (former, new) = (open(), open());
-    former.raise(FORMER).unwrap();
+    former.raise(&at(FORMER)).unwrap();
     Owners { former, new, folder }
 }
 
@@ -26,24 +26,26 @@ fn entry(id: &str) -> Entry {
     Entry { id: id.to_owned(), account: "ada".to_owned(), amount: 10 }
 }
 
+fn at(epoch: u64) -> Fence {
+    Fence::detached("ledger", "blue", epoch).unwrap()
+}
+
 #[track_caller]
-fn assert_fenced(answer: Result<impl std::fmt::Debug, Refused>, ours: u64, stored: Option<u64>) {
-    match answer {
-        Err(Refused::Fenced(fenced)) => assert_eq!(fenced, Fenced { part: "ledger".to_owned(), ours, stored }),
-        other => panic!("{other:?}"),
-    }
+fn assert_replaced(answer: Result<impl std::fmt::Debug, Refused>) {
+    let is_replaced = matches!(answer, Err(Refused::Fenced(Fenced::Replaced { ours: FORMER, stored: NEW, .. })));
+    assert!(is_replaced, "{answer:?}");
 }
 
 #[test]
 fn repeated_entry_id_books_once_with_the_same_answer() {
     let Owners { former: store, new: _, folder: _folder } = owners();
-    assert_eq!(store.post(FORMER, &entry("1")).unwrap(), 10);
-    assert_eq!(store.post(FORMER, &entry("2")).unwrap(), 20);
-    assert_eq!(store.post(FORMER, &entry("1")).unwrap(), 10);
+    assert_eq!(store.post(&at(FORMER), &entry("1")).unwrap(), 10);
+    assert_eq!(store.post(&at(FORMER), &entry("2")).unwrap(), 20);
+    assert_eq!(store.post(&at(FORMER), &entry("1")).unwrap(), 10);
     let other = Entry { amount: 11, ..entry("1") };
-    assert!(matches!(store.post(FORMER, &other), Err(Refused::Taken)));
+    assert!(matches!(store.post(&at(FORMER), &other), Err(Refused::Taken)));
     let too_much = Entry { amount: i64::MAX, ..entry("3") };
-    assert!(matches!(store.post(FORMER, &too_much), Err(Refused::TooMuch)));
+    assert!(matches!(store.post(&at(FORMER), &too_much), Err(Refused::TooMuch)));
     assert_eq!((store.balance("ada").unwrap(), store.balance("bob").unwrap()), (20, 0));
     assert_eq!(store.ids("ada").unwrap(), ["1", "2"]);
 }
@@ -51,28 +53,28 @@ fn repeated_entry_id_books_once_with_the_same_answer() {
 #[test]
 fn new_owner_keeps_entries_and_fences_former_owner() {
     let Owners { former, new, folder: _folder } = owners();
-    former.post(FORMER, &entry("1")).unwrap();
-    new.raise(NEW).unwrap();
-    assert_fenced(former.post(FORMER, &entry("2")), FORMER, Some(NEW));
-    assert_fenced(former.raise(FORMER), FORMER, Some(NEW));
-    assert_eq!(new.post(NEW, &entry("3")).unwrap(), 20);
+    former.post(&at(FORMER), &entry("1")).unwrap();
+    new.raise(&at(NEW)).unwrap();
+    assert_replaced(former.post(&at(FORMER), &entry("2")));
+    assert_replaced(former.raise(&at(FORMER)));
+    assert_eq!(new.post(&at(NEW), &entry("3")).unwrap(), 20);
     assert_eq!(new.ids("ada").unwrap(), ["1", "3"]);
 }
 
 #[test]
 fn owner_books_nothing_before_raising_its_fence() {
     let Owners { former: _, new, folder: _folder } = owners();
-    assert_fenced(new.post(NEW, &entry("1")), NEW, Some(FORMER));
+    assert!(matches!(new.post(&at(NEW), &entry("1")), Err(Refused::Fenced(Fenced::Behind { ours: NEW, .. }))));
     let folder = tempfile::tempdir().unwrap();
-    let empty = Store::open(&folder.path().join("ledger.db"), "ledger".to_owned()).unwrap();
-    assert_fenced(empty.post(NEW, &entry("1")), NEW, None);
+    let empty = Store::open(&folder.path().join("ledger.db")).unwrap();
+    assert!(matches!(empty.post(&at(NEW), &entry("1")), Err(Refused::Fenced(Fenced::Behind { ours: NEW, .. }))));
 }
 
 #[test]
 fn raising_the_same_fence_twice_is_harmless() {
     let Owners { former, new: _, folder: _folder } = owners();
-    former.raise(FORMER).unwrap();
-    former.post(FORMER, &entry("1")).unwrap();
+    former.raise(&at(FORMER)).unwrap();
+    former.post(&at(FORMER), &entry("1")).unwrap();
 }
 
 /// The former owner has checked the fence, and is about to write.
@@ -81,18 +83,18 @@ fn fence_waits_for_a_running_transaction() {
     let Owners { former, new, folder: _folder } = owners();
     let mut connection = former.lock();
     let transaction = connection.transaction_with_behavior(TransactionBehavior::Immediate).unwrap();
-    former.check(&transaction, FORMER).unwrap();
+    check(&transaction, &at(FORMER)).unwrap();
     new.lock().busy_timeout(Duration::ZERO).unwrap();
-    let error = new.raise(NEW).unwrap_err();
+    let error = new.raise(&at(NEW)).unwrap_err();
     let busy = Some(rusqlite::ErrorCode::DatabaseBusy);
     assert!(matches!(&error, Refused::Database(error) if error.sqlite_error_code() == busy), "{error:?}");
     book(&transaction, &entry("1")).unwrap();
     transaction.commit().unwrap();
     drop(connection);
     // With a busy timeout, the call would have waited until now.
-    new.raise(NEW).unwrap();
+    new.raise(&at(NEW)).unwrap();
     assert_eq!(new.ids("ada").unwrap(), ["1"]);
-    assert_fenced(former.post(FORMER, &entry("2")), FORMER, Some(NEW));
+    assert_replaced(former.post(&at(FORMER), &entry("2")));
 }
 
 /// The former owner's write waits for the database while the new one has it.
@@ -101,11 +103,11 @@ fn transaction_delayed_past_a_new_fence_books_nothing() {
     let Owners { former, new, folder: _folder } = owners();
     let mut connection = new.lock();
     let transaction = connection.transaction_with_behavior(TransactionBehavior::Immediate).unwrap();
-    transaction.execute(fence::RAISE, ("ledger", NEW.cast_signed())).unwrap();
+    transaction.execute_batch(&at(NEW).raise(Dialect::Sqlite)).unwrap();
     thread::scope(|scope| {
-        let late = scope.spawn(|| former.post(FORMER, &entry("1")));
+        let late = scope.spawn(|| former.post(&at(FORMER), &entry("1")));
         transaction.commit().unwrap();
-        assert_fenced(late.join().unwrap(), FORMER, Some(NEW));
+        assert_replaced(late.join().unwrap());
     });
     drop(connection);
     assert_eq!(new.ids("ada").unwrap(), Vec::<String>::new());
@@ -120,14 +122,14 @@ fn racing_owners_lose_no_acknowledged_entry() {
         let owner = |epoch: u64| {
             let path = folder.path().join("ledger.db");
             move || {
-                let store = Store::open(&path, "ledger".to_owned()).unwrap();
+                let store = Store::open(&path).unwrap();
                 let mut told = Vec::new();
-                if store.raise(epoch).is_err() {
+                if store.raise(&at(epoch)).is_err() {
                     return told;
                 }
                 for number in 0..50 {
                     let id = format!("{epoch}-{number}");
-                    match store.post(epoch, &entry(&id)) {
+                    match store.post(&at(epoch), &entry(&id)) {
                         Ok(_) => told.push((epoch, id)),
                         Err(Refused::Fenced(_)) => break,
                         Err(other) => panic!("{other:?}"),
@@ -139,7 +141,7 @@ fn racing_owners_lose_no_acknowledged_entry() {
         let owners: Vec<_> = (1..=OWNERS).map(|epoch| scope.spawn(owner(epoch))).collect();
         owners.into_iter().flat_map(|owner| owner.join().unwrap()).collect()
     });
-    let store = Store::open(&folder.path().join("ledger.db"), "ledger".to_owned()).unwrap();
+    let store = Store::open(&folder.path().join("ledger.db")).unwrap();
     let booked = store.ids("ada").unwrap();
     let mut expected: Vec<String> = told.iter().map(|(_, id)| id.clone()).collect();
     let epochs: Vec<u64> = booked.iter().map(|id| id.split('-').next().unwrap().parse().unwrap()).collect();

@@ -24,6 +24,8 @@ const RANGE: HeaderName = HeaderName::from_static(keys::RANGE);
 const CHAIN: HeaderName = HeaderName::from_static(keys::CHAIN);
 const MOVED: HeaderName = HeaderName::from_static(keys::MOVED);
 const OUTCOME: HeaderName = HeaderName::from_static(keys::OUTCOME);
+const REASON: HeaderName = HeaderName::from_static(keys::REASON);
+const REPEAT: HeaderName = HeaderName::from_static(keys::REPEAT);
 pub(crate) const CALL_ID: HeaderName = HeaderName::from_static(keys::CALL_ID);
 
 /// Returns the size of header fields in bytes, as HTTP/2 counts it (RFC 9113, section 10.5.1).
@@ -129,14 +131,29 @@ fn binary(headers: &HeaderMap, name: &HeaderName) -> Bytes {
     metadata.get_bin(name.as_str()).and_then(|value| value.to_bytes().ok()).unwrap_or_default()
 }
 
-/// Removes the headers that only nodes may write. The call's id stays, since the caller may choose it.
+/// Removes the headers that only nodes may write. The call's id stays, since the caller may choose it. The mark of a
+/// repeat stays with the id: a false one can only keep its own call from running.
 pub(crate) fn strip_request(headers: &mut HeaderMap) {
     // Several ids are as wrong as one that is not valid, and whoever reads them should see that.
     let ids: Vec<HeaderValue> = headers.get_all(CALL_ID).iter().cloned().collect();
+    let repeat = if ids.is_empty() { None } else { headers.remove(REPEAT) };
     strip(headers);
     for id in ids {
         headers.append(CALL_ID, id);
     }
+    if let Some(repeat) = repeat {
+        headers.insert(REPEAT, repeat);
+    }
+}
+
+/// Marks a request as a repeat of tries that may have run at `epoch` or later.
+pub(crate) fn write_repeat(headers: &mut HeaderMap, epoch: Epoch) {
+    headers.insert(REPEAT, number(epoch.0));
+}
+
+/// Removes the mark that [`write_repeat`] writes, and returns its epoch.
+pub(crate) fn take_repeat(headers: &mut HeaderMap) -> Option<Epoch> {
+    headers.remove(REPEAT)?.to_str().ok()?.parse().ok().map(Epoch)
 }
 
 /// Removes the headers that only nodes may write. A client that sends them lies. A module sends them by accident, for
@@ -156,9 +173,11 @@ pub(crate) fn strip(headers: &mut HeaderMap) {
 }
 
 /// Returns whether the module did not run, and another try may find it running. Any status but UNAVAILABLE, such as that of
-/// a full queue, is for the caller to handle.
+/// a full queue, is for the caller to handle. So is a failure of the store, which is the same at each host.
 pub(crate) fn was_not_run(headers: &HeaderMap) -> bool {
-    is_not_executed(headers) && headers.get(Status::GRPC_STATUS).is_some_and(|status| status == UNAVAILABLE)
+    is_not_executed(headers)
+        && headers.get(Status::GRPC_STATUS).is_some_and(|status| status == UNAVAILABLE)
+        && headers.get(REASON).is_none_or(|reason| reason != NOT_LOADED)
 }
 
 /// Returns whether a node itself wrote the error, and the module may have run.
@@ -183,6 +202,9 @@ const UNAVAILABLE: &str = "14";
 pub(crate) const NOT_EXECUTED: &str = "not-executed";
 
 pub(crate) const UNKNOWN: &str = "unknown";
+
+/// The reason of a call whose entity the store did not return.
+pub(crate) const NOT_LOADED: &str = "not-loaded";
 
 /// Tells the calling node the epoch at which a call was served, and the fence that ends earlier epochs.
 pub(crate) fn write_epoch(headers: &mut HeaderMap, epoch: Epoch, fence: Epoch) {

@@ -8,11 +8,13 @@
 //!
 //! The module runs in a task, which goes on when the caller goes away. If a lost connection ended a run half way,
 //! nobody could say what a second run would do. The answers travel with the module's state.
+//!
+//! **Invariant:** a node's repeat runs only in an instance that would know of the earlier tries. The answers are in memory,
+//! and an effect may be in a database or in another module. So after a crash, an id that is unknown proves nothing.
 
 pub(crate) mod book;
 
 use std::{
-    error::Error as _,
     sync::{Arc, Mutex, MutexGuard, PoisonError, Weak},
     time::Duration,
 };
@@ -20,7 +22,11 @@ use std::{
 use bytes::Bytes;
 use http_body_util::{BodyExt as _, Full, LengthLimitError, Limited};
 use outpost_proto::id::{Epoch, ModuleName};
-use tokio::{sync::watch, task::JoinSet, time::sleep};
+use tokio::{
+    sync::watch,
+    task::JoinSet,
+    time::{Instant, sleep},
+};
 use tonic::{Status, body::Body};
 
 use super::delivery;
@@ -34,6 +40,42 @@ pub(crate) use book::{Bounds, Key, Reply, Unreadable};
 /// The time that a call may go on after its last caller has gone. The caller may have lost its connection, and ask again.
 const RUN_ON: Duration = Duration::from_secs(30);
 
+/// The time after its first try within which a node repeats a call.
+pub(crate) const REPEATED_WITHIN: Duration = Duration::from_secs(30);
+
+/// The least age of the dropped answers at which a repeat may run. A repeat may also wait for its module.
+const MIN_MEMORY: Duration = Duration::from_secs(60);
+
+/// The earlier tries of a call.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum EarlierTries {
+    /// No node has made the call before.
+    None,
+    /// An earlier try may have run in this instance, or in one whose answers have moved here.
+    Remembered,
+    /// An earlier try may have run in an instance that has crashed.
+    Lost,
+}
+
+/// Two counts of the answers that a book has been given. They tell young answers from old ones.
+#[derive(Debug)]
+struct Ages {
+    /// The answers up to this count are older than [`MIN_MEMORY`].
+    old: u64,
+    recent: u64,
+    recent_at: Instant,
+}
+
+impl Ages {
+    /// Returns how many of the `given` answers are known to be older than [`MIN_MEMORY`].
+    fn old(&mut self, given: u64) -> u64 {
+        if self.recent_at.elapsed() >= MIN_MEMORY {
+            *self = Self { old: self.recent, recent: given, recent_at: Instant::now() };
+        }
+        self.old
+    }
+}
+
 /// The channel that delivers a call's answer to all that wait for it.
 type Running = Arc<watch::Sender<Option<Arc<Reply>>>>;
 
@@ -46,6 +88,7 @@ pub(crate) struct Dedupe {
     /// The largest request, in bytes.
     most: usize,
     book: Mutex<Book<Running>>,
+    ages: Mutex<Ages>,
     runs: Mutex<JoinSet<()>>,
 }
 
@@ -54,8 +97,14 @@ impl Dedupe {
     pub(crate) fn new(module: ModuleName, bounds: Bounds, max_message: usize) -> Arc<Self> {
         /// The length of the prefix of a gRPC message.
         const PREFIX: usize = 5;
-        let (book, runs) = (Mutex::new(Book::new(bounds)), Mutex::default());
-        Arc::new(Self { module, bounds, most: max_message.saturating_add(PREFIX), book, runs })
+        Arc::new(Self {
+            module,
+            bounds,
+            most: max_message.saturating_add(PREFIX),
+            book: Mutex::new(Book::new(bounds)),
+            ages: Mutex::new(Ages { old: 0, recent: 0, recent_at: Instant::now() }),
+            runs: Mutex::default(),
+        })
     }
 
     /// Reads a whole request. A request that breaks off has not run, and nothing of it is kept.
@@ -87,16 +136,28 @@ impl Dedupe {
     /// Returns the answer of a call: from this run, from one that goes on, or from one that is over.
     ///
     /// # Errors
-    /// Too many calls run.
+    /// Too many calls run, or the call is a repeat whose first answer may be gone.
     /// # Cancel safety
     /// Dropping the future ends no run.
-    pub(crate) async fn answer<F>(self: &Arc<Self>, key: Key, run: impl FnOnce() -> F) -> Result<Arc<Reply>, CallError>
+    pub(crate) async fn answer<F>(
+        self: &Arc<Self>,
+        key: Key,
+        earlier: EarlierTries,
+        run: impl FnOnce() -> F,
+    ) -> Result<Arc<Reply>, CallError>
     where
         F: Future<Output: Into<Ran>> + Send + 'static,
     {
         let mut answer = {
             let mut book = self.book();
+            let old = self.ages.lock().unwrap_or_else(PoisonError::into_inner).old(book.given());
+            let may_have_forgotten = match earlier {
+                EarlierTries::None => false,
+                EarlierTries::Remembered => book.dropped() > old,
+                EarlierTries::Lost => !probes::is_broken(Rule::RepeatNeedsMemory),
+            };
             match book.look(&key) {
+                None if may_have_forgotten => return Err(CallError::Forgotten { module: self.module.clone() }),
                 Some(Known::Answered(reply)) => return Ok(Arc::clone(reply)),
                 Some(Known::Runs(running)) => running.subscribe(),
                 None => {
@@ -166,14 +227,14 @@ impl Dedupe {
     }
 
     /// Keeps the answer of a run, and gives it to all that wait. Does nothing if the run was cut before.
-    fn ended(&self, key: Key, running: &Running, Ran { reply, has_begun }: Ran) {
+    fn ended(&self, key: Key, running: &Running, Ran { reply, is_final }: Ran) {
         let reply = Arc::new(reply);
         {
             let mut book = self.book();
             if !matches!(book.look(&key), Some(Known::Runs(known)) if Arc::ptr_eq(known, running)) {
                 return;
             }
-            if !has_begun {
+            if !is_final {
                 book.forget(&key);
             } else if book.is_too_large(&reply) {
                 let kept = Reply::of(CallError::AnswerNotKept { module: self.module.clone() }.into());
@@ -190,40 +251,26 @@ impl Dedupe {
     }
 }
 
-/// The source of a status that the framework gives inside a server, before the method begins. Such a status is not kept.
-/// A source never crosses a call, so a method that hands on a callee's status does not pass the mark on.
-#[derive(Debug, thiserror::Error)]
-#[error("the method did not begin")]
-pub(crate) struct NotBegun;
-
-impl NotBegun {
-    pub(crate) fn mark(mut status: Status) -> Status {
-        status.set_source(Arc::new(Self));
-        status
-    }
-}
-
 /// The end of a run.
 pub(crate) struct Ran {
     reply: Reply,
-    has_begun: bool,
+    /// Whether the reply is the answer of the call's id for good.
+    is_final: bool,
 }
 
 impl Ran {
     /// Reads the response of a server to its end.
     pub(crate) async fn read(response: Response) -> Self {
-        let has_begun = !response
-            .extensions()
-            .get::<Status>()
-            .and_then(Status::source)
-            .is_some_and(|source| source.is::<NotBegun>());
-        Self { reply: Reply::read(response).await, has_begun }
+        // Only the store knows whether it has the change. The entity finds that out in the next run.
+        let is_passing = matches!(CallError::inside(&response), Some(CallError::NotSaved { .. }));
+        let ran = Self::from(Reply::read(response).await);
+        Self { is_final: ran.is_final && !is_passing, ..ran }
     }
 }
 
 impl From<Reply> for Ran {
     fn from(reply: Reply) -> Self {
-        Self { has_begun: !headers::is_not_executed(&reply.headers), reply }
+        Self { is_final: !headers::is_not_executed(&reply.headers), reply }
     }
 }
 
@@ -341,12 +388,31 @@ mod tests {
                 said("done")
             }
         };
-        let (one, two) = tokio::join!(table.answer(key("a"), run), table.answer(key("a"), run));
-        let three = table.answer(key("a"), run).await.unwrap();
+        let (one, two) = tokio::join!(
+            table.answer(key("a"), EarlierTries::None, run),
+            table.answer(key("a"), EarlierTries::None, run)
+        );
+        let three = table.answer(key("a"), EarlierTries::None, run).await.unwrap();
         assert_eq!((&one.unwrap(), &two.unwrap()), (&three, &three));
         assert_eq!(runs.load(Ordering::SeqCst), 1);
-        table.answer(key("b"), run).await.unwrap();
+        table.answer(key("b"), EarlierTries::None, run).await.unwrap();
         assert_eq!(runs.load(Ordering::SeqCst), 2);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn repeat_runs_only_if_its_first_answer_would_still_be_there() {
+        let table = table(2, 10_000);
+        let call = async |id, earlier| table.answer(key(id), earlier, || async { said("done") }).await.is_ok();
+        assert!(call("a", EarlierTries::Remembered).await);
+        assert!(call("a", EarlierTries::Lost).await, "a checkpoint may have the answer");
+        assert!(!call("b", EarlierTries::Lost).await);
+        assert!(call("b", EarlierTries::None).await);
+        assert!(call("c", EarlierTries::None).await);
+        assert!(!call("a", EarlierTries::Remembered).await, "its young answer has made room");
+        sleep(MIN_MEMORY).await;
+        assert!(!call("d", EarlierTries::Remembered).await);
+        sleep(MIN_MEMORY).await;
+        assert!(call("d", EarlierTries::Remembered).await, "only old answers have made room");
     }
 
     #[tokio::test]
@@ -358,10 +424,10 @@ mod tests {
             said("the first run")
         };
         {
-            let mut call = std::pin::pin!(table.answer(key("a"), run));
+            let mut call = std::pin::pin!(table.answer(key("a"), EarlierTries::None, run));
             assert!(poll!(call.as_mut()).is_pending());
         }
-        let again = table.answer(key("a"), || async { said("a second run") });
+        let again = table.answer(key("a"), EarlierTries::None, || async { said("a second run") });
         let mut again = std::pin::pin!(again);
         assert!(poll!(again.as_mut()).is_pending());
         go_on.send(()).unwrap();
@@ -372,18 +438,18 @@ mod tests {
     async fn abandoned_run_is_cancelled_later_and_not_repeated() {
         let table = table(10, 10_000);
         {
-            let mut call = std::pin::pin!(table.answer(key("a"), std::future::pending::<Reply>));
+            let mut call = std::pin::pin!(table.answer(key("a"), EarlierTries::None, std::future::pending::<Reply>));
             assert!(poll!(call.as_mut()).is_pending());
         }
         sleep(RUN_ON / 2).await;
         {
-            let mut again = std::pin::pin!(table.answer(key("a"), std::future::pending::<Reply>));
+            let mut again = std::pin::pin!(table.answer(key("a"), EarlierTries::None, std::future::pending::<Reply>));
             assert!(poll!(again.as_mut()).is_pending());
             sleep(RUN_ON * 2).await;
             assert!(poll!(again.as_mut()).is_pending(), "somebody waits");
         }
         sleep(RUN_ON * 2).await;
-        let reply = table.answer(key("a"), || async { said("a second run") }).await.unwrap();
+        let reply = table.answer(key("a"), EarlierTries::None, || async { said("a second run") }).await.unwrap();
         assert_eq!(code(&reply), Code::Cancelled);
     }
 
@@ -391,38 +457,41 @@ mod tests {
     async fn errors_are_kept_unless_the_call_did_not_run() {
         let table = table(10, 10_000);
         let fail = || async { Reply::of(Status::aborted("no")) };
-        table.answer(key("a"), fail).await.unwrap();
-        let again = table.answer(key("a"), || async { said("a second run") }).await.unwrap();
+        table.answer(key("a"), EarlierTries::None, fail).await.unwrap();
+        let again = table.answer(key("a"), EarlierTries::None, || async { said("a second run") }).await.unwrap();
         assert_eq!(code(&again), Code::Aborted);
         let stopped = || async {
             Reply::of(CallError::Stopped { module: ModuleName::parse("payments").unwrap(), epoch: None }.into())
         };
-        table.answer(key("b"), stopped).await.unwrap();
-        assert_eq!(table.answer(key("b"), || async { said("the first run") }).await.unwrap().body, "the first run");
+        table.answer(key("b"), EarlierTries::None, stopped).await.unwrap();
+        assert_eq!(
+            table.answer(key("b"), EarlierTries::None, || async { said("the first run") }).await.unwrap().body,
+            "the first run"
+        );
     }
 
     #[tokio::test]
     async fn panic_is_kept_as_internal_error() {
         let table = table(10, 10_000);
         let panics = async || -> Reply { panic!("in the module's response") };
-        assert_eq!(code(&table.answer(key("a"), panics).await.unwrap()), Code::Internal);
-        let again = table.answer(key("a"), || async { said("a second run") }).await.unwrap();
+        assert_eq!(code(&table.answer(key("a"), EarlierTries::None, panics).await.unwrap()), Code::Internal);
+        let again = table.answer(key("a"), EarlierTries::None, || async { said("a second run") }).await.unwrap();
         assert_eq!(code(&again), Code::Internal);
     }
 
     #[tokio::test]
     async fn cut_calls_never_rerun_on_source_or_target() {
         let (from, to) = (table(10, 10_000), table(10, 10_000));
-        from.answer(key("a"), || async { said("done") }).await.unwrap();
-        let mut call = std::pin::pin!(from.answer(key("b"), std::future::pending::<Reply>));
+        from.answer(key("a"), EarlierTries::None, || async { said("done") }).await.unwrap();
+        let mut call = std::pin::pin!(from.answer(key("b"), EarlierTries::None, std::future::pending::<Reply>));
         assert!(poll!(call.as_mut()).is_pending());
         from.cut(Epoch(3));
         assert_eq!(code(&call.await.unwrap()), Code::Unavailable);
         to.decode(&from.encode()).unwrap();
         for table in [&from, &to] {
             let run = || async { said("a second run") };
-            assert_eq!(table.answer(key("a"), run).await.unwrap().body, "done");
-            let cut = table.answer(key("b"), run).await.unwrap();
+            assert_eq!(table.answer(key("a"), EarlierTries::None, run).await.unwrap().body, "done");
+            let cut = table.answer(key("b"), EarlierTries::None, run).await.unwrap();
             assert_eq!((code(&cut), cut.headers["outpost-outcome"].as_bytes()), (Code::Unavailable, &b"unknown"[..]));
         }
     }
@@ -430,10 +499,10 @@ mod tests {
     #[tokio::test]
     async fn call_running_at_snapshot_is_not_rerun_after_restore() {
         let (from, to) = (table(10, 10_000), table(10, 10_000));
-        let mut call = std::pin::pin!(from.answer(key("a"), std::future::pending::<Reply>));
+        let mut call = std::pin::pin!(from.answer(key("a"), EarlierTries::None, std::future::pending::<Reply>));
         assert!(poll!(call.as_mut()).is_pending());
         to.decode(&from.encode()).unwrap();
-        let again = to.answer(key("a"), || async { said("a second run") }).await.unwrap();
+        let again = to.answer(key("a"), EarlierTries::None, || async { said("a second run") }).await.unwrap();
         assert_eq!((code(&again), again.headers["outpost-outcome"].as_bytes()), (Code::Unavailable, &b"unknown"[..]));
         assert_eq!(again.headers["outpost-reason"], "interrupted");
     }
@@ -441,9 +510,9 @@ mod tests {
     #[tokio::test]
     async fn table_full_of_running_calls_refuses_new_ones() {
         let table = table(1, 10_000);
-        let mut call = std::pin::pin!(table.answer(key("a"), std::future::pending::<Reply>));
+        let mut call = std::pin::pin!(table.answer(key("a"), EarlierTries::None, std::future::pending::<Reply>));
         assert!(poll!(call.as_mut()).is_pending());
-        let refused = table.answer(key("b"), || async { said("one too many") }).await.unwrap_err();
+        let refused = table.answer(key("b"), EarlierTries::None, || async { said("one too many") }).await.unwrap_err();
         assert!(matches!(refused, CallError::TooManyKept { most: 1, .. }), "{refused}");
     }
 
@@ -451,8 +520,8 @@ mod tests {
     async fn oversized_answer_is_given_once_and_not_kept() {
         let table = table(10, 1000);
         let large = || async { said("0123456789").with_body(&[7; 600]) };
-        assert_eq!(table.answer(key("a"), large).await.unwrap().body.len(), 600);
-        let again = table.answer(key("a"), || async { said("a second run") }).await.unwrap();
+        assert_eq!(table.answer(key("a"), EarlierTries::None, large).await.unwrap().body.len(), 600);
+        let again = table.answer(key("a"), EarlierTries::None, || async { said("a second run") }).await.unwrap();
         assert_eq!((code(&again), again.body.len()), (Code::FailedPrecondition, 0));
     }
 

@@ -11,7 +11,7 @@ use object_store::{ObjectStoreExt as _, PutPayload};
 use outpost_proto::id::{Epoch, ModuleName};
 use tokio::{
     task::JoinSet,
-    time::{Instant, sleep_until, timeout},
+    time::{Instant, sleep, timeout, timeout_at},
 };
 
 use super::{Checkpoints, KEPT, MAGIC, Name};
@@ -52,19 +52,22 @@ struct Content {
 }
 
 impl Writer {
-    /// Writes a checkpoint at once, and then one in each interval, if something has changed. Never returns.
+    /// Writes a checkpoint at once, and then one in each interval and for each request, if something has changed. Never returns.
     pub(crate) async fn keep(self: Arc<Self>, every: Duration) {
         let serves_since = Instant::now();
         let mut good_at = None;
         self.supervisor.checkpoint_is_good(&self.shard);
         loop {
             let began = Instant::now();
-            let next = match self.write_if_changed().await {
+            let request = self.ownership.checkpoints().last_asked();
+            match self.write_if_changed().await {
                 Ok(()) => {
                     good_at = Some(began);
                     self.supervisor.checkpoint_is_good(&self.shard);
                     self.supervisor.problem_ends(Problem::Checkpoint, &self.shard);
-                    began + every.max(MIN_INTERVAL)
+                    // The interval ends, or a request comes.
+                    let _ =
+                        timeout_at(began + every.max(MIN_INTERVAL), self.ownership.checkpoints().answer(request)).await;
                 }
                 Err(error) => {
                     let age = humantime::format_duration(Duration::from_secs(
@@ -77,10 +80,9 @@ impl Writer {
                         }
                     };
                     self.supervisor.problem_begins(Problem::Checkpoint, &self.shard, &text);
-                    Instant::now() + every.clamp(MIN_INTERVAL, RETRY_AFTER)
+                    sleep(every.clamp(MIN_INTERVAL, RETRY_AFTER)).await;
                 }
-            };
-            sleep_until(next).await;
+            }
         }
     }
 

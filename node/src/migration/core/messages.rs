@@ -103,7 +103,8 @@ pub(crate) enum Event {
     },
     /// The gate of an instance that is being sealed has closed. From now on, calls wait.
     Closed { module: ModuleName, id: InstanceId },
-    /// The target of the move has gone, or could not take the state, and does not have all of it.
+    /// The target of the move does not get all of the state: it has gone, it could not take the state, or the source waits
+    /// for calls that it may not cut off.
     NotReceived { module: ModuleName, id: InstanceId, move_id: u64, error: String },
     /// The target of the move has the state that the instance was sealed with, and asks for the release.
     Installed { module: ModuleName, id: InstanceId, move_id: u64 },

@@ -1,7 +1,7 @@
 use outpost_proto::id::{NodeId, Timestamp};
 
 use super::*;
-use crate::placement::{Command as LogCommand, Declared, Kind, Node, Proposal, Sharding, Split, StateClass};
+use crate::placement::{Command as LogCommand, Declared, Kind, MoveCause, Node, Proposal, Sharding, Split, StateClass};
 
 fn node(name: &str) -> NodeId {
     NodeId::parse(name).unwrap()
@@ -213,7 +213,7 @@ fn said(commands: &[Command]) -> Vec<String> {
 }
 
 fn to_b() -> AssignmentChange {
-    AssignmentChange::BeginMove { to: incarnation("b"), chosen: true }
+    AssignmentChange::BeginMove { to: incarnation("b"), cause: MoveCause::Operator }
 }
 
 #[test]
@@ -501,7 +501,7 @@ fn failure_count_resets_when_module_is_served() {
         world.now += MAX_PAUSE;
         world.look("b");
         for to in ["b", "a"] {
-            world.change(AssignmentChange::BeginMove { to: incarnation(to), chosen: true });
+            world.change(AssignmentChange::BeginMove { to: incarnation(to), cause: MoveCause::Operator });
             world.settle();
             assert_eq!(world.stage(to), Some(Stage::Serving));
         }

@@ -24,7 +24,7 @@ use crate::{
         destination::Own,
         transfer::{NotReceived, Offer, StateReceiver},
     },
-    placement::{Hosting, State},
+    placement::{Assignment, Hosting, MoveCause, State},
 };
 
 impl Driver {
@@ -85,6 +85,7 @@ impl Driver {
         let hooks = instance.running.activate(epoch);
         let recovery = self.recovery(instance, epoch).filter(|_| restore);
         let checkpoints = self.deps.checkpoints.clone();
+        let ownership = instance.running.ownership.clone();
         let limit = self.deps.start_timeout;
         let turn = self.turn_to_activate(&module);
         self.work(&module.clone(), id, async move {
@@ -94,6 +95,9 @@ impl Driver {
                     Some(recovery) => checkpoints.recover(recovery).await?,
                     None => None,
                 };
+                if loss.is_some() {
+                    ownership.checkpoints().note_crash();
+                }
                 hooks.await.map(|()| loss)
             });
             let error = match activated.await {
@@ -131,6 +135,7 @@ impl Driver {
             }
             instance.cut = Arc::default();
             instance.heirs.clear();
+            instance.leaves_for_balance = false;
             instance.opened = Some(opened);
             instance.running.ownership.set(own);
             if instance.down.is_some() {
@@ -138,8 +143,7 @@ impl Driver {
             }
             instance.running.gate.open(epoch, term.unwrap_or_default());
             if let Some(runnable) = self.modules.get(module) {
-                let census = instance.running.state.as_ref().and_then(|state| state.census.clone());
-                runnable.shard.usage().served_by(Some(&instance.running.gate), census);
+                runnable.shard.usage().served_by(Some(&instance.running.gate), instance.running.census().cloned());
                 runnable.supervisor.instance_serves(module);
             }
             if let Some(state) = &instance.running.state {
@@ -166,8 +170,11 @@ impl Driver {
         move_id: u64,
         term: Option<u64>,
     ) -> Option<BoxFuture<'static, ()>> {
+        let movement = self.state.borrow().assignments.get(&module).and_then(Assignment::movement).cloned();
+        let is_for_balance = movement.is_some_and(|movement| movement.cause == MoveCause::Balance);
         let instance = self.instances.get_mut(&id)?;
         instance.opened = None;
+        instance.leaves_for_balance = is_for_balance;
         let (gate, tasks, empty) =
             (Arc::clone(&instance.running.gate), instance.running.tasks.clone(), instance.empty.clone());
         let (grace, limit, events) = (self.deps.stream_grace, self.deps.seal_timeout, self.events.0.clone());
@@ -206,6 +213,13 @@ impl Driver {
                 return;
             }
             if timeout(limit, gate.sealed(opening)).await.is_err() {
+                if is_for_balance {
+                    let error =
+                        "calls have not ended within cluster.seal_timeout, and a move for balance cuts none off";
+                    // The driver may have ended.
+                    let _ = events.send(Event::NotReceived { module, id, move_id, error: error.to_owned() }).await;
+                    return;
+                }
                 let calls = gate.inside();
                 cut.calls.store(calls, Ordering::Relaxed);
                 gate.during(opening, || {

@@ -18,7 +18,7 @@ use tokio_util::{sync::DropGuard, task::AbortOnDropHandle};
 use super::{CUT_OFF, restart::Down, split::Heir};
 use crate::{
     BoxError,
-    call::{CallContext, Cut, Dedupe, Gate, Local},
+    call::{CallContext, Census, Cut, Dedupe, Gate, Local},
     migration::checkpoint::Writer,
     module::{ACTIVATION, Built, Held, Ownership, Tasks},
     supervision::Supervisor,
@@ -48,6 +48,8 @@ pub(super) struct Instance {
     /// The answers that the instance keeps, for all of its services.
     pub(super) kept: Arc<Dedupe>,
     pub(super) cut: Arc<CutOff>,
+    /// Whether the instance is sealed for a move that only evens out the load.
+    pub(super) leaves_for_balance: bool,
     /// The instances that wait for the end of a split.
     pub(super) heirs: Vec<Heir>,
 }
@@ -73,6 +75,7 @@ impl Instance {
             checkpoints: None,
             kept,
             cut: Arc::default(),
+            leaves_for_balance: false,
             heirs: Vec::new(),
         }
     }
@@ -89,7 +92,9 @@ impl Instance {
         self.down = None;
         self.running.tasks.drain();
         let (module, began) = (&self.module, Instant::now());
-        finish_calls(module, &self.running.gate, &self.kept, limit, grace).await;
+        // Calls of a module without state finish here while the target serves. They delay nobody.
+        let for_calls = if self.leaves_for_balance { Duration::MAX } else { limit };
+        finish_calls(module, &self.running.gate, &self.kept, for_calls, grace).await;
         self.checkpoints = None;
         let left = self.running.stop(limit.saturating_sub(began.elapsed()).max(LAST_GRACE)).await;
         // Shards leave by the hundred.
@@ -131,10 +136,34 @@ pub(super) struct Running {
 }
 
 impl Running {
-    pub(super) fn new(name: &ModuleName, supervisor: &Arc<Supervisor>, state: Option<Held>, gate: Gate) -> Self {
+    pub(super) fn new(
+        name: &ModuleName,
+        supervisor: &Arc<Supervisor>,
+        state: Option<Held>,
+        gate: Gate,
+        ownership: Ownership,
+    ) -> Self {
         let gate = Arc::new(gate);
         let tasks = Tasks::new(name.clone(), Arc::clone(supervisor), Arc::clone(&gate));
-        Self { _end: tasks.end_on_drop(), tasks, state, ownership: Ownership::default(), gate }
+        Self { _end: tasks.end_on_drop(), tasks, state, ownership, gate }
+    }
+
+    /// Returns the view into the instance's entities, if it has some.
+    pub(super) fn census(&self) -> Option<&Arc<dyn Census>> {
+        self.state.as_ref()?.census.as_ref()
+    }
+
+    /// Saves the entities to their store, since no node takes them. The module's tasks still run: a store may need one.
+    ///
+    /// # Errors
+    /// Some entities are not saved within `limit`.
+    pub(super) async fn save_entities(&self, limit: Duration) -> Result<(), BoxError> {
+        let Some(save) = self.ownership.last_save() else { return Ok(()) };
+        self.tasks.drain();
+        // Methods whose callers have gone may still run. The save names those that do not end.
+        let _ = timeout(limit / 2, self.gate.drained()).await;
+        let saved = timeout(limit, self.tasks.execute("the last save", CallContext::default(), save)).await;
+        saved.map_err(|_| format!("the store has not taken all entities within {limit:.0?} (node.stop_timeout)"))?
     }
 
     /// Sets the epoch, and runs the module's hooks on its threads.

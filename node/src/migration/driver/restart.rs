@@ -54,11 +54,22 @@ impl Down {
 }
 
 impl Driver {
-    /// Fails the instances whose calls keep panicking.
+    /// Fails the instances whose calls keep panicking. Entities are exempt: a restart would keep the entity that panics,
+    /// and harm all others.
     pub(super) fn count_panics(&self) {
-        for instance in self.instances.values().filter(|instance| instance.down.is_none()) {
+        for instance in self.instances.values().filter(|it| it.down.is_none() && it.running.census().is_none()) {
             if let Some(reason) = self.modules.get(&instance.module).and_then(|it| it.supervisor.panics(&it.shard)) {
                 instance.running.tasks.fail(reason);
+            }
+        }
+    }
+
+    /// Ends the pauses of a module's failed instances, since what has failed them may be mended.
+    pub(super) fn retry_now(&mut self, module: &ModuleName) {
+        self.core.retry_now(module);
+        for instance in self.instances.values_mut().filter(|instance| instance.module.module() == module.as_str()) {
+            if let Some(down) = &mut instance.down {
+                *down = Down::after(Duration::ZERO);
             }
         }
     }

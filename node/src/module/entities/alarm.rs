@@ -1,8 +1,16 @@
 //! Fires the reminders of a shard. A firing is a call like any other: it passes the gate, the budget and the layers.
+//!
+//! ```text
+//! due ─▶ the entity notes the attempt, and is saved ─▶ the call ─┬─ success: its turn has ended the firing
+//!                                                                └─ else the entity notes the error, and is saved
+//! ```
+//!
+//! **Invariant:** an attempt is saved before its method runs. So the next owner knows which reminders were under way at a
+//! crash, and a reminder that ends its process ends no more than two. A checkpoint is too dear for each attempt. So there, each
+//! reminder that was due at a crash counts as under way at it, and only the attempts of these reminders wait for one.
 
 use std::{
-    pin::pin,
-    sync::{Mutex, PoisonError},
+    sync::{Arc, Mutex, PoisonError},
     time::Duration,
 };
 
@@ -11,21 +19,19 @@ use futures_util::{FutureExt as _, StreamExt as _, future::BoxFuture, stream};
 use http_body_util::Full;
 use outpost_proto::{keys::metadata::CALL_ID, shard::Key};
 use tokio::time::{Instant, sleep_until, timeout};
-use tonic::{Code, Status, body::Body};
+use tonic::{Status, body::Body};
 use tower::ServiceExt as _;
 
-use super::schedule::{Alarm, Schedule};
+use super::{Entities, EntityState, reminder::Kept, schedule::Alarm};
 use crate::{
     BoxError,
-    call::{Reply, link::frame},
-    machine::{ClusterClock, clock},
+    call::{CallError, Reply, link::frame},
     module::Context,
+    placement::StateClass,
 };
 
 /// The most firings of one shard at a time. So one slow method delays no other entity.
 const AT_ONCE: usize = 32;
-/// The text in a call id between the id of a firing and the number of its attempt.
-pub(super) const ATTEMPT: &str = "~try";
 /// The deadline of a firing, as `grpc-timeout` has it.
 const DEADLINE: &str = "60S";
 /// The longest sleep, since the wall clock may jump meanwhile.
@@ -58,80 +64,170 @@ impl Pace {
     }
 }
 
-/// Fires reminders until the shard begins to move or to stop. Then lets the firings finish that are under way.
-pub(super) fn ring<'a>(
-    context: &'a Context,
-    schedule: &'a Schedule,
-    pace: &'a Pace,
-    clock: &'a ClusterClock,
-) -> BoxFuture<'a, Result<(), BoxError>> {
-    Box::pin(async move {
-        let due =
-            pin!(stream::repeat(()).then(|()| next(schedule, pace, clock).boxed()).take_until(context.draining()));
-        due.for_each_concurrent(AT_ONCE, |attempt| attempt.fire(context).boxed()).await;
-        Ok(())
-    })
-}
-
-/// Waits for the next reminder that is due by a trusted clock. Cancel safe.
-async fn next<'a>(schedule: &'a Schedule, pace: &Pace, clock: &ClusterClock) -> Attempt<'a> {
-    loop {
-        let now = clock.until_trusted().await;
-        match schedule.next().map(|at| Duration::from_millis(at.saturating_sub(now.0))) {
-            None => schedule.changed.notified().await,
-            Some(Duration::ZERO) => {
-                pace.turn().await;
-                if let Some((key, alarm)) = clock.trusted().and_then(|now| schedule.take_due(now.0)) {
-                    return Attempt { schedule, key, alarm, error: String::new() };
-                }
+impl<T: EntityState> Entities<T> {
+    /// Fires reminders and looks after the parked ones, until the shard begins to move or to stop.
+    pub(super) fn remind(self: Arc<Self>) -> BoxFuture<'static, Result<(), BoxError>> {
+        Box::pin(async move {
+            let due = stream::repeat(()).then(|()| self.next_due().boxed());
+            let fired = due.for_each_concurrent(AT_ONCE, |attempt| self.fire(attempt).boxed());
+            tokio::select! {
+                () = fired => {}
+                () = self.tend_parked() => {}
             }
-            Some(left) => drop(timeout(left.min(MAX_SLEEP), schedule.changed.notified()).await),
+            Ok(())
+        })
+    }
+
+    /// Waits for the next reminder that is due by a trusted clock. Cancel safe.
+    async fn next_due(self: &Arc<Self>) -> Attempt<T> {
+        let schedule = &self.table.schedule;
+        loop {
+            let now = self.clock.until_trusted().await;
+            match schedule.next().map(|at| Duration::from_millis(at.saturating_sub(now.0))) {
+                None => schedule.changed.notified().await,
+                Some(Duration::ZERO) => {
+                    self.throttles().reminders.turn().await;
+                    if let Some((key, alarm)) = self.clock.trusted().and_then(|now| schedule.take_due(now.0)) {
+                        return Attempt { entities: Arc::clone(self), key, alarm, obstacle: None };
+                    }
+                }
+                Some(left) => drop(timeout(left.min(MAX_SLEEP), schedule.changed.notified()).await),
+            }
         }
+    }
+
+    async fn fire(&self, attempt: Attempt<T>) {
+        let _alone =
+            if self.is_suspect(&attempt.alarm.reminder) { Some(self.throttles().suspect.lock().await) } else { None };
+        self.finish("a reminder", attempt.run().boxed()).await;
+    }
+
+    /// Returns whether a reminder may have caused a crash.
+    fn is_suspect(&self, reminder: &Kept) -> bool {
+        reminder.was_interrupted() || self.was_due_at_crash(reminder)
+    }
+
+    /// Returns whether a reminder of a checkpoint may have been under way when the checkpoint's writer crashed.
+    fn was_due_at_crash(&self, reminder: &Kept) -> bool {
+        self.context.ownership.checkpoints().follows_crash() && reminder.due_ms <= self.began.0
+    }
+
+    /// Changes the reminders of an entity between two calls, and saves the entity. The caller must be inside the gate.
+    pub(super) async fn edit_reminders<R>(
+        self: &Arc<Self>,
+        key: &Key,
+        edit: impl FnOnce(&mut Vec<Kept>) -> R,
+    ) -> Result<R, CallError> {
+        let cell = self.open_cell(key.clone()).await?;
+        let busy = |_| CallError::EntityBusy(format!("the entity is busy for {:?}", self.max_wait));
+        let mut entity = timeout(self.max_wait, cell.entity.write()).await.map_err(busy)?;
+        self.load(&cell, &mut entity).await?;
+        let gate = self.context.tasks.gate();
+        gate.may_answer().map_err(|refusal| refusal.of(self.context.module(), gate.epoch()))?;
+        let before = entity.reminders().to_vec();
+        let edited = edit(&mut entity.rare.get_or_insert_default().reminders);
+        entity.is_unsaved |= entity.reminders() != before;
+        entity.shrink();
+        self.table.changed(&cell);
+        if entity.is_unsaved && self.is_durable() {
+            self.write_through(&cell, &mut entity).await?;
+        } else if entity.is_unsaved
+            && self.store.is_some()
+            && let Err(error) = self.save(&mut entity).await
+        {
+            entity.rare.get_or_insert_default().reminders = before;
+            return Err(error);
+        }
+        self.table.schedule.set(key, entity.reminders());
+        Ok(edited)
     }
 }
 
-/// An attempt to fire a reminder. Ends when dropped.
-struct Attempt<'a> {
-    schedule: &'a Schedule,
+/// A try to fire a reminder. Ends when dropped.
+struct Attempt<T: EntityState> {
+    entities: Arc<Entities<T>>,
     key: Key,
     alarm: Alarm,
-    error: String,
+    /// The reason why the entity could not be changed.
+    obstacle: Option<String>,
 }
 
-impl Attempt<'_> {
-    async fn fire(mut self, context: &Context) {
-        let status = self.call(context).await.unwrap_or_else(Status::from_error);
-        if status.code() != Code::Ok {
-            self.error = format!("{:?}: {}", status.code(), status.message());
-            let (reminder, attempt) = (&self.alarm.reminder, self.alarm.attempts);
-            if status.message() != CANCELLED {
-                tracing::warn!(module = %context.module(), method = reminder.method, attempt, error = self.error, "a reminder failed");
+impl<T: EntityState> Attempt<T> {
+    async fn run(mut self) {
+        self.obstacle = self.steps().await.err().map(|error| error.to_string());
+    }
+
+    async fn steps(&mut self) -> Result<(), CallError> {
+        let Self { entities, key, alarm, .. } = self;
+        let max_attempts = entities.reminder_attempts;
+        let has_begun = entities.edit_reminders(key, |reminders| {
+            let Some(reminder) = find(reminders, &alarm.reminder) else { return false };
+            if !std::mem::replace(&mut alarm.has_begun, true) {
+                reminder.count_interruption(entities.was_due_at_crash(reminder));
             }
+            reminder.begin_attempt(max_attempts)
+        });
+        if !has_begun.await? {
+            return Ok(());
         }
-    }
-
-    async fn call(&self, context: &Context) -> Result<Status, BoxError> {
-        let (Alarm { reminder, attempts, .. }, mut body) = (&self.alarm, BytesMut::new());
-        frame::put_prefix(reminder.request.len(), &mut body);
-        body.extend_from_slice(&reminder.request);
-        let request = http::Request::post(&reminder.method)
-            .version(http::Version::HTTP_2)
-            .header(http::header::CONTENT_TYPE, "application/grpc")
-            .header("grpc-timeout", DEADLINE)
-            // A `DEDUPE` method would give the same id the same error for ever.
-            .header(CALL_ID, format!("{}{ATTEMPT}{attempts}", reminder.firing()));
-        let response = context.channel().oneshot(request.body(Body::new(Full::new(body.freeze())))?).await?;
-        let reply = Reply::read(response).await;
-        Ok(Status::from_header_map(reply.trailers.as_ref().unwrap_or(&reply.headers))
-            .ok_or("the answer has no status")?)
+        let needs_checkpoint = entities.class == StateClass::Checkpointed && entities.is_suspect(&alarm.reminder);
+        let checkpoints = entities.context.ownership.checkpoints();
+        let attempt = async {
+            if needs_checkpoint {
+                timeout(entities.store_timeout, checkpoints.ask()).await.ok()?;
+            }
+            Some(call(&entities.context, alarm).await.unwrap_or_else(Status::from_error))
+        };
+        // A method that has begun runs to its end without this call.
+        let answer = tokio::select! {
+            biased;
+            () = entities.context.draining() => None,
+            answer = attempt => answer,
+        };
+        let ended = entities.edit_reminders(key, |reminders| {
+            let Some(reminder) = find(reminders, &alarm.reminder) else { return };
+            let Some(answer) = answer else { return reminder.withdraw_attempt() };
+            let error = match answer.code() {
+                tonic::Code::Ok => "the method has answered, and is not one that may change the entity".to_owned(),
+                code => format!("{code:?}: {}", answer.message()),
+            };
+            reminder.fail_attempt(&error, max_attempts);
+            let next = if reminder.is_parked() { "is parked" } else { "fires again" };
+            let module = entities.context.module();
+            tracing::warn!(%module, ?key, reminder = reminder.name, error, "a reminder has failed, and {next}");
+        });
+        ended.await?;
+        if needs_checkpoint {
+            // Another crash must not find this attempt under way.
+            drop(checkpoints.ask());
+        }
+        Ok(())
     }
 }
 
-impl Drop for Attempt<'_> {
+impl<T: EntityState> Drop for Attempt<T> {
     fn drop(&mut self) {
-        self.schedule.attempted(&self.key, &self.alarm.reminder, clock::wall().0, std::mem::take(&mut self.error));
+        let now = self.entities.clock.now();
+        self.entities.table.schedule.tried(&self.key, &self.alarm, self.obstacle.take(), now.0);
     }
 }
 
-/// The message with which an entity refuses a firing that it does not expect.
-pub(super) const CANCELLED: &str = "the reminder has fired already, or was cancelled";
+fn find<'a>(reminders: &'a mut [Kept], wanted: &Kept) -> Option<&'a mut Kept> {
+    reminders.iter_mut().find(|reminder| reminder.is_same_firing(wanted))
+}
+
+/// Calls the method of a reminder, and returns the status of its answer.
+async fn call(context: &Context, alarm: &Alarm) -> Result<Status, BoxError> {
+    let Kept { method, request, .. } = &alarm.reminder;
+    let mut body = BytesMut::new();
+    frame::put_prefix(request.len(), &mut body);
+    body.extend_from_slice(request);
+    let request = http::Request::post(method)
+        .version(http::Version::HTTP_2)
+        .header(http::header::CONTENT_TYPE, "application/grpc")
+        .header("grpc-timeout", DEADLINE)
+        .header(CALL_ID, alarm.ringing.as_deref().unwrap_or_default());
+    let response = context.channel().oneshot(request.body(Body::new(Full::new(body.freeze())))?).await?;
+    let reply = Reply::read(response).await;
+    Ok(Status::from_header_map(reply.trailers.as_ref().unwrap_or(&reply.headers)).ok_or("the answer has no status")?)
+}

@@ -4,10 +4,12 @@ use std::ops::{Deref, DerefMut};
 
 use outpost_proto::shard::{AsKey, Key};
 use serde::{Serialize, de::DeserializeOwned};
-use tokio::sync::oneshot;
 use tonic::Status;
 
-use super::reminder::{Kept, Reminder};
+use super::{
+    answers::Answers,
+    reminder::{Kept, Reminder},
+};
 
 /// The most reminders of an entity. Each change of the entity compares them all with the schedule.
 const MAX_REMINDERS: usize = 128;
@@ -21,9 +23,10 @@ impl<T: Default + Serialize + DeserializeOwned + Send + Sync + 'static> EntitySt
 /// The state of one key, and its reminders. Dereferences to the state, which is `T::default()` for a new key.
 ///
 /// Each mutable access counts as a change, even if the method then returns an error. So check first, and change last.
+/// A change through a shared reference, such as one behind a `Mutex` in the state, is not noticed.
 #[derive(Debug)]
 pub struct Entity<T> {
-    key: Key,
+    pub(super) key: Key,
     pub(super) state: T,
     pub(super) rare: Option<Box<Rare>>,
     /// Whether the state is known. If not, the store has it.
@@ -42,14 +45,15 @@ pub(super) struct Rare {
     pub(super) reminders: Vec<Kept>,
     /// The id of the firing that the current call is.
     pub(super) firing: Option<String>,
-    /// The end of a save whose call has gone.
-    pub(super) saving: Option<oneshot::Receiver<()>>,
+    /// The last answers of `DEDUPE` methods, if the entities have a store.
+    pub(super) answers: Answers,
 }
 
 impl<T: Default> Entity<T> {
-    /// Creates an entity, for a module's own tests.
+    /// Creates an entity without reminders, for a module's own tests. A method may also assign one to its entity: the
+    /// state and the reminders are then replaced, and the key stays.
     pub fn new(key: &(impl AsKey + ?Sized), state: T) -> Self {
-        Self { state, exists: true, ..Self::empty(Key::new(key), true) }
+        Self { state, exists: true, is_touched: true, ..Self::empty(Key::new(key), true) }
     }
 
     pub(super) fn empty(key: Key, is_loaded: bool) -> Self {
@@ -113,8 +117,28 @@ impl<T> Entity<T> {
         self.rare.as_ref().map_or(&[], |rare| &rare.reminders)
     }
 
-    pub(super) fn set_reminders(&mut self, reminders: Vec<Kept>) {
-        self.rare = (!reminders.is_empty()).then(|| Box::new(Rare { reminders, ..Rare::default() }));
+    /// Returns the reminder whose next firing has this id.
+    pub(super) fn reminder_mut(&mut self, firing: &str) -> Option<&mut Kept> {
+        self.rare.as_mut()?.reminders.iter_mut().find(|reminder| reminder.firing() == firing)
+    }
+
+    pub(super) fn answers(&self) -> Option<&Answers> {
+        self.rare.as_ref().map(|rare| &rare.answers)
+    }
+
+    pub(super) fn set_rare(&mut self, reminders: Vec<Kept>, answers: Answers) {
+        self.rare = Some(Box::new(Rare { reminders, firing: None, answers }));
+        self.shrink();
+    }
+
+    /// Frees the rare parts if they are empty.
+    pub(super) fn shrink(&mut self) {
+        self.rare.take_if(|rare| rare.reminders.is_empty() && rare.answers.is_empty());
+    }
+
+    /// Returns about how many bytes the rare parts take.
+    pub(super) fn rare_size(&self) -> usize {
+        self.reminders().iter().map(Kept::size).sum::<usize>() + self.answers().map_or(0, Answers::size)
     }
 }
 

@@ -15,15 +15,13 @@ use tokio::{
     task::coop::consume_budget,
     time::{Instant, sleep, timeout},
 };
-use tonic::Status;
 
 use super::{
     Entities, EntityState,
-    reminder::Kept,
     snapshot::encode,
     table::{Cell, Cells},
 };
-use crate::BoxError;
+use crate::{BoxError, call::CallError};
 
 /// The longest time between two sweeps.
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -31,8 +29,13 @@ const INTERVAL: Duration = Duration::from_secs(1);
 pub(super) const AT_ONCE: usize = 8;
 
 impl<T: EntityState> Entities<T> {
-    /// Sweeps until the future is dropped.
+    /// Evicts entities, and watches over a store that has failed, until the future is dropped.
     pub(super) async fn sweep(self: Arc<Self>) -> Result<(), BoxError> {
+        tokio::join!(self.evict_for_ever(), self.probe_for_ever());
+        Ok(())
+    }
+
+    async fn evict_for_ever(self: &Arc<Self>) {
         let idle = self.idle.unwrap_or(Duration::MAX);
         // The number of uses at some past times. A cell without a later use has been idle since.
         let mut marks: VecDeque<(Instant, u64)> = VecDeque::new();
@@ -49,21 +52,21 @@ impl<T: EntityState> Entities<T> {
         }
     }
 
-    /// Returns the cell for a new key of a full shard.
-    pub(super) async fn open_when_full(self: &Arc<Self>, key: Key) -> Result<Arc<Cell<T>>, Status> {
+    /// Returns the cell of a key. Makes room for it, if the key is new and the shard is full.
+    pub(super) async fn open_cell(self: &Arc<Self>, key: Key) -> Result<Arc<Cell<T>>, CallError> {
         let open = async {
+            let mut has_room = true;
             loop {
-                let has_room = self.make_room().await;
                 match self.table.open(key.as_bytes(), self.memory, self.store.is_some()) {
-                    // Other calls have taken the room.
-                    None if has_room => {}
+                    // Other calls may take the room again.
+                    None if has_room => has_room = self.make_room().await,
                     cell => return cell,
                 }
             }
         };
         timeout(self.max_wait, open).await.ok().flatten().ok_or_else(|| {
             let why = if self.store.is_some() { "are in use, or can't be saved" } else { "have no store to go to" };
-            Status::resource_exhausted(format!(
+            CallError::EntitiesFull(format!(
                 "`{}` has no room for another entity: its entities take {} bytes (`Entities::memory`), and {why}",
                 self.context.module(),
                 self.memory
@@ -101,9 +104,7 @@ impl<T: EntityState> Entities<T> {
                     encoded.clear();
                     // The next move or checkpoint reports a state that can't be written.
                     let _ = encode(&entity.state, &mut encoded);
-                    self.table
-                        .cells()
-                        .measured(&cell, encoded.len() + entity.reminders().iter().map(Kept::size).sum::<usize>());
+                    self.table.cells().measured(&cell, encoded.len() + entity.rare_size());
                 }
                 Ok(_empty) if self.table.cells().evict(&cell) => {}
                 _ => self.table.cells().list(&cell),
@@ -137,7 +138,7 @@ impl<T: EntityState> Entities<T> {
             }
         }
         let this = Arc::clone(&self);
-        let saved = self.finish(async move {
+        let save = async move {
             let mut entity = cell.entity.write().await;
             if entity.is_unsaved {
                 // An entity that the store refuses must not stay ahead of the others.
@@ -145,7 +146,7 @@ impl<T: EntityState> Entities<T> {
             }
             this.table.cells().evict(&cell);
             Ok(())
-        });
-        saved.await.unwrap_or(Err(()))
+        };
+        self.finish("a save", save.boxed()).await.unwrap_or(Err(()))
     }
 }

@@ -12,10 +12,9 @@ use outpost_proto::{admin::v1 as admin, shard::Key};
 use tokio::sync::Notify;
 
 use super::reminder::Kept;
+use crate::call::Selection;
 
-/// The time of an alarm whose call is under way.
-const RINGING: u64 = u64::MAX;
-/// The pause after the first failure of a firing, in milliseconds. It doubles up to 51 seconds.
+/// The pause after the first try of an alarm, in milliseconds. It doubles up to seven minutes.
 const FIRST_PAUSE_MS: u64 = 100;
 
 #[derive(Debug, Default)]
@@ -28,32 +27,86 @@ pub(super) struct Schedule {
 #[derive(Debug, Default)]
 struct Alarms {
     by_key: BTreeMap<Key, Vec<Alarm>>,
-    /// Each key, by the time of its first alarm.
+    /// Each key that waits, by the time of its first alarm.
     queue: BTreeSet<(u64, Key)>,
+    parked: usize,
 }
 
+/// A firing, as this instance knows it.
 #[derive(Debug, Clone)]
 pub(super) struct Alarm {
     pub(super) reminder: Kept,
-    /// The time of the next attempt, in milliseconds since 1970.
-    at: u64,
-    pub(super) attempts: u32,
-    error: String,
+    /// The call id of the attempt that is under way.
+    pub(super) ringing: Option<String>,
+    /// Whether this instance has begun an attempt. A mark that it finds after that is its own.
+    pub(super) has_begun: bool,
+    /// The tries in a row that could not change the entity.
+    stumbles: u32,
+    /// The earliest time of the next try, in milliseconds since 1970.
+    not_before_ms: u64,
+    /// The reason why the last try could not change the entity.
+    obstacle: Option<String>,
+}
+
+impl Alarm {
+    fn new(reminder: Kept) -> Self {
+        Self { reminder, ringing: None, has_begun: false, stumbles: 0, not_before_ms: 0, obstacle: None }
+    }
+
+    fn at(&self) -> Option<u64> {
+        (!self.reminder.is_parked()).then_some(self.reminder.due_ms.max(self.not_before_ms))
+    }
+
+    /// Returns the pause before the next try. A failing store or a busy entity is no fault of the reminder, and costs 3
+    /// seconds at most.
+    fn pause_ms(&self) -> u64 {
+        match self.stumbles {
+            _ if self.reminder.is_parked() => 0,
+            0 => FIRST_PAUSE_MS << self.reminder.attempts().saturating_sub(1).min(12),
+            stumbles => FIRST_PAUSE_MS << (stumbles - 1).min(5),
+        }
+    }
+
+    fn describe(&self, key: &Key) -> admin::Reminder {
+        let Kept { name, method, due_ms, every_ms, progress, .. } = self.reminder.clone();
+        admin::Reminder {
+            shard: String::new(),
+            key: key.to_string(),
+            name,
+            method,
+            due_ms,
+            every_ms,
+            attempts: self.reminder.attempts(),
+            parked: self.reminder.is_parked(),
+            error: self.obstacle.clone().unwrap_or(progress.unwrap_or_default().error),
+        }
+    }
+}
+
+/// Returns the time at which a key is due. One alarm of a key rings at a time, since the others would only wait for the
+/// entity.
+fn due(alarms: &[Alarm]) -> Option<u64> {
+    let is_ringing = alarms.iter().any(|alarm| alarm.ringing.is_some());
+    alarms.iter().filter_map(Alarm::at).min().filter(|_| !is_ringing)
+}
+
+fn parked(alarms: &[Alarm]) -> usize {
+    alarms.iter().filter(|alarm| alarm.reminder.is_parked()).count()
 }
 
 impl Alarms {
     fn change<T>(&mut self, key: &Key, change: impl FnOnce(&mut Vec<Alarm>) -> T) -> T {
-        // One alarm of a key rings at a time, since the others would only wait for the entity.
-        let first = |alarms: &[Alarm]| {
-            alarms.iter().map(|alarm| alarm.at).min_by_key(|at| (*at != RINGING, *at)).map(|at| (at, key.clone()))
-        };
         let mut alarms = self.by_key.remove(key).unwrap_or_default();
-        if let Some(place) = first(&alarms) {
-            self.queue.remove(&place);
+        if let Some(at) = due(&alarms) {
+            self.queue.remove(&(at, key.clone()));
         }
+        self.parked -= parked(&alarms);
         let changed = change(&mut alarms);
-        if let Some(place) = first(&alarms) {
-            self.queue.insert(place);
+        self.parked += parked(&alarms);
+        if let Some(at) = due(&alarms) {
+            self.queue.insert((at, key.clone()));
+        }
+        if !alarms.is_empty() {
             self.by_key.insert(key.clone(), alarms);
         }
         changed
@@ -65,24 +118,28 @@ impl Schedule {
         self.alarms.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Replaces the reminders of a key. Those that stay keep their attempts.
+    /// Replaces the reminders of a key.
     pub(super) fn set(&self, key: &Key, reminders: &[Kept]) {
         self.alarms().change(key, |alarms| {
-            alarms.retain(|alarm| reminders.contains(&alarm.reminder));
+            alarms.retain(|alarm| reminders.iter().any(|reminder| reminder.is_same_firing(&alarm.reminder)));
+        });
+        self.add(key, reminders);
+    }
+
+    /// Adds reminders to those of a key, and updates the ones that it has.
+    pub(super) fn add(&self, key: &Key, reminders: &[Kept]) {
+        if reminders.is_empty() {
+            return;
+        }
+        self.alarms().change(key, |alarms| {
             for reminder in reminders {
-                if alarms.iter().all(|alarm| alarm.reminder != *reminder) {
-                    alarms.push(Alarm {
-                        reminder: reminder.clone(),
-                        at: reminder.due_ms,
-                        attempts: 0,
-                        error: String::new(),
-                    });
+                match alarms.iter_mut().find(|alarm| alarm.reminder.is_same_firing(reminder)) {
+                    Some(alarm) => alarm.reminder.progress.clone_from(&reminder.progress),
+                    None => alarms.push(Alarm::new(reminder.clone())),
                 }
             }
         });
-        if !reminders.is_empty() {
-            self.changed.notify_one();
-        }
+        self.changed.notify_one();
     }
 
     pub(super) fn of(&self, key: &Key) -> Vec<Kept> {
@@ -97,52 +154,88 @@ impl Schedule {
         let mut alarms = self.alarms();
         alarms.by_key.retain(|key, _| keep(key));
         alarms.queue.retain(|(_, key)| keep(key));
+        alarms.parked = alarms.by_key.values().map(|alarms| parked(alarms)).sum();
     }
 
-    /// Returns the time of the next attempt.
+    /// Returns the number of parked reminders.
+    pub(super) fn parked(&self) -> usize {
+        self.alarms().parked
+    }
+
+    /// Returns the keys that have a parked reminder.
+    pub(super) fn parked_keys(&self) -> Vec<Key> {
+        self.alarms().by_key.iter().filter(|(_, alarms)| parked(alarms) > 0).map(|(key, _)| key.clone()).collect()
+    }
+
+    /// Returns the time of the next try.
     pub(super) fn next(&self) -> Option<u64> {
-        self.alarms().queue.first().map(|(at, _)| *at).filter(|at| *at != RINGING)
+        self.alarms().queue.first().map(|(at, _)| *at)
     }
 
-    /// Begins an attempt of the first alarm that is due. [`Schedule::attempted`] must end the attempt.
+    /// Begins a try of the first alarm that is due. [`Schedule::tried`] must end the try.
     pub(super) fn take_due(&self, now_ms: u64) -> Option<(Key, Alarm)> {
         let mut alarms = self.alarms();
         let (at, key) = alarms.queue.first().filter(|(at, _)| *at <= now_ms)?.clone();
         alarms.change(&key, |alarms| {
-            let alarm = alarms.iter_mut().find(|alarm| alarm.at == at)?;
-            (alarm.at, alarm.attempts) = (RINGING, alarm.attempts.saturating_add(1));
+            let alarm = alarms.iter_mut().find(|alarm| alarm.at() == Some(at))?;
+            // With 60 bits, the id has 64 characters at most.
+            alarm.ringing = Some(alarm.reminder.attempt_id(rand::random::<u64>() >> 4));
             Some((key.clone(), alarm.clone()))
         })
     }
 
-    /// Ends an attempt. If the entity has not ended the firing, another attempt follows after a pause.
-    pub(super) fn attempted(&self, key: &Key, reminder: &Kept, now_ms: u64, error: String) {
-        self.alarms().change(key, |alarms| {
-            if let Some(alarm) = alarms.iter_mut().find(|alarm| alarm.reminder == *reminder) {
-                (alarm.at, alarm.error) = (now_ms + (FIRST_PAUSE_MS << alarm.attempts.saturating_sub(1).min(9)), error);
-                self.changed.notify_one();
-            }
-        });
+    /// Returns whether a call id is that of the attempt that is under way for a key.
+    pub(super) fn is_ringing(&self, key: &Key, call_id: &str) -> bool {
+        self.alarms().by_key.get(key).into_iter().flatten().any(|alarm| alarm.ringing.as_deref() == Some(call_id))
     }
 
-    /// Describes the next reminders of one key or of all, and counts all that match.
-    pub(super) fn list(&self, key: Option<&Key>, limit: usize) -> (Vec<admin::Reminder>, u64) {
-        let alarms = self.alarms();
-        let keys = alarms.by_key.iter().filter(|(own, _)| key.is_none_or(|key| key == *own));
-        let mut all: Vec<_> = keys.flat_map(|(key, alarms)| alarms.iter().map(move |alarm| (key, alarm))).collect();
-        all.sort_by_key(|(_, alarm)| alarm.reminder.due_ms);
-        let described = all.iter().take(limit).map(|(key, Alarm { reminder, error, .. })| {
-            let Kept { name, method, due_ms, every_ms, .. } = reminder.clone();
-            admin::Reminder {
-                shard: String::new(),
-                key: key.to_string(),
-                name,
-                method,
-                due_ms,
-                every_ms,
-                error: error.clone(),
+    /// Ends a try. If the entity has not ended the firing, another try follows after a pause.
+    pub(super) fn tried(&self, key: &Key, tried: &Alarm, obstacle: Option<String>, now_ms: u64) {
+        self.alarms().change(key, |alarms| {
+            if let Some(alarm) = alarms.iter_mut().find(|alarm| alarm.ringing == tried.ringing) {
+                alarm.ringing = None;
+                alarm.has_begun = tried.has_begun;
+                alarm.stumbles = if obstacle.is_some() { alarm.stumbles.saturating_add(1) } else { 0 };
+                alarm.not_before_ms = now_ms + alarm.pause_ms();
+                alarm.obstacle = obstacle;
             }
         });
+        self.changed.notify_one();
+    }
+
+    /// Describes the next reminders that match, and counts all that match.
+    pub(super) fn list(&self, selection: &Selection, limit: usize) -> (Vec<admin::Reminder>, u64) {
+        let alarms = self.alarms();
+        let all = alarms.by_key.iter().flat_map(|(key, alarms)| alarms.iter().map(move |alarm| (key, alarm)));
+        let mut all: Vec<_> = all.filter(|(key, alarm)| alarm.reminder.matches(key, selection)).collect();
+        all.sort_by_key(|(_, alarm)| alarm.reminder.due_ms);
+        let described = all.iter().take(limit).map(|(key, alarm)| alarm.describe(key));
         (described.collect(), all.len() as u64)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn twenty_attempts_take_about_an_hour_and_end_parked() {
+        let schedule = Schedule::default();
+        let key = Key::new("ada");
+        let mut reminder = Kept::default();
+        schedule.set(&key, &[reminder.clone()]);
+        let mut last_ms = 0;
+        while let Some(now_ms) = schedule.next() {
+            let (_, alarm) = schedule.take_due(now_ms).unwrap();
+            assert_eq!(schedule.next(), None, "the key's alarm rings");
+            assert!(reminder.begin_attempt(20));
+            reminder.fail_attempt("no", 20);
+            schedule.set(&key, &[reminder.clone()]);
+            schedule.tried(&key, &alarm, None, now_ms);
+            last_ms = now_ms;
+        }
+        assert_eq!(reminder.attempts(), 20);
+        assert_eq!(last_ms / 60_000, 54);
+        assert_eq!(schedule.parked(), 1);
     }
 }

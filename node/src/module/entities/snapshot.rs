@@ -17,6 +17,7 @@ use tokio::{task::coop::consume_budget, time::timeout};
 
 use super::{
     Entity, EntityState,
+    answers::Answers,
     reminder::Kept,
     table::{Cells, Table},
 };
@@ -46,6 +47,8 @@ struct Record {
     is_unsaved: bool,
     #[prost(message, repeated, tag = "4")]
     reminders: Vec<Kept>,
+    #[prost(message, optional, tag = "5")]
+    answers: Option<Answers>,
 }
 
 impl Record {
@@ -99,10 +102,10 @@ impl<T: EntityState> Table<T> {
             record.state = state.into();
         }
         let reminders = if entity.is_loaded { entity.reminders().to_vec() } else { self.schedule.of(key) };
-        Ok(Record { is_unsaved: entity.is_unsaved, reminders, ..record })
+        Ok(Record { is_unsaved: entity.is_unsaved, reminders, answers: entity.answers().cloned(), ..record })
     }
 
-    fn put(&self, Record { key, state, is_unsaved, reminders }: Record, size: usize) -> Result<(), String> {
+    fn put(&self, Record { key, state, is_unsaved, reminders, answers }: Record) -> Result<(), String> {
         let key = Key::new(&key);
         self.schedule.set(&key, &reminders);
         let mut entity = Entity::<T>::empty(key.clone(), true);
@@ -110,8 +113,9 @@ impl<T: EntityState> Table<T> {
         if entity.exists {
             entity.state = T::deserialize(&mut Deserializer::from_read_ref(&state).with_human_readable())
                 .map_err(|error| format!("can't read entity {key:?}: {error}"))?;
-            entity.set_reminders(reminders);
+            entity.set_rare(reminders, answers.unwrap_or_default());
         }
+        let size = state.len() + entity.rare_size();
         let mut cells = self.cells();
         cells.remove(&key);
         if entity.exists {
@@ -169,8 +173,7 @@ impl<T: EntityState> Snapshot for Table<T> {
         while let Some(mut length) = from.take(4).await? {
             let length = length.get_u32_le() as usize;
             let record = Record::decode(from.take(length).await?.ok_or("the state ends within an entity")?)?;
-            let size = record.state.len() + record.reminders.iter().map(Kept::size).sum::<usize>();
-            self.put(record, size)?;
+            self.put(record)?;
             consume_budget().await;
         }
         Ok(())

@@ -1,40 +1,54 @@
 //! Defines [`Store`], and loads and saves entities.
 //!
-//! **Invariant:** the loads and saves of one key never overlap, and a move waits for them. A save runs as a task: if it
-//! ended with its caller, the store might still apply it after a later one.
+//! **Invariant:** the loads and saves of one key never overlap, and a move waits for them. A save that is given up may still
+//! reach the database, after a later one. So the shard then uses its store no more, until a new epoch fences that save off.
 
-use std::sync::{Arc, atomic::Ordering::Relaxed};
+use std::{
+    panic::AssertUnwindSafe,
+    sync::{Arc, atomic::Ordering::Relaxed},
+};
 
-use futures_util::{FutureExt as _, StreamExt as _, TryStreamExt as _, future::BoxFuture, stream};
+use futures_util::{FutureExt as _, StreamExt as _, future::BoxFuture, stream};
 use outpost_proto::{
     shard::{HashRange, Key},
     text::with_causes,
 };
 use prost::Message as _;
-use tokio::{sync::oneshot, time::timeout};
-use tonic::Status;
+use tokio::time::timeout;
 
-use super::{Entities, Entity, EntityState, eviction::AT_ONCE, reminder::KeptList, table::Cell};
-use crate::{BoxError, placement::StateClass};
+use super::{
+    Entities, Entity, EntityState, answers::Answers, eviction::AT_ONCE, reminder::KeptList, store_health::Access,
+    table::Cell,
+};
+use crate::{
+    BoxError,
+    call::{CallError, panic_text},
+    placement::StateClass,
+};
 
 /// An entity as a store keeps it.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Stored<T> {
     /// The state.
     pub state: T,
-    /// The entity's reminders, encoded. Empty if it has none. Save them in the same transaction as the state.
+    /// The entity's reminders, encoded. Empty if it has none.
     pub reminders: Vec<u8>,
+    /// The entity's last answers of `DEDUPE` methods, encoded. Empty if it has none.
+    pub answers: Vec<u8>,
 }
 
 /// The database behind the entities of a shard.
 ///
-/// An error is logged, and its call fails with UNAVAILABLE. A replaced owner may still save, so a store should
-/// [fence](crate::fence) its writes.
+/// An error or a panic fails one call with UNAVAILABLE, and `outpost status` shows it until the key works again. A replaced
+/// owner may still save, so a store should [fence](crate::fence) its writes.
 pub trait Store<T>: Send + Sync + 'static {
     /// Returns an entity, or `None` for a new key. The future is dropped if the call ends first.
     fn load(&self, key: &Key) -> impl Future<Output = Result<Option<Stored<T>>, BoxError>> + Send;
 
-    /// Writes an entity, or deletes it if it is `None`. The future runs to its end even if the call does not.
+    /// Writes all parts of an entity in one transaction, or deletes the entity if it is `None`.
+    ///
+    /// After an error, the write may have happened or not, but it must not happen later. The future runs to its end even if
+    /// the call does not, for [`Entities::store_timeout`] at most.
     fn save(&self, key: &Key, entity: Option<Stored<&T>>) -> impl Future<Output = Result<(), BoxError>> + Send;
 
     /// Returns the key and the [`Stored::reminders`] of each entity in `range` that has some. A shard asks before it
@@ -54,17 +68,25 @@ pub(super) trait ErasedStore<T>: Send + Sync {
 
 impl<T: EntityState, S: Store<T>> ErasedStore<T> for S {
     fn load<'a>(&'a self, key: &'a Key) -> Answer<'a, Option<Stored<T>>> {
-        Store::load(self, key).boxed()
+        caught(async move { Store::load(self, key).await })
     }
 
     fn save<'a>(&'a self, entity: &'a Entity<T>) -> Answer<'a, ()> {
         let reminders = KeptList { reminders: entity.reminders().to_vec() }.encode_to_vec();
-        Store::save(self, entity.key(), entity.exists.then_some(Stored { state: &entity.state, reminders })).boxed()
+        let answers = entity.answers().map(Answers::encode_to_vec).unwrap_or_default();
+        let stored = entity.exists.then_some(Stored { state: &entity.state, reminders, answers });
+        caught(async move { Store::save(self, entity.key(), stored).await })
     }
 
     fn reminders(&self, range: HashRange) -> Answer<'_, Vec<(Key, Vec<u8>)>> {
         Store::reminders(self, range).boxed()
     }
+}
+
+/// Turns a panic of the store into its error.
+fn caught<'a, T>(access: impl Future<Output = Result<T, BoxError>> + Send + 'a) -> Answer<'a, T> {
+    let error = |panic: Box<dyn std::any::Any + Send>| Err(format!("it panicked: {}", panic_text(&*panic)).into());
+    AssertUnwindSafe(access).catch_unwind().map(move |ended| ended.unwrap_or_else(error)).boxed()
 }
 
 impl<T: EntityState> Entities<T> {
@@ -74,108 +96,141 @@ impl<T: EntityState> Entities<T> {
             .store
             .as_ref()
             .ok_or("the module is durable, and its entities have no store: call `Entities::store`")?;
-        let is_unsaved = |cell: &Cell<T>| cell.entity.try_read().map_or(true, |entity| entity.is_unsaved);
+        self.health.end_doubt();
         // After a gap in the epochs, another owner may have written to the store. So may the writer of a checkpoint.
         let last = self.table.epoch.load(Relaxed);
         if last == 0 || last + 1 != epoch || self.class == StateClass::Checkpointed {
-            self.table.cells().retain(is_unsaved);
-            let (_turn, range) = (self.throttles().loads.acquire().await?, self.context.range());
+            self.table.cells().retain(may_be_unsaved);
+            let _turn = self.throttles().loads.acquire().await?;
+            let range = self.context.range();
             for (key, encoded) in store.reminders(range).await? {
-                if range.contains(&key) && self.table.cells().get(&key).is_none() {
-                    self.table.schedule.set(&key, &KeptList::decode(&*encoded)?.reminders);
+                if !range.contains(&key) || self.table.cells().get(&key).is_some() {
+                    continue;
+                }
+                match KeptList::decode(&*encoded) {
+                    Ok(list) => self.table.schedule.set(&key, &list.reminders),
+                    Err(error) => self.health.failed(&key, Access::Decode, &error.to_string()),
                 }
             }
         }
         if self.is_durable() {
             // The previous owner may have run a version that was not durable.
-            let unsaved: Vec<Key> =
-                self.table.cells().iter().filter(|cell| is_unsaved(cell)).map(|cell| cell.key.clone()).collect();
-            stream::iter(unsaved).map(Ok).try_for_each_concurrent(AT_ONCE, |key| self.flush(key).boxed()).await?;
+            Arc::clone(&self).save_all().await?;
         }
         self.table.epoch.store(epoch, Relaxed);
         Ok(())
     }
 
-    async fn flush(&self, key: Key) -> Result<(), Status> {
+    /// Saves each entity whose changes the store lacks. No call may be able to begin.
+    ///
+    /// # Errors
+    /// Some entities are not saved. All others are.
+    pub(super) async fn save_all(self: Arc<Self>) -> Result<(), BoxError> {
+        let unsaved: Vec<Key> =
+            self.table.cells().iter().filter(|cell| may_be_unsaved(cell)).map(|cell| cell.key.clone()).collect();
+        let flush = |key: Key| Arc::clone(&self).flush(key).boxed();
+        let saves = stream::iter(unsaved).map(flush).buffer_unordered(AT_ONCE).boxed();
+        let errors: Vec<String> = saves.filter_map(|saved| std::future::ready(saved.err())).collect().await;
+        match errors.as_slice() {
+            [] => Ok(()),
+            [only] => Err(only.clone().into()),
+            [first, ..] => Err(format!("{} entities are not saved; {first}", errors.len()).into()),
+        }
+    }
+
+    async fn flush(self: Arc<Self>, key: Key) -> Result<(), String> {
         let Some(cell) = self.table.cells().get(&key) else { return Ok(()) };
         match cell.entity.try_write() {
-            Ok(mut entity) if entity.is_unsaved => self.save(&mut entity).await,
+            Ok(mut entity) if entity.is_unsaved => self.write(&mut entity).await,
+            // A durable entity has all that was answered in its store.
+            Err(_) if !self.is_durable() => Err(format!("entity {key:?} is still busy")),
             _ => Ok(()),
         }
     }
 
     /// Loads an entity, unless it is in memory. Cancel safe.
-    pub(super) async fn load(&self, cell: &Cell<T>, entity: &mut Entity<T>) -> Result<(), Status> {
+    pub(super) async fn load(&self, cell: &Cell<T>, entity: &mut Entity<T>) -> Result<(), CallError> {
         let Some(store) = self.store.as_ref().filter(|_| !entity.is_loaded) else { return Ok(()) };
-        let turn = async {
-            if let Some(saving) = entity.rare.as_mut().and_then(|rare| rare.saving.as_mut()) {
-                // The save drops the sender when it ends.
-                let _ = saving.await;
-            }
-            entity.rare = None;
-            self.throttles().loads.acquire().await
+        let key = &cell.key;
+        let not_loaded = || CallError::NotLoaded { module: self.context.module().clone() };
+        let failed = |access, error: String| {
+            self.health.failed(key, access, &error);
+            not_loaded()
         };
-        let _turn = timeout(self.max_wait, turn).await.map_err(|_| {
-            let (key, wait, loads) = (&cell.key, self.max_wait, self.max_loads);
-            Status::resource_exhausted(format!("entity {key:?} has waited {wait:?} for its store; {loads} loads may run at once (`Entities::max_loads`)"))
+        let _turn = timeout(self.max_wait, self.throttles().loads.acquire()).await.map_err(|_| {
+            CallError::EntitiesFull(format!(
+                "entity {key:?} has waited {:?} for its store; {} loads may run at once (`Entities::max_loads`)",
+                self.max_wait, self.max_loads
+            ))
         })?;
-        if let Some(Stored { state, reminders }) =
-            store.load(&cell.key).await.map_err(|error| self.failed("load", &error))?
-        {
-            entity.set_reminders(
-                KeptList::decode(&*reminders).map_err(|error| self.failed("load", &error.into()))?.reminders,
-            );
-            (entity.state, entity.exists) = (state, true);
+        if self.health.is_in_doubt() {
+            return Err(not_loaded());
+        }
+        let stored = self.bounded(store.load(key)).await.unwrap_or_else(Err);
+        if let Some(stored) = stored.map_err(|error| failed(Access::Load, error))? {
+            let damaged = |error: prost::DecodeError| failed(Access::Decode, error.to_string());
+            let reminders = KeptList::decode(&*stored.reminders).map_err(damaged)?.reminders;
+            let answers = Answers::decode(&*stored.answers).map_err(damaged)?;
+            entity.set_rare(reminders, answers);
+            entity.state = stored.state;
+            entity.exists = true;
         }
         entity.is_loaded = true;
-        self.table.schedule.set(&cell.key, entity.reminders());
+        self.health.worked(key, Access::Load);
+        self.table.schedule.set(key, entity.reminders());
         self.table.changed(cell);
         Ok(())
     }
 
-    /// Saves the change of a call. If the save fails or the future is dropped, the next call loads the entity again.
-    pub(super) async fn write_through(
-        self: &Arc<Self>,
-        cell: &Arc<Cell<T>>,
-        entity: &mut Entity<T>,
-    ) -> Result<(), Status> {
+    /// Saves the change of a durable entity. If the save fails or the future is dropped, the next call loads the entity
+    /// again.
+    pub(super) async fn write_through(&self, cell: &Cell<T>, entity: &mut Entity<T>) -> Result<(), CallError> {
         // Until the store has answered, it may have the old reminders or the new ones.
-        let schedule = &self.table.schedule;
-        schedule.set(&cell.key, &[&schedule.of(&cell.key), entity.reminders()].concat());
-        let (mut taken, (ended, saving)) = (entity.unload(), oneshot::channel());
-        (entity.rare.get_or_insert_default().saving, entity.is_touched) = (Some(saving), true);
-        let (this, in_use) = (Arc::clone(self), Arc::clone(cell));
-        let saved = self.finish(async move {
-            let _until_the_end = (ended, in_use);
-            this.save(&mut taken).await.map(|()| taken)
-        });
-        *entity =
-            saved.await.ok_or_else(|| Status::unavailable("the entity may not be saved: its store panicked"))??;
+        self.table.schedule.add(&cell.key, entity.reminders());
+        self.table.changed(cell);
+        let mut changed = entity.unload();
+        self.save(&mut changed).await?;
+        changed.shrink();
+        *entity = changed;
+        self.table.schedule.set(&cell.key, entity.reminders());
         Ok(())
     }
 
-    pub(super) async fn save(&self, entity: &mut Entity<T>) -> Result<(), Status> {
-        if let Some(store) = &self.store {
-            store.save(entity).await.map_err(|error| self.failed("save", &error))?;
+    /// Saves an entity while the shard serves. Not cancel safe: if the future is dropped, the shard restarts.
+    pub(super) async fn save(&self, entity: &mut Entity<T>) -> Result<(), CallError> {
+        let is_saved = !self.health.is_in_doubt() && self.write(entity).await.is_ok();
+        is_saved.then_some(()).ok_or_else(|| CallError::NotSaved { module: self.context.module().clone() })
+    }
+
+    /// Writes an entity to the store. The error is a text for operators.
+    async fn write(&self, entity: &mut Entity<T>) -> Result<(), String> {
+        let Some(store) = &self.store else { return Ok(()) };
+        let under_way = self.health.save_begins();
+        let answer = self.bounded(store.save(entity)).await;
+        if answer.is_ok() {
+            under_way.end();
+        }
+        if let Err(error) = answer.unwrap_or_else(Err) {
+            // The fence may have refused the save. The table's other entities are then out of date too.
+            self.table.epoch.store(0, Relaxed);
+            self.health.failed(entity.key(), Access::Save, &error);
+            return Err(Access::Save.describe(entity.key(), &error));
         }
         entity.is_unsaved = false;
+        self.health.worked(entity.key(), Access::Save);
         Ok(())
     }
 
-    /// Runs work inside the gate, to its end even if the future is dropped. Returns `None` if the work panics.
-    pub(super) async fn finish<R: Send + 'static>(&self, work: impl Future<Output = R> + Send + 'static) -> Option<R> {
-        let (inside, (done, result)) = (self.context.tasks.gate().part(), oneshot::channel());
-        self.context.spawn("save", async move {
-            let _inside = inside;
-            // The caller may have gone.
-            let _ = done.send(work.await);
-        });
-        result.await.ok()
+    /// Waits for the store's answer. The outer error says that there is none.
+    async fn bounded<R>(&self, access: Answer<'_, R>) -> Result<Result<R, String>, String> {
+        let limit = self.store_timeout;
+        let answer = timeout(limit, access).await;
+        let answer = answer.map_err(|_| format!("it has not answered within {limit:?} (`Entities::store_timeout`)"))?;
+        Ok(answer.map_err(|error| with_causes(&*error)))
     }
+}
 
-    /// Logs an error of the store. Callers do not get its text, which may tell of the database.
-    fn failed(&self, verb: &str, error: &BoxError) -> Status {
-        tracing::error!(module = %self.context.module(), error = with_causes(&**error), "the store can't {verb} an entity");
-        Status::unavailable(format!("the store of `{}` has failed to {verb} the entity", self.context.module()))
-    }
+/// Returns whether the store may lack a change of a cell's entity.
+fn may_be_unsaved<T>(cell: &Cell<T>) -> bool {
+    cell.entity.try_read().map_or(true, |entity| entity.is_unsaved)
 }

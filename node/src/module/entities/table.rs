@@ -18,16 +18,17 @@ use foldhash::fast::FixedState;
 use outpost_proto::{admin::v1 as admin, shard::Key};
 use tokio::sync::RwLock;
 
-use super::{Entity, EntityState, schedule::Schedule};
+use super::{Entity, EntityState, parking::Orders, schedule::Schedule};
 use crate::{
-    call::Census,
+    call::{Census, Selection, UnparkOrder},
     machine::probes::{self, Rule},
 };
 
 pub(super) struct Table<T> {
     cells: Mutex<Cells<T>>,
     pub(super) schedule: Schedule,
-    /// The epoch at which the table was last checked against its store.
+    pub(super) orders: Orders,
+    /// The epoch at which the table was last checked against its store; 0 if the store has failed since.
     pub(super) epoch: AtomicU64,
 }
 
@@ -89,7 +90,7 @@ impl<T> Default for Table<T> {
         #[expect(clippy::mutable_key_type, reason = "only the key is hashed, and it never changes")]
         let all = HashSet::with_hasher(FixedState::with_seed(rand::random()));
         let cells = Mutex::new(Cells { all, uses: 0, bytes: 0, unmeasured: VecDeque::new(), removed: None });
-        Self { cells, schedule: Schedule::default(), epoch: AtomicU64::new(0) }
+        Self { cells, schedule: Schedule::default(), orders: Orders::default(), epoch: AtomicU64::new(0) }
     }
 }
 
@@ -199,8 +200,16 @@ impl<T: EntityState> Census for Table<T> {
         self.cells().all.len() as u64
     }
 
-    fn reminders(&self, key: Option<&Key>, limit: usize) -> (Vec<admin::Reminder>, u64) {
-        self.schedule.list(key, limit)
+    fn parked(&self) -> u64 {
+        self.schedule.parked() as u64
+    }
+
+    fn reminders(&self, selection: &Selection, limit: usize) -> (Vec<admin::Reminder>, u64) {
+        self.schedule.list(selection, limit)
+    }
+
+    fn unpark(&self, order: UnparkOrder) {
+        self.orders.add(order);
     }
 }
 

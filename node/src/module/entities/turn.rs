@@ -1,11 +1,11 @@
 //! Gives a call its turn at an entity. Generated code takes these steps for each method:
 //!
 //! ```text
-//! visit ─▶ read ──▶ run
-//!       └▶ write ─▶ run ─▶ end
+//!               visit ─▶ read ─────────────▶ run
+//! run_to_end ─▶ visit ─▶ write ─▶ recall ─▶ run ─▶ end
 //! ```
 //!
-//! The common case waits for nothing, and allocates nothing. All other cases are boxed, so that it does not carry them.
+//! The common case waits for nothing. All other cases are boxed, so that it does not carry them.
 
 use std::{
     future::poll_fn,
@@ -20,21 +20,23 @@ use outpost_proto::{
     keys::metadata::CALL_ID,
     shard::{AsKey, Key},
 };
+use prost::Message;
 use tokio::{
     sync::{RwLockReadGuard, RwLockWriteGuard},
     time::timeout,
 };
-use tonic::{Code, Status, metadata::MetadataMap};
+use tonic::{Status, metadata::MetadataMap};
 
 use super::{
     Entities, Entity, EntityState, Keyed,
-    alarm::{ATTEMPT, CANCELLED},
-    reminder::{ID_PREFIX, is_transient},
+    answers::{self, Answers, CallDigest},
+    reminder::firing_of,
+    run_to_end::turn_begins,
     table::Cell,
 };
 use crate::{
-    call::{BaggageId, CallContext, Frame, NotBegun, key_field},
-    machine::clock,
+    call::{BaggageId, CallContext, CallError, Frame, key_field},
+    supervision::Incident,
 };
 
 /// The most calls that are at one entity at a time.
@@ -70,32 +72,30 @@ impl<S, T: EntityState> Keyed<S, T> {
         method: u16,
         key: Option<&impl AsKey>,
     ) -> Result<Visit<'_, T>, Status> {
-        let (entities, (_, field)) = (&self.entities, service.methods[usize::from(method)]);
-        let (key, baggage) =
-            (key.ok_or_else(|| key_field::fault(field, "is missing"))?, CallContext::current().baggage);
+        let entities = &self.0.entities;
+        let (_, field) = service.methods[usize::from(method)];
+        let key = key.ok_or_else(|| key_field::fault(field, "is missing").into_inside_status())?;
+        let baggage = CallContext::current().baggage;
         let found = key.with_bytes(|key| {
             key_field::check(field, key)?;
             baggage.map_or(Ok(()), |baggage| refuse_circle(baggage, service.name, key))?;
-            Ok::<_, Status>(entities.table.open(key, entities.memory, entities.store.is_some()))
+            Ok(entities.table.open(key, entities.memory, entities.store.is_some()))
         });
-        let cell = match found? {
+        let cell = match found.map_err(CallError::into_inside_status)? {
             Some(cell) => cell,
-            None => entities.open_when_full(Key::new(key)).boxed().await.map_err(NotBegun::mark)?,
+            None => entities.open_cell(Key::new(key)).boxed().await.map_err(CallError::into_inside_status)?,
         };
         Ok(Visit { entities, cell, service, method, baggage })
     }
 }
 
 /// Refuses a call that is inside its entity already. It would wait for itself.
-fn refuse_circle(baggage: BaggageId, service: &str, key: &[u8]) -> Result<(), Status> {
+fn refuse_circle(baggage: BaggageId, service: &str, key: &[u8]) -> Result<(), CallError> {
     let chain = baggage.entities();
     let Some(start) = chain.iter().position(|entity| entity.service == service && entity.key == key) else {
         return Ok(());
     };
-    let circle = describe(chain[start..].iter().chain([&chain[start]]));
-    Err(Status::failed_precondition(format!(
-        "entities call each other in a circle: {circle}; let a reminder make one of the calls"
-    )))
+    Err(CallError::EntityCircle(describe(chain[start..].iter().chain([&chain[start]]))))
 }
 
 fn describe<'a>(chain: impl Iterator<Item = &'a entity_chain::Entity>) -> String {
@@ -108,7 +108,7 @@ impl<T: EntityState> Visit<'_, T> {
     pub async fn read(&self) -> Result<RwLockReadGuard<'_, Entity<T>>, Status> {
         let entity = match self.cell.entity.try_read().ok().filter(|entity| entity.is_loaded) {
             Some(entity) => entity,
-            None => self.wait_to_read().await.map_err(NotBegun::mark)?,
+            None => self.wait_to_read().await.map_err(CallError::into_inside_status)?,
         };
         self.holds();
         Ok(entity)
@@ -119,13 +119,14 @@ impl<T: EntityState> Visit<'_, T> {
     pub async fn write(&self, metadata: &MetadataMap) -> Result<Turn<'_, T>, Status> {
         let entity = match self.cell.entity.try_write().ok().filter(|entity| entity.is_loaded) {
             Some(entity) => entity,
-            None => self.wait_to_write().await.map_err(NotBegun::mark)?,
+            None => self.wait_to_write().await.map_err(CallError::into_inside_status)?,
         };
         self.holds();
-        let mut turn = Turn { visit: self, entity, is_saved: false };
-        if !metadata.is_empty() {
-            turn.begin_firing(metadata)?;
+        let mut turn = Turn { visit: self, entity, rare: None, is_running: false };
+        if turn.entity.rare.is_some() || !metadata.is_empty() {
+            turn.prepare(metadata).map_err(CallError::into_inside_status)?;
         }
+        turn_begins();
         Ok(turn)
     }
 
@@ -142,7 +143,7 @@ impl<T: EntityState> Visit<'_, T> {
         self.cell.baggage.store(self.baggage.map_or(0, |id| id.0.get()), Relaxed);
     }
 
-    fn wait_to_read(&self) -> BoxFuture<'_, Result<RwLockReadGuard<'_, Entity<T>>, Status>> {
+    fn wait_to_read(&self) -> BoxFuture<'_, Result<RwLockReadGuard<'_, Entity<T>>, CallError>> {
         Box::pin(async move {
             match Some(self.wait(self.cell.entity.read()).await?).filter(|entity| entity.is_loaded) {
                 Some(entity) => Ok(entity),
@@ -151,7 +152,7 @@ impl<T: EntityState> Visit<'_, T> {
         })
     }
 
-    fn wait_to_write(&self) -> BoxFuture<'_, Result<RwLockWriteGuard<'_, Entity<T>>, Status>> {
+    fn wait_to_write(&self) -> BoxFuture<'_, Result<RwLockWriteGuard<'_, Entity<T>>, CallError>> {
         Box::pin(async move {
             let mut entity = self.wait(self.cell.entity.write()).await?;
             self.holds();
@@ -161,16 +162,20 @@ impl<T: EntityState> Visit<'_, T> {
     }
 
     /// Waits for a lock, within bounds. So two calls that each hold what the other needs come to an end.
-    async fn wait<G>(&self, lock: impl Future<Output = G>) -> Result<G, Status> {
+    async fn wait<G>(&self, lock: impl Future<Output = G>) -> Result<G, CallError> {
         if Arc::strong_count(&self.cell) > MAX_WAITING {
-            return Err(self.busy(Code::ResourceExhausted, &format!("{MAX_WAITING} calls are waiting")));
+            return Err(CallError::EntitiesFull(self.busy(&format!("{MAX_WAITING} calls are waiting"))));
         }
         let wait = self.entities.max_wait;
-        let late = |_| self.busy(Code::Aborted, &format!("this call has waited for {wait:?} (`Entities::max_wait`)"));
-        timeout(wait, lock).await.map_err(late)
+        let late = |_| self.busy(&format!("this call has waited for {wait:?} (`Entities::max_wait`)"));
+        timeout(wait, lock).await.map_err(late).map_err(CallError::EntityBusy)
     }
 
-    fn busy(&self, code: Code, why: &str) -> Status {
+    fn method_name(&self) -> &'static str {
+        self.service.methods[usize::from(self.method)].0
+    }
+
+    fn busy(&self, why: &str) -> String {
         let from = |words: &str, baggage: Option<BaggageId>| {
             let chain = baggage.map(BaggageId::entities).filter(|chain| !chain.is_empty());
             chain.map(|chain| format!("{words} {}", describe(chain.iter()))).unwrap_or_default()
@@ -179,7 +184,7 @@ impl<T: EntityState> Visit<'_, T> {
         let holder = methods.get(usize::from(method.load(Relaxed))).map_or("a method", |(name, _)| name);
         let origin = from(" from", NonZeroU64::new(baggage.load(Relaxed)).map(BaggageId));
         let own = from("; it comes from", self.baggage);
-        Status::new(code, format!("{name} {key:?} is busy: a call of {holder}{origin} holds it, and {why}{own}"))
+        format!("{name} {key:?} is busy: a call of {holder}{origin} holds it, and {why}{own}")
     }
 }
 
@@ -188,65 +193,161 @@ impl<T: EntityState> Visit<'_, T> {
 pub struct Turn<'a, T: EntityState> {
     visit: &'a Visit<'a, T>,
     entity: RwLockWriteGuard<'a, Entity<T>>,
-    is_saved: bool,
+    rare: Option<Box<RareTurn>>,
+    /// Whether the method has begun, and has not returned.
+    is_running: bool,
+}
+
+/// The facts that most turns lack. They are outside the entity, since the method may replace that.
+#[derive(Debug, Default)]
+struct RareTurn {
+    /// The id of the firing that the call is.
+    firing: Option<String>,
+    /// The identity of the call, if the entity keeps its answer.
+    call: Option<CallDigest>,
+    answers: Answers,
 }
 
 impl<T: EntityState> Turn<'_, T> {
-    /// Returns the entity.
+    /// Returns the entity, for the method.
     #[inline]
     pub fn entity(&mut self) -> &mut Entity<T> {
+        self.is_running = true;
         &mut self.entity
     }
 
-    /// Ends the turn of a method that has returned, with this error if it has failed.
+    /// Returns the response of a `DEDUPE` call that has changed the entity before. If there is none, the turn will keep
+    /// this call's response.
+    ///
+    /// # Errors
+    /// The call has run, and its response was not kept.
+    pub fn recall<R: Message + Default>(&mut self, metadata: &MetadataMap) -> Result<Option<R>, Status> {
+        let Visit { entities, baggage, .. } = self.visit;
+        let Some(id) = metadata.get(CALL_ID).filter(|_| entities.store.is_some() && self.entity.firing().is_none())
+        else {
+            return Ok(None);
+        };
+        let client = baggage.and_then(BaggageId::client).map(|client| client.key()).unwrap_or_default();
+        let call = answers::digest(self.visit.method_name(), id.as_encoded_bytes(), &client);
+        let rare = self.rare.get_or_insert_default();
+        let Some(answer) = rare.answers.find(call) else {
+            rare.call = Some(call);
+            return Ok(None);
+        };
+        let response = answer.response.as_deref().and_then(|response| R::decode(response).ok());
+        let not_kept =
+            || CallError::EntityAnswerNotKept { module: entities.context.module().clone() }.into_inside_status();
+        response.map(Some).ok_or_else(not_kept)
+    }
+
+    /// Ends the turn of a method that has returned. `response` is `None` if the method has failed.
     #[inline]
-    pub async fn end(mut self, error: Option<&Status>) -> Result<(), Status> {
-        if let Some(rare) = &mut self.entity.rare
-            && let Some(firing) = rare.firing.take().filter(|_| !error.is_some_and(|error| is_transient(error.code())))
-        {
-            rare.reminders.retain_mut(|reminder| reminder.firing() != firing || reminder.advance(clock::wall().0));
-            self.entity.is_touched = true;
+    pub async fn end(mut self, response: Option<&impl Message>) -> Result<(), Status> {
+        self.is_running = false;
+        let Visit { entities, cell, .. } = self.visit;
+        if let Some(rare) = &mut self.rare {
+            rare.method_returned(&mut self.entity, response, entities.clock.now().0);
         }
-        if self.entity.is_touched && self.visit.entities.is_durable() {
-            self.visit.entities.write_through(&self.visit.cell, &mut self.entity).boxed().await?;
-            self.is_saved = true;
+        if entities.is_durable() && self.close() {
+            entities.write_through(cell, &mut self.entity).boxed().await.map_err(CallError::into_inside_status)?;
         }
         Ok(())
     }
 
-    /// Checks that the entity still has the reminder that makes this call, if one does.
-    fn begin_firing(&mut self, metadata: &MetadataMap) -> Result<(), Status> {
-        let id = metadata.get(CALL_ID).and_then(|id| id.to_str().ok()).filter(|id| id.starts_with(ID_PREFIX));
-        let Some((firing, _attempt)) = id.and_then(|id| id.split_once(ATTEMPT)) else { return Ok(()) };
-        if self.entity.reminders().iter().all(|reminder| reminder.firing() != firing) {
-            self.visit.entities.table.schedule.set(&self.visit.cell.key, self.entity.reminders());
-            return Err(Status::aborted(CANCELLED));
+    /// Takes the entity's answers into the turn, and checks the firing that makes this call, if one does.
+    fn prepare(&mut self, metadata: &MetadataMap) -> Result<(), CallError> {
+        let id = metadata.get(CALL_ID).and_then(|id| id.to_str().ok()).unwrap_or_default();
+        let firing = firing_of(id);
+        if let Some(firing) = firing {
+            // Only the schedule knows the id of the attempt. So nobody else can end a reminder.
+            let is_expected = self.visit.entities.table.schedule.is_ringing(&self.visit.cell.key, id)
+                && self.entity.reminders().iter().any(|reminder| reminder.firing() == firing);
+            if !is_expected {
+                return Err(CallError::NoFiring);
+            }
         }
-        self.entity.rare.get_or_insert_default().firing = Some(firing.to_owned());
+        if let Some(rare) = &mut self.entity.rare {
+            rare.firing = firing.map(str::to_owned);
+            let answers = std::mem::take(&mut rare.answers);
+            self.rare = Some(Box::new(RareTurn { firing: rare.firing.clone(), call: None, answers }));
+        }
         Ok(())
+    }
+
+    /// Gives the entity back what the turn has kept for it. Returns whether the call has changed the entity.
+    #[inline]
+    fn close(&mut self) -> bool {
+        let entity = &mut *self.entity;
+        if let Some(rare) = self.rare.take() {
+            let reminders = entity.rare.take().map(|rare| rare.reminders).unwrap_or_default();
+            entity.set_rare(reminders, if entity.exists { rare.answers } else { Answers::default() });
+        }
+        for reminder in entity.rare.iter_mut().flat_map(|rare| &mut rare.reminders) {
+            reminder.begin_delay(|| self.visit.entities.clock.now().0);
+        }
+        let is_touched = std::mem::take(&mut entity.is_touched);
+        if is_touched && entity.key != self.visit.cell.key {
+            entity.key = self.visit.cell.key.clone();
+        }
+        is_touched
+    }
+
+    /// Reports a method that has not returned, and keeps its reminder from firing on top of half a change.
+    #[cold]
+    fn interrupted(&mut self) {
+        let Visit { entities, cell, .. } = self.visit;
+        let how = if std::thread::panicking() { "has panicked" } else { "was cut off" };
+        let text = format!("a call of {} {how} in entity {:?}", self.visit.method_name(), cell.key);
+        let module = entities.context.module();
+        if !self.entity.is_touched || entities.is_durable() {
+            return tracing::warn!(%module, "{text}; the entity is as it was before the call");
+        }
+        let text = format!("{text}; the entity keeps what the call has changed until then");
+        tracing::error!(%module, "{text}");
+        entities.context.tasks.supervisor().note(Incident::EntityTorn, "", &text);
+        let firing = self.rare.as_ref().and_then(|rare| rare.firing.as_deref());
+        if let Some(reminder) = firing.and_then(|firing| self.entity.reminder_mut(firing)) {
+            reminder.park(&text);
+        }
+    }
+}
+
+impl RareTurn {
+    /// Ends the firing of a method that has succeeded, and keeps the answer of one that has changed the entity.
+    fn method_returned<T>(&mut self, entity: &mut Entity<T>, response: Option<&impl Message>, now_ms: u64) {
+        if let Some(firing) = self.firing.as_deref().filter(|_| response.is_some()) {
+            if let Some(rare) = &mut entity.rare {
+                rare.reminders.retain_mut(|reminder| reminder.firing() != firing || reminder.advance(now_ms));
+            }
+            entity.is_touched = true;
+        }
+        if let Some(call) = self.call.filter(|_| entity.is_touched) {
+            self.answers.keep(call, response, now_ms);
+        }
     }
 }
 
 impl<T: EntityState> Drop for Turn<'_, T> {
     #[inline]
     fn drop(&mut self) {
-        let (Visit { entities, cell, .. }, entity) = (self.visit, &mut *self.entity);
-        entity.rare.iter_mut().for_each(|rare| rare.firing = None);
-        if !std::mem::take(&mut entity.is_touched) {
+        if self.is_running {
+            self.interrupted();
+        }
+        let had_rare_parts = self.rare.is_some();
+        if !self.close() {
             return;
         }
+        let Visit { entities, cell, .. } = self.visit;
         entities.table.changed(cell);
-        if entities.is_durable() && !self.is_saved {
-            // The call was cancelled, has panicked, or its save has failed. Only the store knows the entity now.
-            if entity.is_loaded {
-                entity.unload();
-            }
+        if entities.is_durable() {
+            // The method has not returned. Only the store knows the entity now.
+            self.entity.unload();
             return;
         }
-        entity.is_unsaved = !self.is_saved;
-        if let Some(rare) = &entity.rare {
-            entities.table.schedule.set(&cell.key, &rare.reminders);
-            entity.rare.take_if(|rare| rare.reminders.is_empty());
+        self.entity.is_unsaved = true;
+        if had_rare_parts || self.entity.rare.is_some() {
+            entities.table.schedule.set(&cell.key, self.entity.reminders());
+            self.entity.shrink();
         }
     }
 }

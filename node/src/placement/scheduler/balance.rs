@@ -13,7 +13,7 @@ use super::{
     survey::Survey,
     targets::{Targets, tie},
 };
-use crate::placement::assignment::AssignmentChange;
+use crate::placement::assignment::{AssignmentChange, MoveCause};
 
 /// The smallest difference between two nodes' loads, in modules, for which a module moves.
 const WORTH_IT: usize = 2;
@@ -41,7 +41,7 @@ pub(crate) fn balance(survey: &Survey<'_>, targets: &Targets<'_>, plan: &mut Pla
             modules.retain(|other| *other != module);
         }
         let expect = survey.assignment(module).map_or(0, |assignment| assignment.version);
-        let change = AssignmentChange::BeginMove { to: incarnation, chosen: false };
+        let change = AssignmentChange::BeginMove { to: incarnation, cause: MoveCause::Balance };
         plan.changes.push(Planned { module: module.clone(), expect, change, reason });
     }
 }

@@ -12,7 +12,7 @@ use super::{
     world::{World, declared, module, node},
 };
 use crate::placement::{
-    assignment::{Assignment, AssignmentChange, Hosting},
+    assignment::{Assignment, AssignmentChange, Hosting, MoveCause},
     document::{Document, check},
     spec::{Count, Kind, KindName, Origin, Pin, Rules, Spec, StateClass},
     state::Declared,
@@ -165,7 +165,7 @@ impl World {
                 if let Some(Hosting::Exclusive { owner, active: true, moving: None, from: None, .. }) = assignment
                     && owner != to
                 {
-                    self.assignment(MODULES[*of], AssignmentChange::BeginMove { to, chosen: true });
+                    self.assignment(MODULES[*of], AssignmentChange::BeginMove { to, cause: MoveCause::Operator });
                 }
             }
             Happening::Ask(spec) => self.ask_spec(spec.clone()),
@@ -220,8 +220,9 @@ fn keeps_its_word(world: &World, plan: &Plan) {
                     "{planned:?} is new on a cordoned node"
                 );
             }
-            AssignmentChange::BeginMove { to, chosen } => {
-                assert!(!chosen);
+            AssignmentChange::BeginMove { to, cause } => {
+                assert_ne!(*cause, MoveCause::Operator);
+                assert_eq!(*cause == MoveCause::Balance, planned.reason.starts_with("balance"), "{planned:?}");
                 let lets_go = assignment
                     .is_some_and(|assignment| assignment.hosts().iter().any(|host| facts.nodes[*host].lets_go));
                 assert!(!stateful || lets_go, "{planned:?} would lose state");

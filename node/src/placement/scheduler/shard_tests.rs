@@ -6,7 +6,7 @@ use super::{
     world::{World, declared, module, node},
     *,
 };
-use crate::placement::{Command, Hosting, Keys, Kind, Sharding, Split, StateClass};
+use crate::placement::{Command, Hosting, Keys, Kind, MoveCause, Sharding, Split, StateClass};
 
 fn sharding(count: u16) -> Sharding {
     Sharding { count, keys: Keys::default() }
@@ -112,7 +112,7 @@ fn shards_give_way_to_a_module_that_keeps_apart() {
 fn shards_that_stay_have_a_reason() {
     let mut world = world(&["a"], 2, StateClass::Ephemeral);
     world.join("b", &[]);
-    world.assignment("cart/1", AssignmentChange::BeginMove { to: world.incarnation("b"), chosen: true });
+    world.assignment("cart/1", AssignmentChange::BeginMove { to: world.incarnation("b"), cause: MoveCause::Operator });
     finish(&mut world);
     assert_eq!(
         explain(&world.facts(), &module("cart")).unwrap().rules[1],

@@ -21,7 +21,7 @@ use super::{
     survey::{Place, Survey},
     targets::{Targets, tie},
 };
-use crate::placement::{AssignmentChange, StateClass};
+use crate::placement::{AssignmentChange, MoveCause, StateClass};
 
 /// The weight of all keys of a module. All of its calls weigh the same, and so does all of its memory.
 const WHOLE: u64 = 1 << 20;
@@ -149,7 +149,7 @@ pub(super) fn balance<'a>(survey: &Survey<'a>, targets: &Targets<'a>, mut most: 
             plan.changes.push(Planned {
                 module: shard.name.clone(),
                 expect: survey.assignment(shard.name).map_or(0, |assignment| assignment.version),
-                change: AssignmentChange::BeginMove { to: target, chosen: false },
+                change: AssignmentChange::BeginMove { to: target, cause: MoveCause::Balance },
                 reason: reason.clone(),
             });
         }

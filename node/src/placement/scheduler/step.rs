@@ -6,7 +6,7 @@ use outpost_proto::id::{Incarnation, ModuleName, NodeId};
 
 use super::{NodeFacts, Obstacle, Plan, Planned, Standing, Unmet, survey::Survey, targets::Targets};
 use crate::placement::{
-    assignment::{Assignment, AssignmentChange, Hosting, Move, Outside},
+    assignment::{Assignment, AssignmentChange, Hosting, Move, MoveCause, Outside},
     spec::{Count, Kind, StateClass},
 };
 
@@ -290,8 +290,10 @@ impl Step<'_, '_> {
         };
         if to.node != owner.node {
             match (settled, failed) {
-                (true, _) => self
-                    .change(AssignmentChange::BeginMove { to, chosen: false }, format!("{}: {objection}", owner.node)),
+                (true, _) => self.change(
+                    AssignmentChange::BeginMove { to, cause: MoveCause::Rules },
+                    format!("{}: {objection}", owner.node),
+                ),
                 // The owner serves nothing, so there is nothing to hand over.
                 (false, true) => self.change(AssignmentChange::Assign(to), format!("{}: {objection}", owner.node)),
                 (false, false) => self.misplaced(vec![format!(

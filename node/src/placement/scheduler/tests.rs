@@ -4,7 +4,7 @@ use super::{
     *,
 };
 use crate::placement::{
-    assignment::Hosting,
+    assignment::{Hosting, MoveCause},
     spec::{Count, Kind},
     state::Command,
 };
@@ -122,7 +122,10 @@ fn draining_node_hands_over_its_module() {
     let plan = world.plan();
     assert_eq!(world.changes(), ["cart: begin a move to node-2#1"]);
     assert_eq!(plan.changes[0].reason, "node-1: it is draining");
-    assert_eq!(plan.changes[0].change, AssignmentChange::BeginMove { to: world.incarnation("node-2"), chosen: false });
+    assert_eq!(
+        plan.changes[0].change,
+        AssignmentChange::BeginMove { to: world.incarnation("node-2"), cause: MoveCause::Rules }
+    );
     world.settle();
     assert_eq!(world.hosts("cart"), "node-2");
 }
@@ -203,7 +206,10 @@ fn module_with_failed_factory_goes_to_another_node() {
 #[test]
 fn move_to_unsuitable_target_is_aborted() {
     let mut world = on_node_1(&["node-1", "node-2"], "");
-    world.assignment("cart", AssignmentChange::BeginMove { to: world.incarnation("node-2"), chosen: true });
+    world.assignment(
+        "cart",
+        AssignmentChange::BeginMove { to: world.incarnation("node-2"), cause: MoveCause::Operator },
+    );
     assert_eq!(world.changes(), [""; 0]);
     let reason = |world: &World| world.plan().changes[0].reason.clone();
 
@@ -236,7 +242,10 @@ fn handed_over() -> World {
     let mut world = World::new(&["node-1", "node-2", "node-3"], &["cart"]);
     world.assignment("cart", AssignmentChange::Assign(world.incarnation("node-1")));
     world.assignment("cart", AssignmentChange::Activated);
-    world.assignment("cart", AssignmentChange::BeginMove { to: world.incarnation("node-2"), chosen: true });
+    world.assignment(
+        "cart",
+        AssignmentChange::BeginMove { to: world.incarnation("node-2"), cause: MoveCause::Operator },
+    );
     world.assignment("cart", AssignmentChange::Handover);
     assert_eq!(world.changes(), Vec::<String>::new());
     assert_eq!(world.hosts("cart"), "node-1", "until the other one says that it serves");
@@ -269,7 +278,10 @@ fn returned_module_keeps_its_original_ownership_epoch() {
         let assignment = &world.state.assignments[&module("cart")];
         assert!(matches!(assignment.hosting, Hosting::Exclusive { since, .. } if since.0 == 1), "{assignment:?}");
         world.assignment("cart", AssignmentChange::Activated);
-        world.assignment("cart", AssignmentChange::BeginMove { to: world.incarnation("node-2"), chosen: true });
+        world.assignment(
+            "cart",
+            AssignmentChange::BeginMove { to: world.incarnation("node-2"), cause: MoveCause::Operator },
+        );
         world.assignment("cart", AssignmentChange::Handover);
     }
 }
@@ -320,7 +332,7 @@ fn number_of_concurrent_moves_is_limited() {
     world.command(Command::Drain { node: node("node-1"), why: String::new(), lose_state: false });
     let begun = world.changes();
     assert_eq!(begun.len(), 3, "{begun:?}");
-    world.assignment("m0", AssignmentChange::BeginMove { to: world.incarnation("node-2"), chosen: false });
+    world.assignment("m0", AssignmentChange::BeginMove { to: world.incarnation("node-2"), cause: MoveCause::Rules });
     assert_eq!(world.changes().len(), 2);
     world.cordon("node-1", false);
     let standing = world.facts().nodes[&node("node-1")].standing;
@@ -371,7 +383,10 @@ fn stateful_module_moves_at_an_operators_request() {
     world.join("node-1", &[]);
     world.settle();
     world.join("node-2", &[]);
-    world.assignment("ledger", AssignmentChange::BeginMove { to: world.incarnation("node-2"), chosen: true });
+    world.assignment(
+        "ledger",
+        AssignmentChange::BeginMove { to: world.incarnation("node-2"), cause: MoveCause::Operator },
+    );
     world.settle();
     assert_eq!(world.hosts("ledger"), "node-2");
 }
@@ -386,7 +401,7 @@ fn modules_that_belong_together_share_a_node() {
     assert_eq!(world.hosts("a"), world.hosts("c"));
     // If an operator moves a member, the others follow.
     let other = ["node-1", "node-2", "node-3"].into_iter().find(|name| *name != world.hosts("a")).unwrap();
-    world.assignment("b", AssignmentChange::BeginMove { to: world.incarnation(other), chosen: true });
+    world.assignment("b", AssignmentChange::BeginMove { to: world.incarnation(other), cause: MoveCause::Operator });
     world.settle();
     for name in ["a", "b", "c"] {
         assert_eq!(world.hosts(name), other);
@@ -592,7 +607,10 @@ fn a_replicated_module_becomes_exclusive_in_two_steps() {
 #[test]
 fn exclusive_module_becomes_replicated_only_when_settled() {
     let mut world = on_node_1(&["node-1", "node-2", "node-3"], "");
-    world.assignment("cart", AssignmentChange::BeginMove { to: world.incarnation("node-2"), chosen: true });
+    world.assignment(
+        "cart",
+        AssignmentChange::BeginMove { to: world.incarnation("node-2"), cause: MoveCause::Operator },
+    );
     world.ask("[module.cart]\nkind = \"replicated\"\nreplicas = 2");
     assert_eq!(world.changes(), [""; 0]);
     world.assignment("cart", AssignmentChange::AbortMove);
@@ -621,7 +639,10 @@ fn balancing_skips_chosen_pinned_and_stateful_modules() {
     world.join("node-2", &[]);
     world.settle();
     world.join("node-1", &[]);
-    world.assignment("chosen", AssignmentChange::BeginMove { to: world.incarnation("node-1"), chosen: true });
+    world.assignment(
+        "chosen",
+        AssignmentChange::BeginMove { to: world.incarnation("node-1"), cause: MoveCause::Operator },
+    );
     world.ask("[module.pinned]\npin = { node = \"node-1\", reason = \"disk\" }");
     world.settle();
     world.leave("node-2");

@@ -36,7 +36,8 @@ impl State {
         let (mut followed, mut others, mut refusal) = (Vec::new(), Vec::new(), None);
         for command in proposal.command.members() {
             let Command::Assignment { module, why, .. } = command else { continue };
-            let is_chosen = self.assignments.get(module).and_then(Assignment::movement).is_some_and(|it| it.chosen);
+            let is_chosen =
+                self.assignments.get(module).and_then(Assignment::movement).is_some_and(|it| it.is_chosen());
             match self.change(index, proposal, command) {
                 Ok(told) if is_chosen => followed.push((module, why, told)),
                 Ok(told) => others.push((module, why, told)),

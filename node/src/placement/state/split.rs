@@ -17,7 +17,7 @@ use outpost_proto::{
 use serde::{Deserialize, Serialize};
 
 use super::{CommandRejected, Node, Proposal, State, Told, ToldOfPart};
-use crate::placement::{Assignment, Hosting, Move, Sharding, StateClass, Version};
+use crate::placement::{Assignment, Hosting, Move, MoveCause, Sharding, StateClass, Version};
 
 /// The request to split a module or a shard.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -80,7 +80,8 @@ impl State {
                 ..
             }) => {
                 let (at, by, split) = (proposal.at, proposal.by.clone(), Some(into.count));
-                (*version, *moving) = (index, Some(Move { id: index, to: owner.clone(), chosen: true, at, by, split }));
+                (*version, *moving) =
+                    (index, Some(Move { id: index, to: owner.clone(), cause: MoveCause::Operator, at, by, split }));
                 let text = format!("{} splits {module} into {} shards", owner.node, into.count);
                 ("split-begun", Some(owner.node.clone()), text)
             }

@@ -29,6 +29,8 @@ pub(crate) enum AdminError {
     NoVersion { version: u64, first: u64, last: u64 },
     #[error("`{0}` is no format of a placement document; write toml or json")]
     NoFormat(String),
+    #[error("`{0}` names no cluster; copy the command from the module's problem in `outpost status`")]
+    NoCluster(String),
     #[error("a pin needs a reason; give one with --reason")]
     NoReason,
     #[error("{0} nodes can't vote; choose 1, 3 or 5, or auto")]
@@ -79,6 +81,7 @@ impl From<AdminError> for Status {
             AdminError::NotForShard(_) => Code::InvalidArgument,
             AdminError::TooLong { .. }
             | AdminError::NoFormat(_)
+            | AdminError::NoCluster(_)
             | AdminError::NoReason
             | AdminError::BadVoters(_)
             | AdminError::Faults(_) => Code::InvalidArgument,

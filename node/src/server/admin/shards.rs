@@ -9,7 +9,7 @@ use outpost_proto::{
 
 use super::{AdminError, Operators, ended};
 use crate::{
-    placement::{Assignment, AssignmentChange, Command, Sharding, Split, State},
+    placement::{Assignment, AssignmentChange, Command, MoveCause, Sharding, Split, State},
     security::Operator,
 };
 
@@ -95,7 +95,7 @@ pub(super) fn gather(state: &State, module: &ModuleName, to: &Incarnation, why: 
             Some(it) if it.is_chosen() && it.movement().map_or(it.hosts() == [&to.node], |moving| moving.to == *to) => {
             }
             Some(it) if it.is_settled() && it.movement().is_none() => {
-                let change = AssignmentChange::BeginMove { to: to.clone(), chosen: true };
+                let change = AssignmentChange::BeginMove { to: to.clone(), cause: MoveCause::Operator };
                 // One reason stands for the whole batch.
                 let why = if moves.is_empty() { why.to_owned() } else { String::new() };
                 moves.push(Command::Assignment { module: shard.clone(), expect: it.version, change, why });

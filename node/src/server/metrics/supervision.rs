@@ -28,6 +28,8 @@ pub(super) fn write(page: &mut Page<'_>, modules: &[SupervisedModule]) -> fmt::R
     };
     let about = About("module_problems", "Shards of a module that have a problem now, by its kind.");
     page.gauge(about, problems().map(|(labels, problem)| (labels, problem.shards)))?;
+    let about = About("module_parked_reminders", "Reminders that wait for an operator.");
+    page.gauge(about, modules.iter().map(|module| ([("module", &*module.name)], module.parked_reminders)))?;
     let about = About("module_problem_failures", "Failures that have begun or prolonged a problem.");
     page.counter(about, problems().map(|(labels, problem)| (labels, problem.failures)))?;
 

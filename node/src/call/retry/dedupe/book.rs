@@ -102,11 +102,22 @@ pub(crate) struct Book<R> {
     /// The keys of the answers, the oldest first.
     order: VecDeque<Key>,
     bytes: usize,
+    dropped: u64,
 }
 
 impl<R> Book<R> {
     pub(crate) fn new(bounds: Bounds) -> Self {
-        Self { bounds, running: HashMap::new(), answers: HashMap::new(), order: VecDeque::new(), bytes: 0 }
+        Self { bounds, running: HashMap::new(), answers: HashMap::new(), order: VecDeque::new(), bytes: 0, dropped: 0 }
+    }
+
+    /// Returns how many answers the book has been given.
+    pub(crate) fn given(&self) -> u64 {
+        self.dropped + self.order.len() as u64
+    }
+
+    /// Returns how many answers have made room for others. They were the first ones that the book was given.
+    pub(crate) fn dropped(&self) -> u64 {
+        self.dropped
     }
 
     pub(crate) fn look(&self, key: &Key) -> Option<Known<'_, R>> {
@@ -162,6 +173,7 @@ impl<R> Book<R> {
     fn shrink(&mut self) {
         while self.bytes > self.bounds.bytes || self.running.len() + self.answers.len() > self.bounds.entries {
             let Some(oldest) = self.order.pop_front() else { return };
+            self.dropped += 1;
             if let Some((_, size)) = self.answers.remove(&oldest) {
                 self.bytes -= size;
             }

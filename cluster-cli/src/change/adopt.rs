@@ -1,0 +1,31 @@
+//! `adopt`: lets a module take its database over from another cluster.
+
+use outpost_proto::admin::v1::AdoptRequest;
+
+use super::{Operation, Printed, by};
+use crate::{
+    args::AdoptArgs,
+    error::CliError,
+    names,
+    output::Output,
+    wait::{Goal, Wait, goes_on},
+};
+
+pub(crate) async fn run(args: &AdoptArgs, out: &mut Output) -> Result<(), CliError> {
+    let operation = Operation::open(&args.change.node).await?;
+    let module = names::module(&operation.before, &args.module)?.name.clone();
+    let from = &args.from;
+    let request = AdoptRequest { module: module.clone(), from: from.clone(), by: by(&args.change) };
+    let changed = operation.admin.ask("the request to adopt", operation.admin.client().adopt(request)).await?;
+    let done = format!("{module} takes the data of cluster {from} as its own");
+    let already = format!("{module} may use the data of cluster {from} already");
+    let wait = Wait {
+        what: format!("the start of {module}"),
+        goal: Goal::Serves { module },
+        index: changed.index,
+        opening: None,
+        goes_on: goes_on("outpost status"),
+    };
+    let printed = Printed { output: args.change.output, done: &done, already: &already };
+    operation.finish(changed, &wait, args.wait.limit(), printed, out).await
+}

@@ -1,0 +1,43 @@
+//! `unpark`: retries or cancels parked reminders.
+
+use outpost_proto::admin::v1::UnparkRequest;
+use serde_json::json;
+
+use super::by;
+use crate::{
+    admin::Admin,
+    args::{DataOutput, UnparkArgs},
+    error::CliError,
+    names,
+    output::Output,
+    status::printable,
+    text::count,
+};
+
+pub(crate) async fn run(args: &UnparkArgs, out: &mut Output) -> Result<(), CliError> {
+    let admin = Admin::connect(&args.change.node).await?;
+    let module = names::module(&admin.cluster().await?, &args.module)?.name.clone();
+    let look = format!("see `outpost reminders {module} --parked`");
+    let request = UnparkRequest {
+        module,
+        key: args.key.clone().unwrap_or_default(),
+        name: args.name.clone().unwrap_or_default(),
+        cancel: args.cancel,
+        by: by(&args.change),
+    };
+    let answer = admin.ask("the request to unpark", admin.client().unpark(request)).await?;
+    let reminders = count(answer.count as usize, "reminder");
+    match args.change.output {
+        DataOutput::Json => out.print_json(&json!(answer)).await?,
+        DataOutput::Table if answer.count == 0 => out.print(&format!("no parked reminder was changed; {look}")).await?,
+        DataOutput::Table if args.cancel => out.print(&format!("cancelled {reminders}")).await?,
+        DataOutput::Table => out.print(&format!("{reminders} will fire again")).await?,
+    }
+    if answer.problems.is_empty() {
+        return Ok(());
+    }
+    Err(CliError::Failed(printable(&format!(
+        "some reminders may still be parked ({look}): {}",
+        answer.problems.join("; ")
+    ))))
+}

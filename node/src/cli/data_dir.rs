@@ -1,0 +1,34 @@
+//! Chooses a data directory for a node that has durable modules, and that nobody has given one.
+//!
+//! A database belongs to a cluster, and a cluster's id is in the data directory. Without one, each start would found a new
+//! cluster, which the fence refuses.
+
+use std::path::Path;
+
+use crate::{App, config::Settings, membership::identity, placement::StateClass};
+
+/// The folder of such directories, in the working directory.
+const FOLDER: &str = ".outpost-data";
+
+/// Sets `node.data_dir` for a node that founds its cluster alone. A second such node in one folder gets none.
+pub(super) fn choose(app: &App, settings: &mut Settings) {
+    let is_durable = app.modules.iter().any(|module| module.class() == StateClass::Durable);
+    if !is_durable || settings.node.data_dir.is_some() {
+        return;
+    }
+    let cluster = &settings.cluster;
+    if !cluster.seeds.is_empty() || cluster.seeds_file.is_some() || cluster.initial_voters.len() > 1 {
+        return;
+    }
+    let dir = Path::new(FOLDER).join(format!("{}-{}", app.name, settings.node.name));
+    match identity::check_free(&dir) {
+        Ok(()) => {
+            tracing::info!(data_dir = %dir.display(), "the node keeps its cluster's id here, for its durable modules");
+            settings.node.data_dir = Some(dir);
+        }
+        Err(error) => tracing::warn!(
+            %error,
+            "the node has no data directory, and founds a new cluster: a database that another cluster has used refuses it"
+        ),
+    }
+}

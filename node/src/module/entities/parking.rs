@@ -1,0 +1,103 @@
+//! Reports the parked reminders of a shard, and retries or cancels them for operators.
+
+use std::{
+    sync::{Arc, Mutex, PoisonError},
+    time::Duration,
+};
+
+use futures_util::{FutureExt as _, StreamExt as _, TryStreamExt as _, stream};
+use outpost_proto::shard::Key;
+use tokio::{sync::Notify, time::timeout};
+
+use super::{Entities, EntityState, eviction::AT_ONCE, reminder::Kept};
+use crate::{
+    call::{Selection, Unpark, UnparkOrder},
+    supervision::Problem,
+};
+
+/// The longest time until `outpost status` hears of a parked reminder.
+const INTERVAL: Duration = Duration::from_secs(1);
+
+/// The orders of operators that wait for the shard's task. The admin API may not run a module's code itself.
+#[derive(Debug, Default)]
+pub(super) struct Orders {
+    waiting: Mutex<Vec<UnparkOrder>>,
+    added: Notify,
+}
+
+impl Orders {
+    pub(super) fn add(&self, order: UnparkOrder) {
+        let mut waiting = self.waiting.lock().unwrap_or_else(PoisonError::into_inner);
+        waiting.retain(|order| !order.done.is_closed());
+        waiting.push(order);
+        self.added.notify_one();
+    }
+
+    /// Takes the orders whose operators still wait.
+    fn take(&self) -> impl Iterator<Item = UnparkOrder> + use<> {
+        let waiting = std::mem::take(&mut *self.waiting.lock().unwrap_or_else(PoisonError::into_inner));
+        waiting.into_iter().filter(|order| !order.done.is_closed())
+    }
+}
+
+impl<T: EntityState> Entities<T> {
+    /// Carries out orders, and keeps `outpost status` up to date. Never returns.
+    pub(super) async fn tend_parked(self: &Arc<Self>) {
+        let mut reported = None;
+        loop {
+            for UnparkOrder { selection, action, done } in self.table.orders.take() {
+                // The operator may have gone.
+                let _ = done.send(self.unpark(&selection, action).await);
+            }
+            let parked = self.table.schedule.parked();
+            if reported.replace(parked) != Some(parked) {
+                self.report_parked();
+            }
+            let _ = timeout(INTERVAL, self.table.orders.added.notified()).await;
+        }
+    }
+
+    fn report_parked(&self) {
+        let supervisor = self.context.tasks.supervisor();
+        let shard = self.context.module();
+        let (first, count) = self.table.schedule.list(&Selection { only_parked: true, ..Selection::default() }, 1);
+        let Some(first) = first.first() else { return supervisor.problem_ends(Problem::ParkedReminders, shard) };
+        let subject = if count == 1 { "1 reminder is".to_owned() } else { format!("{count} reminders are") };
+        let text = format!(
+            "{subject} parked (see `outpost reminders {} --parked`), such as `{}` of entity {:?}: {}",
+            shard.module(),
+            first.name,
+            first.key,
+            first.error
+        );
+        supervisor.problem_begins(Problem::ParkedReminders, shard, &text);
+    }
+
+    /// Returns how many reminders were changed. Stops at the first entity that can't be changed.
+    async fn unpark(self: &Arc<Self>, selection: &Selection, action: Unpark) -> Result<u64, String> {
+        let mut keys = self.table.schedule.parked_keys();
+        keys.retain(|key| selection.key.as_ref().is_none_or(|wanted| wanted == key));
+        let one = |key: Key| {
+            let this = Arc::clone(self);
+            let selection = Selection { only_parked: true, ..selection.clone() };
+            let edit = async move {
+                let edited = this.edit_reminders(&key, |reminders| apply(action, reminders, &key, &selection)).await;
+                edited.map_err(|error| format!("entity {key:?}: {error}"))
+            };
+            let edited = self.finish("an order for reminders", edit.boxed());
+            edited.map(|edited| edited.unwrap_or_else(|| Err("the shard moves or restarts".to_owned()))).boxed()
+        };
+        let counts = stream::iter(keys).map(one).buffer_unordered(AT_ONCE).boxed();
+        Ok(counts.try_collect::<Vec<u64>>().await?.into_iter().sum())
+    }
+}
+
+/// Retries or cancels the selected reminders of a key. Returns their number.
+fn apply(action: Unpark, reminders: &mut Vec<Kept>, key: &Key, selection: &Selection) -> u64 {
+    let selected: Vec<Kept> = reminders.extract_if(.., |reminder| reminder.matches(key, selection)).collect();
+    let count = selected.len() as u64;
+    if action == Unpark::Retry {
+        reminders.extend(selected.into_iter().map(|reminder| Kept { progress: None, ..reminder }));
+    }
+    count
+}

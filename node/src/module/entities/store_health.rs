@@ -1,0 +1,181 @@
+//! Remembers the keys for which the store of a shard fails, shows them in `outpost status`, and tries them again.
+//!
+//! An outage and one damaged row look the same from here: some keys fail. Each is dropped from the list when it works again,
+//! in a call or in a probe. So a problem ends even if nobody calls.
+
+use std::{
+    collections::BTreeMap,
+    sync::{
+        Arc, Mutex, MutexGuard, PoisonError,
+        atomic::{AtomicBool, Ordering::SeqCst},
+    },
+    time::Duration,
+};
+
+use futures_util::FutureExt as _;
+use outpost_proto::shard::Key;
+use tokio::{sync::Notify, time::sleep};
+
+use super::{Entities, EntityState};
+use crate::{module::Context, supervision::Problem};
+
+/// The most failing keys that a shard remembers.
+const MAX_KEYS: usize = 16;
+/// The pause between two probes of a store that fails.
+const PROBE_PAUSE: Duration = Duration::from_secs(2);
+
+/// The steps at which a store can fail.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Access {
+    Load,
+    /// The store has returned reminders or answers that Outpost has not written.
+    Decode,
+    Save,
+}
+
+impl Access {
+    pub(super) fn describe(self, key: &Key, error: &str) -> String {
+        match self {
+            Self::Load => format!("the store can't load entity {key:?}: {error}"),
+            Self::Save => format!("the store can't save entity {key:?}: {error}"),
+            Self::Decode => {
+                format!("the stored reminders or answers of entity {key:?} are damaged; restore or empty them: {error}")
+            }
+        }
+    }
+
+    fn problem(self) -> Problem {
+        if self == Self::Decode { Problem::DamagedEntity } else { Problem::Store }
+    }
+}
+
+#[derive(Debug)]
+struct Failure {
+    access: Access,
+    text: String,
+}
+
+/// The present failures of one shard's store.
+#[derive(Debug)]
+pub(super) struct StoreHealth {
+    context: Context,
+    failures: Mutex<BTreeMap<Key, Failure>>,
+    has_failed: Notify,
+    /// Whether a save was given up, and may still reach the database.
+    is_in_doubt: AtomicBool,
+}
+
+impl StoreHealth {
+    pub(super) fn new(context: Context) -> Self {
+        Self { context, failures: Mutex::default(), has_failed: Notify::new(), is_in_doubt: AtomicBool::new(false) }
+    }
+
+    fn failures(&self) -> MutexGuard<'_, BTreeMap<Key, Failure>> {
+        self.failures.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Reports a failure. Callers do not get its text, which may tell of the database.
+    pub(super) fn failed(&self, key: &Key, access: Access, error: &str) {
+        let text = access.describe(key, error);
+        let mut failures = self.failures();
+        if failures.get(key).is_none_or(|known| known.text != text) {
+            tracing::error!(module = %self.context.module(), "{text}");
+        }
+        if failures.len() >= MAX_KEYS && !failures.contains_key(key) {
+            failures.pop_last();
+        }
+        failures.insert(key.clone(), Failure { access, text });
+        self.report(&failures);
+        self.has_failed.notify_one();
+    }
+
+    /// Notes a success. A load does not prove that a save would work.
+    pub(super) fn worked(&self, key: &Key, access: Access) {
+        let mut failures = self.failures();
+        if failures.get(key).is_some_and(|failure| access == Access::Save || failure.access != Access::Save) {
+            failures.remove(key);
+            self.report(&failures);
+        }
+    }
+
+    fn report(&self, failures: &BTreeMap<Key, Failure>) {
+        let supervisor = self.context.tasks.supervisor();
+        let shard = self.context.module();
+        for problem in [Problem::Store, Problem::DamagedEntity] {
+            let mut own = failures.values().filter(|failure| failure.access.problem() == problem);
+            match own.next() {
+                None => supervisor.problem_ends(problem, shard),
+                Some(first) if own.next().is_none() => supervisor.problem_begins(problem, shard, &first.text),
+                Some(first) => {
+                    supervisor.problem_begins(problem, shard, &format!("{}; other keys fail too", first.text))
+                }
+            }
+        }
+    }
+
+    pub(super) fn is_in_doubt(&self) -> bool {
+        self.is_in_doubt.load(SeqCst)
+    }
+
+    /// Notes that the fence is raised, so that no earlier save can reach the database.
+    pub(super) fn end_doubt(&self) {
+        self.is_in_doubt.store(false, SeqCst);
+    }
+
+    pub(super) fn save_begins(&self) -> SaveUnderWay<'_> {
+        SaveUnderWay(Some(self))
+    }
+}
+
+/// A save that the store has yet to answer. Dropping it before its end restarts the shard.
+pub(super) struct SaveUnderWay<'a>(Option<&'a StoreHealth>);
+
+impl SaveUnderWay<'_> {
+    pub(super) fn end(mut self) {
+        self.0 = None;
+    }
+}
+
+impl Drop for SaveUnderWay<'_> {
+    fn drop(&mut self) {
+        if let Some(health) = self.0 {
+            health.is_in_doubt.store(true, SeqCst);
+            health.context.tasks.fail("its store has not answered a save, which a new epoch must fence off".to_owned());
+        }
+    }
+}
+
+impl<T: EntityState> Entities<T> {
+    /// Tries the failing keys again and again. Never returns.
+    pub(super) async fn probe_for_ever(self: &Arc<Self>) {
+        let mut last: Option<Key> = None;
+        loop {
+            if self.health.failures().is_empty() {
+                self.health.has_failed.notified().await;
+            }
+            sleep(PROBE_PAUSE).await;
+            // A round ends at its first failure, and the next one begins behind that key.
+            let mut keys: Vec<Key> = self.health.failures().keys().cloned().collect();
+            let tried = keys.partition_point(|key| Some(key) <= last.as_ref());
+            keys.rotate_left(tried);
+            for key in keys {
+                last = Some(key.clone());
+                if self.finish("a probe", Arc::clone(self).probe(key).boxed()).await.flatten().is_none() {
+                    break;
+                }
+            }
+        }
+    }
+
+    /// Loads an entity, and saves it unchanged if its last save has failed. Returns `None` if that does not work.
+    async fn probe(self: Arc<Self>, key: Key) -> Option<()> {
+        let cell = self.open_cell(key.clone()).await.ok()?;
+        let mut entity = cell.entity.try_write().ok()?;
+        self.load(&cell, &mut entity).await.ok()?;
+        if self.health.failures().contains_key(&key) {
+            self.context.tasks.gate().may_answer().ok()?;
+            self.save(&mut entity).await.ok()?;
+        }
+        Some(())
+    }
+}

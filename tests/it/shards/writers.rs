@@ -1,0 +1,134 @@
+//! A method that may change its entity runs to its end, and each error of an entity says whether the method has run.
+
+use futures_util::FutureExt as _;
+use outpost_tests::keyed::v1::counter_client::CounterClient;
+
+use super::*;
+
+/// Returns a step that takes 30, waits, and gives them back.
+fn in_halves(key: &str) -> Step {
+    Step { first: -30, ..waiting(add(key, 30)) }
+}
+
+#[tokio::test]
+async fn caller_that_hangs_up_leaves_no_half_change_on_any_path() {
+    let (cluster, _, rig) = start(nodes(2), IN_MEMORY, |it| it).await;
+    for budget in ["", "[module.counter]\nthreads = 1"] {
+        cluster.try_apply(budget).await.unwrap();
+        for node in ["n1", "n2"] {
+            let counters: CounterHandle = cluster.handle(node);
+            let mut client = CounterClient::new(cluster.client(node));
+            for call in [counters.add(in_halves("ada")).boxed(), client.add(in_halves("ada")).boxed()] {
+                rig.calls.shut(true);
+                tokio::select! {
+                    biased;
+                    () = rig.calls.reached(rig.calls.arrivals() + 1) => {}
+                    answer = call => unreachable!("{answer:?}"),
+                }
+                // This call takes the same way, so the host has heard of the first one's end by its answer.
+                counters.add(add("bob", 0)).await.unwrap();
+                CounterClient::new(cluster.client(node)).add(add("bob", 0)).await.unwrap();
+                rig.calls.shut(false);
+                assert_eq!(value(&counters, "ada").await, 0, "at {node} with {budget:?}");
+            }
+        }
+    }
+}
+
+#[tokio::test]
+async fn deadline_ends_the_wait_of_the_caller_and_not_the_calls_of_the_method() {
+    let (_cluster, counters, rig) = start(nodes(1), STORED, Module::durable).await;
+    rig.calls.shut(true);
+    let mut request = tonic::Request::new(Step { then: Some(Box::new(add("bob", 1))), ..in_halves("ada") });
+    request.set_timeout(Duration::from_millis(50));
+    assert_eq!(told(&counters.add(request).await.unwrap_err()), "unknown deadline");
+    // A call that still waits for its turn ends with its caller.
+    assert!(counters.add(add("ada", 1000)).now_or_never().is_none());
+    rig.calls.shut(false);
+    assert_eq!(value(&counters, "ada").await, 0);
+    assert_eq!([rig.stored("ada"), rig.stored("bob")], [Some(0), Some(1)]);
+}
+
+#[tokio::test]
+async fn move_for_balance_is_given_up_for_a_slow_call() {
+    let setup = balanced(2).with("cluster.seal_timeout", "50ms");
+    let (cluster, counters, rig) = start(setup, IN_MEMORY, |it| it.shards(2)).await;
+    cluster.apply("[module.counter]\npin = { node = \"n1\", reason = \"a test\" }").await;
+    let shards = at_rest(&cluster, "counter", |it| shares(it) == [2]).await;
+    let key_of =
+        |index: usize| (0..).map(|key| key.to_string()).find(|key| *shards.shard_of(key) == shards.shards[index]);
+    let keys = [key_of(0).unwrap(), key_of(1).unwrap()];
+    rig.calls.shut(true);
+    let (answers, ()) = tokio::join!(join_all(keys.iter().map(|key| counters.add(in_halves(key)))), async {
+        rig.calls.reached(2).await;
+        cluster.try_apply("").await.unwrap();
+        until("the end of a move", async || {
+            let events =
+                [cluster.events("counter").await, cluster.events("counter/0").await, cluster.events("counter/1").await];
+            let is_given_up = events.iter().flatten().any(|(_, text)| text.contains("cuts none off"));
+            is_given_up.then_some(()).ok_or_else(|| format!("{events:?}"))
+        })
+        .await;
+        rig.calls.shut(false);
+    });
+    for answer in answers {
+        answer.unwrap();
+    }
+    at_rest(&cluster, "counter", |it| shares(it) == [1, 1]).await;
+    assert_eq!(join_all(keys.iter().map(|key| value(&counters, key))).await, [0, 0]);
+}
+
+#[tokio::test]
+async fn half_change_of_a_forced_cut_is_reported_with_its_key() {
+    let (cluster, counters, rig) = start(nodes(2).with("cluster.seal_timeout", "50ms"), IN_MEMORY, |it| it).await;
+    rig.calls.shut(true);
+    let moved = rig.calls.reached(1).then(|()| cluster.move_module("counter", "n2"));
+    let (cut, _) = tokio::join!(counters.add(in_halves("ada")), moved);
+    assert_eq!(told(&cut.unwrap_err()), "unknown moved");
+    assert_eq!(value(&counters, "ada").await, -30);
+    until("the report", async || {
+        let events = cluster.events("counter").await;
+        let is_it =
+            |(kind, text): &(String, String)| kind == "entity-torn" && text.contains(r#"cut off in entity "ada""#);
+        events.iter().any(is_it).then_some(()).ok_or_else(|| format!("{events:?}"))
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn entity_that_a_method_replaces_is_saved_under_its_own_key() {
+    let (_cluster, counters, rig) = start(nodes(1), STORED, Module::durable).await;
+    counters.add_once(with_id(add("ada", 1), "first")).await.unwrap();
+    counters.add(Step { replaces: true, ..add("ada", 70) }).await.unwrap();
+    assert_eq!([rig.stored("ada"), rig.stored("another key")], [Some(70), None]);
+    assert_eq!(value(&counters, "ada").await, 70);
+}
+
+/// INV-2 and INV-5.
+#[tokio::test]
+async fn errors_of_entities_tell_their_outcome_on_each_path() {
+    let tune: Tune = |it, rows| it.store(rows).max_wait(Duration::from_millis(20));
+    let (cluster, counters, rig) = start(nodes(2), tune, Module::durable).await;
+    rig.is_damaged.store(true, SeqCst);
+    rig.calls.shut(true);
+    assert!(counters.add(waiting(add("busy", 0))).now_or_never().is_none());
+    let cases = [
+        (add("busy", 1), "not-executed entity-busy"),
+        (add("damaged", 1), "not-executed not-loaded"),
+        (add("huge", 1), "unknown not-saved"),
+        (add("", 1), "not-executed bad-key"),
+        // The method has run, and only hands the error on.
+        (Step { then: Some(Box::new(add("busy", 1))), ..add("ada", 1) }, "- -"),
+    ];
+    for (step, expected) in cases {
+        for node in ["n1", "n2"] {
+            let by_handle = cluster.handle::<CounterHandle>(node).add(step.clone()).await;
+            let by_client = CounterClient::new(cluster.client(node)).add(step.clone()).await;
+            assert_eq!(
+                [told(&by_handle.unwrap_err()), told(&by_client.unwrap_err())],
+                [expected; 2],
+                "{step:?} at {node}"
+            );
+        }
+    }
+}
