@@ -11,7 +11,6 @@ use prost::Message as _;
 
 use crate::{
     app::{DESK, REGISTER},
-    state::LEDGER,
     v1::Appended,
 };
 
@@ -57,8 +56,8 @@ impl Answers {
         let call = said.as_ref().map_or("a call", |said| said.id.as_str());
         let Passing { module, epoch, from, .. } = answer;
         let Some(from) = from else {
-            // The ledger keeps no answers, and says itself at which epoch it did what it was asked to.
-            let epoch = said.as_ref().filter(|_| module == LEDGER).map_or(epoch, |said| said.epoch);
+            // An answer that nobody has kept says itself at which epoch it was made.
+            let epoch = said.as_ref().filter(|said| said.is_first_hand).map_or(epoch, |said| said.epoch);
             let by = self.taken_from(module, epoch, node)?;
             return Some(format!(
                 "the answer of {call} by `{module}` at epoch {epoch} left {node} after the take-over at epoch {by}"

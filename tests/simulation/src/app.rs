@@ -83,7 +83,7 @@ impl Register for Registering {
         }
         // The effect comes with the end of the work: what was cut off before has had none.
         book::executed(&id, &node, generation);
-        Ok(Response::new(Appended { id, node, generation, epoch: 0, place: 0 }))
+        Ok(Response::new(Appended { id, node, generation, ..Appended::default() }))
     }
 }
 

@@ -76,10 +76,12 @@ enum Whom {
     Pad,
     Shelf,
     Ledger,
+    /// The ledger, by its `DEDUPE` method.
+    LedgerOnce,
 }
 
 impl Whom {
-    const ALL: [Self; 5] = [Self::Register, Self::Desk, Self::Pad, Self::Shelf, Self::Ledger];
+    const ALL: [Self; 6] = [Self::Register, Self::Desk, Self::Pad, Self::Shelf, Self::Ledger, Self::LedgerOnce];
 
     /// Half of all calls are for the module that the run is about.
     fn at_random(favourite: &str) -> Self {
@@ -97,7 +99,7 @@ impl Whom {
             Self::Register | Self::Desk => None,
             Self::Pad => Some(PAD),
             Self::Shelf => Some(SHELF),
-            Self::Ledger => Some(LEDGER),
+            Self::Ledger | Self::LedgerOnce => Some(LEDGER),
         }
     }
 
@@ -113,6 +115,7 @@ impl Whom {
             Self::Pad => PadClient::new(channel).append(request).await,
             Self::Shelf => ShelfClient::new(channel).append(request).await,
             Self::Ledger => LedgerClient::new(channel).append(request).await,
+            Self::LedgerOnce => LedgerClient::new(channel).append_once(request).await,
         };
         answer.map(tonic::Response::into_inner)
     }

@@ -153,7 +153,7 @@ impl<const TRACKS: bool> Listing<TRACKS> {
         if after > 0 {
             sleep(Duration::from_millis(after.into())).await;
         }
-        Appended { id, node, generation: 0, epoch, place }
+        Appended { id, node, epoch, place, ..Appended::default() }
     }
 }
 
@@ -218,7 +218,11 @@ impl ledger_server::Ledger for Booking {
         sleep(Duration::from_millis(work_ms.into())).await;
         let place = at_the_store(cluster, epoch, Some(id.clone())).await;
         let place = place.map_err(|fenced| Status::aborted(fenced.to_string()))?;
-        Ok(Response::new(Appended { id, node: me(), generation: 0, epoch, place }))
+        Ok(Response::new(Appended { id, node: me(), generation: 0, epoch, place, is_first_hand: true }))
+    }
+
+    async fn append_once(&self, request: Request<Entry>) -> Result<Response<Appended>, Status> {
+        Ok(self.append(request).await?.map(|appended| Appended { is_first_hand: false, ..appended }))
     }
 }
 
