@@ -99,6 +99,7 @@ pub(crate) use pool::Pool;
 pub(crate) use queue::Patience;
 use queue::{Queue, Queued};
 pub(crate) use retry::dedupe::{Bounds, Dedupe, Reply};
+pub use retry::retryable::retryable;
 use retry::{Budget, delivery::Deliveries, replay::Replay};
 use route::Method;
 pub use route::{Route, box_stream};

@@ -63,7 +63,7 @@ pub mod simulation {
     pub use crate::{machine::simulated::*, observer::*};
 }
 
-pub use call::{CallInfo, Caller, Channel, Handle, Interceptor, Streaming, Trace, remaining};
+pub use call::{CallInfo, Caller, Channel, Handle, Interceptor, Streaming, Trace, remaining, retryable};
 pub use config::{Secret, Sources};
 pub use module::{
     Config, Context, Entities, Entity, EntityState, Factory, Json, Keyed, Module, Parameter, ProgramError, Reminder,

@@ -49,7 +49,7 @@ pub(crate) use snapshot::{Held, Hooks};
 pub use snapshot::{Json, Snapshot, SnapshotError, SnapshotReader, SnapshotWriter, State};
 pub(crate) use start::start;
 pub use tasks::Restart;
-pub(crate) use tasks::Tasks;
+pub(crate) use tasks::{Replacement, Tasks};
 
 /// The name of a factory that holds a thread.
 pub(crate) const FACTORY: &str = "the factory";

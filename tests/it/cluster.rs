@@ -381,7 +381,7 @@ async fn stateful_module_moves_only_with_lose_state() {
     let book = Arc::new(Book::default());
     let cluster = nodes(2)
         .start_each(move |node| {
-            let kinds = witness::kinds(node, &book, &Obedient::default()).stateful();
+            let kinds = witness::kinds_without_class(node, &book, &Obedient::default()).stateful();
             App::new("kinds", "1.0.0").with(kinds).with(Module::new("relay", relay).stateless())
         })
         .await;

@@ -192,6 +192,12 @@ async fn calls_with_the_same_id_run_once_and_get_one_answer() {
         }
         assert_eq!(ledger.runs(&text).len(), 1, "{text}");
     }
+    for (name, way) in ways(&cluster) {
+        let call =
+            async || way.call(Method::Dedupe, with_id(work(&name, Deed::Stumble), &name.replace(' ', "-"))).await;
+        assert_eq!(call().await.unwrap_err().message(), "not yet", "{name}");
+        assert_eq!([call().await.unwrap().get_ref().run, call().await.unwrap().get_ref().run], [2, 2], "{name}");
+    }
     // They are found where the module has moved to.
     let kept = async |way: &Way| way.call(Method::Dedupe, with_id(work("moved", Deed::Unspecified), "moved")).await;
     let first = kept(&ways(&cluster)[0].1).await.unwrap().into_inner();

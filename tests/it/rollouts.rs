@@ -144,6 +144,27 @@ async fn node_that_cannot_read_one_entity_is_not_ready() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn shard_whose_owner_is_down_goes_to_a_node_that_can_read_it() {
+    let rig = Arc::new(Rig::default());
+    let app = move |node: &str| match node {
+        "changed" => App::new("shop", "2").with(counter::<String>().durable()),
+        _ => App::new("shop", "1").with(keyed::counter(&rig, |it, rows| it.store(rows)).durable()),
+    };
+    let mut cluster = nodes(3).with("health.listen", "127.0.0.1:0").with("cluster.lease", "5s").start_each(app).await;
+    cluster.move_module("counter", "n3").await;
+    cluster.kill("n3");
+    let is_dead = |view: &Cluster| view.nodes.iter().any(|it| it.name == "n3" && it.state == "dead");
+    cluster.wait_until_at("n1", "the crash", |view| is_dead(view).then_some(()).ok_or_else(String::new)).await;
+    cluster.add("changed").await;
+    let reason = |view: &Cluster| {
+        let troubles = &module(view, "counter")?.troubles;
+        troubles.iter().any(|it| it.contains("expected a string")).then_some(()).ok_or(format!("{troubles:?}"))
+    };
+    cluster.wait_until_at("n1", "the trial of the next owner's state", reason).await;
+    assert_eq!(readiness(&cluster, "changed").await.0, 503);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn changed_type_is_noticed_while_all_entities_sleep_in_their_store() {
     let sleepy: Tune = |entities, rows| entities.store(rows).idle(Duration::from_millis(1));
     let next = |node: &str| if node == "same" { counter::<i64>() } else { counter::<String>() }.shards(4);

@@ -117,6 +117,15 @@ impl Relay for Patient {
     }
 }
 
+/// The origin of a patient's sum.
+#[derive(Clone, Copy)]
+enum Sum {
+    /// The factory takes it as a `State`.
+    Parameter,
+    /// Each instance makes its own, and Outpost knows nothing of it.
+    Own,
+}
+
 /// A cluster with the modules `patient` and `neighbour`, both on `n1` at first.
 struct Ward {
     cluster: TestCluster,
@@ -144,6 +153,10 @@ fn ask(text: &str) -> Ask {
 impl Ward {
     /// `register` completes the registration of `patient`, and its factory calls `begin`.
     async fn start(setup: Setup, register: fn(Module) -> Module, begin: fn(&Patient)) -> Self {
+        Self::with_sum(Sum::Parameter, setup, register, begin).await
+    }
+
+    async fn with_sum(sum: Sum, setup: Setup, register: fn(Module) -> Module, begin: fn(&Patient)) -> Self {
         let (crashes, starts, held) = (Semaphore::new(0), AtomicUsize::new(0), AtomicUsize::new(0));
         let script =
             Arc::new(Script { crashes, starts, held, released: watch::Sender::new(false), notes: Mutex::default() });
@@ -156,10 +169,12 @@ impl Ward {
                 begin(&patient);
                 async { Ok::<_, BoxError>(RelayServer::new(patient)) }
             };
+            let patient = match sum {
+                Sum::Parameter => Module::new("patient", patient),
+                Sum::Own => Module::new("patient", move |ctx: Context| patient(ctx, State::new(Json::default()))),
+            };
             let neighbour = || async { Ok::<_, BoxError>(KindsServer::new(Obedient::default())) };
-            App::new("ward", "1.0.0")
-                .with(register(Module::new("patient", patient)))
-                .with(Module::new("neighbour", neighbour).stateless())
+            App::new("ward", "1.0.0").with(register(patient)).with(Module::new("neighbour", neighbour).stateless())
         };
         Self { cluster: setup.with("health.listen", "127.0.0.1:0").start_each(app).await, script }
     }

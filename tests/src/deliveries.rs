@@ -101,7 +101,8 @@ impl Worker {
         let work = request.into_inner();
         let run = self.ledger.begin(&work.text, &self.node);
         match work.deed() {
-            Deed::Unspecified => {}
+            Deed::Stumble if run == 1 => return Err(outpost::retryable(Status::unavailable("not yet"))),
+            Deed::Unspecified | Deed::Stumble => {}
             Deed::Fail => return Err(failure()),
             Deed::Panic => panic!("as it was asked to"),
             Deed::Hold => {

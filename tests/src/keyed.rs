@@ -197,6 +197,10 @@ impl Store<i64> for Rows {
         if self.0.loses_answers.load(SeqCst) { Err("the connection broke".into()) } else { Ok(()) }
     }
 
+    fn may_arrive_late(&self, error: &BoxError) -> bool {
+        error.to_string() == "the connection broke"
+    }
+
     async fn reminders(&self, _: HashRange) -> Result<Vec<(Key, Vec<u8>)>, BoxError> {
         let rows = self.0.rows();
         let all = rows.iter().filter_map(|(key, (_, row))| Some((key.clone(), row.as_ref()?.reminders.clone())));

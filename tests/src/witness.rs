@@ -132,6 +132,12 @@ impl Kinds for Witness {
 /// Returns the module `kinds` for one node.
 #[must_use]
 pub fn kinds(node: &str, book: &Arc<Book>, obedient: &Obedient) -> Module {
+    kinds_without_class(node, book, obedient).stateless()
+}
+
+/// Returns the module `kinds`, before it has declared anything about its state.
+#[must_use]
+pub fn kinds_without_class(node: &str, book: &Arc<Book>, obedient: &Obedient) -> Module {
     let (node, book, obedient) = (node.to_owned(), Arc::clone(book), obedient.clone());
     Module::new("kinds", move || {
         let witness = Witness { node: node.clone(), book: Arc::clone(&book), obedient: obedient.clone() };
@@ -143,7 +149,6 @@ pub fn kinds(node: &str, book: &Arc<Book>, obedient: &Obedient) -> Module {
         };
         async move { Ok::<_, BoxError>(KindsServer::with_interceptor(witness, admit)) }
     })
-    .stateless()
 }
 
 /// Returns an application with `kinds`, whose calls are recorded, and `relay`.

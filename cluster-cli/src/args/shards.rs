@@ -93,6 +93,9 @@ pub(crate) struct UnparkArgs {
     /// Selects all parked reminders of the module.
     #[arg(long, group = "selection", conflicts_with_all = ["key", "name"])]
     all: bool,
+    /// The reason, for the audit log.
+    #[arg(long, value_name = "TEXT", default_value = "", hide_default_value = true)]
+    pub(crate) why: String,
     #[command(flatten)]
     pub(crate) change: ChangeArgs,
 }

@@ -1,6 +1,6 @@
 //! `adopt`: lets a module take its database over from another cluster.
 
-use outpost_proto::admin::v1::AdoptRequest;
+use outpost_proto::admin::v1::{AdoptRequest, ClusterModule};
 
 use super::{Operation, Printed, by};
 use crate::{
@@ -8,13 +8,21 @@ use crate::{
     error::CliError,
     names,
     output::Output,
+    status::printable,
     wait::{Goal, Wait, goes_on},
 };
 
 pub(crate) async fn run(args: &AdoptArgs, out: &mut Output) -> Result<(), CliError> {
     let operation = Operation::open(&args.change.node).await?;
-    let module = names::module(&operation.before, &args.module)?.name.clone();
+    let ClusterModule { name: module, troubles, .. } = names::module(&operation.before, &args.module)?.clone();
     let from = &args.from;
+    let advice = format!("`outpost adopt {module} --from {from}`");
+    if !troubles.iter().any(|trouble| trouble.contains(&advice)) {
+        return Err(CliError::Failed(printable(&format!(
+            "no node reports that the database of {module} belongs to cluster {from}; copy the command from `outpost \
+             status`. Checkpoints can't be adopted"
+        ))));
+    }
     let request = AdoptRequest { module: module.clone(), from: from.clone(), by: by(&args.change) };
     let changed = operation.admin.ask("the request to adopt", operation.admin.client().adopt(request)).await?;
     let done = format!("{module} takes the data of cluster {from} as its own");

@@ -1,6 +1,6 @@
 //! `unpark`: retries or cancels parked reminders.
 
-use outpost_proto::admin::v1::UnparkRequest;
+use outpost_proto::admin::v1::{ClusterModule, UnparkRequest};
 use serde_json::json;
 
 use super::by;
@@ -16,7 +16,8 @@ use crate::{
 
 pub(crate) async fn run(args: &UnparkArgs, out: &mut Output) -> Result<(), CliError> {
     let admin = Admin::connect(&args.change.node).await?;
-    let module = names::module(&admin.cluster().await?, &args.module)?.name.clone();
+    let cluster = admin.cluster().await?;
+    let ClusterModule { name: module, state, .. } = names::module(&cluster, &args.module)?.clone();
     let look = format!("see `outpost reminders {module} --parked`");
     let request = UnparkRequest {
         module,
@@ -24,8 +25,13 @@ pub(crate) async fn run(args: &UnparkArgs, out: &mut Output) -> Result<(), CliEr
         name: args.name.clone().unwrap_or_default(),
         cancel: args.cancel,
         by: by(&args.change),
+        why: args.why.clone(),
     };
-    let answer = admin.ask("the request to unpark", admin.client().unpark(request)).await?;
+    let mut answer = admin.ask("the request to unpark", admin.client().unpark(request)).await?;
+    // No node answers for a shard that does not serve.
+    if !matches!(&*state, "serving" | "impaired") {
+        answer.problems.push(format!("the module is {state}"));
+    }
     let reminders = count(answer.count as usize, "reminder");
     match args.change.output {
         DataOutput::Json => out.print_json(&json!(answer)).await?,

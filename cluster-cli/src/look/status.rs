@@ -29,7 +29,7 @@ pub(crate) async fn run(args: &StatusArgs, out: &mut Output) -> Result<(), CliEr
 
 fn text(cluster: &Cluster) -> String {
     let leader = match cluster.leader.as_str() {
-        "" => "nobody: nothing can be changed now, and calls go on".to_owned(),
+        "" => "nobody: nothing can be changed now, and this view may be out of date".to_owned(),
         leader => format!("{leader} (term {})", cluster.term),
     };
     let voters: Vec<String> = cluster.voters.iter().map(|voter| format!("{} {}", voter.node, voter.state)).collect();

@@ -130,6 +130,31 @@ async fn apply_waits_until_modules_serve_on_planned_nodes() {
 }
 
 #[tokio::test]
+async fn adopt_waits_until_the_fence_lets_the_module_in() {
+    let fake = Fake::start().await;
+    fake.change_module("cart", |cart| {
+        "impaired".clone_into(&mut cart.state);
+        cart.impaired_by = vec!["fence".to_owned()];
+        cart.troubles = vec!["run `outpost adopt cart --from c7`".to_owned()];
+    });
+    let err = fake.run(&["adopt", "cart", "--from", "c"]).await.failed(1);
+    assert!(err.contains("no node reports that the database of cart belongs to cluster c;"), "{err}");
+    let (child, mut stderr) = fake.begin(&["adopt", "cart", "--from", "c7"]);
+    line_with(&mut stderr, "impaired").await;
+    fake.change_module("cart", |cart| cart.impaired_by = vec!["store".to_owned()]);
+    assert!(ran(child).await.ok().ends_with("cart takes the data of cluster c7 as its own\n"));
+    assert_eq!(fake.asked(), ["adopt cart from c7"]);
+}
+
+#[tokio::test]
+async fn unpark_fails_if_a_node_has_not_answered() {
+    let ran = Fake::start().await.run(&["unpark", "cart", "--retry", "--all"]).await;
+    assert_eq!(ran.out, "2 reminders will fire again\n");
+    let err = ran.failed(1);
+    assert!(err.contains("may still be parked") && err.contains("node-3: the node is dead"), "{err}");
+}
+
+#[tokio::test]
 async fn apply_reports_deviation_from_plan_without_waiting() {
     let fake = Fake::start().await;
     let (_dir, path) = document("pin");

@@ -266,8 +266,10 @@ impl Admin for Operators {
         Ok(Response::new(v1::UnparkResponse { count: 2, problems: vec!["node-3: the node is dead".to_owned()] }))
     }
 
-    async fn adopt(&self, _: Request<v1::AdoptRequest>) -> Result<Response<v1::Changed>, Status> {
-        Err(Status::unimplemented("no test asks for this"))
+    async fn adopt(&self, request: Request<v1::AdoptRequest>) -> Result<Response<v1::Changed>, Status> {
+        let v1::AdoptRequest { module, from, .. } = request.into_inner();
+        self.log(format!("adopt {module} from {from}"));
+        self.commit(|_| {})
     }
 
     async fn reminders(&self, _: Request<v1::RemindersRequest>) -> Result<Response<v1::RemindersResponse>, Status> {

@@ -101,6 +101,11 @@ impl Store<Money> for Rows {
         saved.await
     }
 
+    /// SQLite runs in this process, so a transaction that has failed is over.
+    fn may_arrive_late(&self, _: &BoxError) -> bool {
+        false
+    }
+
     async fn reminders(&self, range: HashRange) -> Result<Vec<(Key, Vec<u8>)>, BoxError> {
         // With the casts, a damaged row is the problem of its own wallet, and does not fail the query.
         let query = "SELECT CAST(owner AS BLOB), CAST(reminders AS BLOB) FROM wallets \

@@ -218,7 +218,7 @@ impl CallError {
             Self::EntitiesFull(_) => (Code::ResourceExhausted, NO, "entities-full"),
             Self::EntityCircle(_) => (Code::FailedPrecondition, NO, "entity-circle"),
             Self::NotLoaded { .. } => (Code::Unavailable, NO, headers::NOT_LOADED),
-            Self::NotSaved { .. } => (Code::Unavailable, MAYBE, "not-saved"),
+            Self::NotSaved { .. } => (Code::Unavailable, MAYBE, headers::NOT_SAVED),
             Self::NoFiring => (Code::Aborted, NO, "no-firing"),
             Self::Malformed(_) => (Code::InvalidArgument, NO, "malformed"),
             Self::BadRequest(_) | Self::BadCompression(_) => (Code::InvalidArgument, NO, "bad-request"),

@@ -8,6 +8,7 @@ pub(crate) mod dedupe;
 pub(crate) mod delivery;
 pub(crate) mod lost_hosts;
 pub(crate) mod replay;
+pub(crate) mod retryable;
 
 use std::{
     sync::atomic::{AtomicU32, Ordering},

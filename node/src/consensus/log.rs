@@ -213,13 +213,19 @@ impl Leadership {
         Self { term: 0, leader: None, is_me: false, role: Role::Watcher, voters, is_in_change: false, own: false }
     }
 
-    /// Names the voters that are missing for a majority, and says what to do. Returns `None` if a majority runs.
-    pub(crate) fn missing_majority(&self, members: &Members) -> Option<String> {
+    /// Returns the voters that do not run, in the order of their names.
+    fn missing_voters(&self, members: &Members) -> Vec<&str> {
         let runs =
             |raft_id: RaftId, node: &NodeId| members.get(node).is_some_and(|it| it.alive && it.raft_id == raft_id);
         let missing = self.voters.iter().filter(|(raft_id, node)| !runs(**raft_id, node));
         let mut missing: Vec<&str> = missing.map(|(_, node)| node.as_str()).collect();
         missing.sort_unstable();
+        missing
+    }
+
+    /// Names the voters that are missing for a majority, and says what to do. Returns `None` if a majority runs.
+    pub(crate) fn missing_majority(&self, members: &Members) -> Option<String> {
+        let missing = self.missing_voters(members);
         let all = self.voters.len();
         let lacking = (all / 2 + 1).saturating_sub(all - missing.len());
         (lacking > 0 && all > 0).then(|| {
@@ -709,6 +715,13 @@ impl Shared {
         }
         if self.cluster.borrow().is_empty() || self.states.borrow().cluster.is_empty() {
             return self.search.borrow().clone();
+        }
+        let missing = leadership.missing_voters(&self.peers.members()).join(", ");
+        if leadership.leader.is_none() && !missing.is_empty() {
+            return format!(
+                "no leader is elected; missing: {missing}. If that lasts, start these nodes with their data directories: \
+                 after a stop of one node at a time, the last one has the only vote"
+            );
         }
         let Leadership { leader, role, voters, term, .. } = leadership;
         let role = match role {

@@ -289,9 +289,14 @@ fn read_json<T: DeserializeOwned>(key: &str, value: &str) -> Result<T, Malformed
     serde_json::from_str(value).map_err(|error| Malformed::new(key, value, error))
 }
 
-/// Returns the start of a text, of at most `max` bytes.
+/// Returns the start of a text, of at most `max` bytes. Half an id would look like another id, so a word is not cut in two,
+/// unless it is the first one.
 fn cut(text: &str, max: usize) -> &str {
-    &text[..text.floor_char_boundary(max)]
+    let (start, rest) = text.split_at(text.floor_char_boundary(max));
+    if rest.is_empty() || rest.starts_with(' ') {
+        return start;
+    }
+    start.rsplit_once(' ').map_or(start, |(words, _)| words)
 }
 
 /// Separates the members of a cluster from nodes of other clusters that take part in its gossip: an address may have

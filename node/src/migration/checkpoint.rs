@@ -108,6 +108,8 @@ pub(crate) struct Recovery {
     pub(crate) range: HashRange,
     /// The epoch at which the instance will serve.
     pub(crate) epoch: Epoch,
+    /// Whether the log has confirmed an instance at this epoch. No instance writes a checkpoint before that.
+    pub(crate) is_confirmed: bool,
     /// `None` if nobody has served the module in this cluster.
     pub(crate) last_owner: Option<LastOwner>,
     pub(crate) state: Held,
@@ -199,12 +201,13 @@ impl Checkpoints {
             tracing::debug!(%module, "the module has no checkpoint, and starts with empty state");
             return Ok(None);
         };
-        // The checkpoints of this instance would sort before that one, and no start would read them.
-        if newest.epoch > into.epoch {
+        // This cluster has not written it. The checkpoints of this instance would sort before it, and no start would read them.
+        if newest.epoch > into.epoch || (newest.epoch == into.epoch && !into.is_confirmed) {
             let text = format!(
-                "a checkpoint has epoch {}, and the module only {}; if the placement log was restored from a backup, \
-                 restart the node with cluster.epochs_above = {0}",
-                newest.epoch, into.epoch
+                "a checkpoint has epoch {}, which this cluster has not used; if a copy of a data directory has written it, \
+                 delete `{}`; if the placement log is from a backup, restart the node with cluster.epochs_above = {0}",
+                newest.epoch,
+                self.path(module, newest)
             );
             return Err(text.into());
         }

@@ -169,6 +169,7 @@ impl Trial {
         let node = &owner.who.node;
         let member = self.members.borrow().get(node).cloned();
         let Some(member) = member.filter(|it| it.alive && it.generation == owner.who.generation) else {
+            self.leave_to_old_version(subject, shard, &state);
             return Ok(false);
         };
         let programs = state.nodes.get(node).zip(state.nodes.get(&self.me));
@@ -195,6 +196,21 @@ impl Trial {
         let late = || format!("that takes more than {} (cluster.move_timeout)", humantime::format_duration(self.limit));
         let tried = timeout(self.limit, sample).await.unwrap_or_else(|_| Err(late()));
         tried.map_err(|error| format!("on {node}: {error}"))
+    }
+
+    /// Keeps a shard whose owner is down away from this node, if another program can take it over and give a sample.
+    fn leave_to_old_version(&self, subject: &Subject, shard: &ModuleName, state: &State) {
+        let module = subject.supervisor.module();
+        let Some(own) = state.nodes.get(&self.me) else { return };
+        let is_heir = |(node, record): (&NodeId, &Node)| {
+            let runs = self.members.borrow().get(node).is_some_and(|it| it.alive && it.generation == record.generation);
+            runs && *node != self.me && record.modules.contains_key(module) && !is_same_program(record, own)
+        };
+        if state.nodes.iter().any(is_heir) {
+            let text =
+                format!("the node is not ready, since it has yet to try the state of {shard}, whose owner is down");
+            subject.supervisor.problem_begins(Problem::Unreadable, module, &text);
+        }
     }
 
     /// Lets an empty state read a sample.

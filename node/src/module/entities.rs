@@ -11,6 +11,7 @@
 
 mod alarm;
 mod answers;
+mod doubt;
 mod entity;
 mod eviction;
 mod parking;
@@ -36,6 +37,7 @@ use tokio::sync::{Mutex, Semaphore};
 use super::{Context, Held, Needs, Parameter, Restart, State, Supply};
 use crate::{machine::ClusterClock, placement::StateClass};
 use alarm::Pace;
+use doubt::{Doubts, Gaps};
 pub use entity::{Entity, EntityState};
 pub use reminder::Reminder;
 use store::ErasedStore;
@@ -55,6 +57,7 @@ pub struct Entities<T> {
     store: Option<Box<dyn ErasedStore<T>>>,
     store_timeout: Duration,
     health: StoreHealth,
+    doubts: Doubts,
     idle: Option<Duration>,
     memory: u64,
     max_wait: Duration,
@@ -76,6 +79,7 @@ pub(crate) struct Throttles {
     reminders: Pace,
     /// Held by a reminder that was under way at a crash. So it takes no other such reminder down with it.
     suspect: Mutex<()>,
+    gaps: Gaps,
 }
 
 impl<T: EntityState> Parameter for Entities<T> {
@@ -94,6 +98,7 @@ impl<T: EntityState> Parameter for Entities<T> {
             store: None,
             store_timeout: Duration::from_secs(10),
             health: StoreHealth::new(supply.context.clone()),
+            doubts: Doubts::default(),
             idle: None,
             memory: 64 << 20,
             max_wait: Duration::from_secs(5),
@@ -119,7 +124,7 @@ impl<T: EntityState> Entities<T> {
 
     /// Limits how long a load or a save may take. The default is 10 seconds.
     ///
-    /// A save that is given up may still reach the database. So the shard then restarts, at an epoch that fences it off.
+    /// A save that is given up [may arrive late](Store::may_arrive_late).
     #[must_use]
     pub fn store_timeout(self, limit: Duration) -> Self {
         Self { store_timeout: limit, ..self }
@@ -201,6 +206,7 @@ impl<T: EntityState> Entities<T> {
             loads: Semaphore::new(self.max_loads.into()),
             reminders: Pace::new(self.reminder_rate),
             suspect: Mutex::default(),
+            gaps: Gaps::default(),
         })
     }
 

@@ -163,6 +163,10 @@ impl Fence {
                 if tasks.serves() {
                     tasks.fail(fenced.to_string());
                 }
+                if tasks.serves() && matches!(fenced, Fenced::Behind { .. }) {
+                    let text = format!("{fenced}; restart the nodes, so that all shards load anew");
+                    tasks.supervisor().state_lost(&self.shard, &text);
+                }
             }
         }
         checked

@@ -91,8 +91,15 @@ struct Shared {
     end: CancellationToken,
     /// Ends the supervised tasks that hooks and calls have started; `None` until the hooks first run.
     late: Mutex<Option<CancellationToken>>,
-    /// The reason why the instance must be replaced.
-    failure: OnceLock<String>,
+    replacement: OnceLock<Replacement>,
+}
+
+/// The reason why an instance must be replaced.
+#[derive(Debug)]
+pub(crate) enum Replacement {
+    Failure(String),
+    /// The instance works, and needs a new epoch. This counts against no limit of restarts.
+    Renewal(&'static str),
 }
 
 impl Tasks {
@@ -112,7 +119,7 @@ impl Tasks {
             stopping: CancellationToken::new(),
             end: CancellationToken::new(),
             late: Mutex::default(),
-            failure: OnceLock::new(),
+            replacement: OnceLock::new(),
         }))
     }
 
@@ -194,10 +201,17 @@ impl Tasks {
     /// Reports that the module has failed. Returns whether the instance will be replaced.
     pub(crate) fn fail(&self, reason: String) -> bool {
         let restarts = self.0.supervisor.restarts_after(&reason);
-        if restarts && self.0.failure.set(reason).is_ok() {
+        if restarts && self.0.replacement.set(Replacement::Failure(reason)).is_ok() {
             self.0.supervisor.driver.notify_one();
         }
         restarts
+    }
+
+    /// Asks for a restart that is no failure.
+    pub(super) fn renew(&self, reason: &'static str) {
+        if self.0.replacement.set(Replacement::Renewal(reason)).is_ok() {
+            self.0.supervisor.driver.notify_one();
+        }
     }
 
     /// Reports that the module's health checks fail. If no restart follows, that is a problem until [`Tasks::healthy`].
@@ -212,8 +226,8 @@ impl Tasks {
     }
 
     /// Returns the reason why the instance must be replaced, if it must.
-    pub(crate) fn failure(&self) -> Option<&str> {
-        self.0.failure.get().map(String::as_str)
+    pub(crate) fn replacement(&self) -> Option<&Replacement> {
+        self.0.replacement.get()
     }
 
     pub(super) async fn draining(&self) {

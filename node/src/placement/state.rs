@@ -85,6 +85,8 @@ pub(crate) struct State {
     pub(crate) epochs_above: Epoch,
     /// The claims of the modules whose data an operator has adopted from another cluster.
     pub(crate) adoptions: BTreeMap<ModuleName, Claim>,
+    /// The last loss that a node has reported for each module, apart from those of take-overs.
+    pub(crate) losses: BTreeMap<ModuleName, Loss>,
     /// Members that must never come back, since a log may name them.
     pub(crate) retired: BTreeSet<RaftId>,
     /// The number of members that an operator wants to vote; 0 leaves it to the cluster.
@@ -259,6 +261,11 @@ pub(crate) struct Notice {
     pub(crate) text: String,
 }
 
+impl Notice {
+    /// The kind of a notice that `outpost status` shows as a loss.
+    pub(crate) const STATE_LOST: &str = "state-lost";
+}
+
 /// A request of an operator, in the words of the node that received it. So all versions of the program write the same audit
 /// log.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -392,6 +399,9 @@ impl State {
         }
         let events = match (&proposal.notice, &proposal.command) {
             (Some(Notice { module, kind, text }), _) => {
+                if kind == Notice::STATE_LOST {
+                    self.losses.insert(module.clone(), Loss { index, at: proposal.at, text: text.clone() });
+                }
                 vec![(kind.as_str(), Some(module.clone()), NodeId::parse(&proposal.by).ok(), text.clone())]
             }
             (None, Command::Batch(_)) => self.apply_batch(index, proposal)?,

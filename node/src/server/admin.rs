@@ -746,12 +746,13 @@ impl Admin for Operators {
         let (module, _) = self.module(&self.state(), &request.module)?;
         asker.may_change(&module).map_err(AdminError::from)?;
         let (kind, verb) =
-            if request.cancel { ("reminders-cancelled", "cancelled") } else { ("reminders-retried", "retried") };
+            if request.cancel { ("reminders-cancelled", "cancel") } else { ("reminders-retried", "retry") };
         let part =
             |words: &str, value: &str| if value.is_empty() { String::new() } else { format!(" {words} {value:?}") };
         let name = part("named", &request.name);
         let key = part("of entity", &request.key);
-        let text = format!("the parked reminders{name}{key} in {module} are {verb}");
+        let why = if request.why.is_empty() { String::new() } else { format!(": {}", request.why) };
+        let text = format!("an operator asks to {verb} the parked reminders{name}{key} in {module}{why}");
         let notice = Proposal::of_notice(
             self.now(),
             &self.view.me,

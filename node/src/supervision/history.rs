@@ -31,6 +31,7 @@ pub(crate) enum Incident {
     ModuleStuck,
     ModuleHostsLost,
     EntityTorn,
+    EntityBusy,
     ProblemBegan,
     ProblemEnded,
     StateLost,
@@ -50,9 +51,10 @@ impl Incident {
             Self::ModuleStuck => "module-stuck",
             Self::ModuleHostsLost => "module-hosts-lost",
             Self::EntityTorn => "entity-torn",
+            Self::EntityBusy => "entity-busy",
             Self::ProblemBegan => "problem-began",
             Self::ProblemEnded => "problem-ended",
-            Self::StateLost => "state-lost",
+            Self::StateLost => crate::placement::Notice::STATE_LOST,
         }
     }
 }

@@ -148,7 +148,7 @@ impl Problems {
         Some(match shards.len() {
             1 if shard.is_shard() => format!("in shard {shard}: {text}"),
             1 => text.clone(),
-            count => format!("in {count} shards, such as {shard}: {text}"),
+            count => format!("in {count} shards; in {shard}, for example: {text}"),
         })
     }
 
@@ -183,7 +183,7 @@ mod tests {
         assert_eq!(beginnings.count(), 1);
         problems.begin(START, Problem::Store, &shards[0], &"x".repeat(500));
         let lines: Vec<String> = problems.lines().collect();
-        assert_eq!(lines, [format!("in 256 shards, such as cart/0: {}", "x".repeat(400))]);
+        assert_eq!(lines, [format!("in 256 shards; in cart/0, for example: {}", "x".repeat(400))]);
         assert_eq!(problems.report(false)[0].failures, 257);
         for shard in &shards[1..] {
             assert_eq!(problems.end(Problem::Store, shard), []);

@@ -77,8 +77,8 @@ async fn fence_that_is_behind_activates_the_shard_anew() {
     until("a save", async || counters.add(add("ada", 0)).await.map_err(|status| status.to_string())).await;
     assert_eq!([value(&counters, "ada").await, value(&counters, "bob").await], [1, 1], "memory follows the store");
     healthy(&cluster).await;
-    let events = cluster.events("counter").await;
-    assert!(events.iter().any(|(_, text)| text.contains("was restored or replaced")), "{events:?}");
+    let loss = |view: &_| module(view, "counter")?.lost.clone().ok_or_else(String::new);
+    assert!(cluster.wait_until("the loss", loss).await.text.contains("was restored or replaced"));
 }
 
 #[tokio::test]
@@ -94,18 +94,32 @@ async fn failure_of_the_store_shows_until_it_ends_without_a_call() {
 }
 
 #[tokio::test]
-async fn save_that_never_returns_frees_its_key_at_a_new_epoch() {
-    let tune: Tune = |it, rows| it.store(rows).store_timeout(Duration::from_millis(50));
-    let (cluster, counters, rig) = start(nodes(1), tune, Module::durable).await;
-    let before = at_rest(&cluster, "counter", |_| true).await.epoch;
-    rig.saves.shut(true);
-    assert_eq!(told(&within("the save's end", counters.add(add("ada", 1))).await.unwrap_err()), "unknown not-saved");
-    rig.saves.shut(false);
-    // The first save might still overwrite this one.
-    assert_eq!(told(&counters.add(add("ada", 10)).now_or_never().unwrap().unwrap_err()), "not-executed not-loaded");
-    at_rest(&cluster, "counter", |it| it.epoch > before).await;
-    until("a save", async || counters.add(add("ada", 100)).await.map_err(|status| status.to_string())).await;
-    assert_eq!(rig.stored("ada"), Some(100));
+async fn save_that_may_arrive_late_blocks_only_its_key_until_a_new_epoch() {
+    let tune: Tune = |it, rows| it.store(rows).store_timeout(Duration::from_millis(300));
+    for never_returns in [true, false] {
+        let (cluster, counters, rig) = start(nodes(1), tune, Module::durable).await;
+        let before = at_rest(&cluster, "counter", |_| true).await.epoch;
+        join_all(["ada", "bob"].map(|key| counters.add(add(key, 1)))).await;
+        // A shard restarts only while its store answers.
+        rig.loads.shut(true);
+        rig.saves.shut(never_returns);
+        rig.loses_answers.store(true, SeqCst);
+        assert_eq!(
+            told(&within("the save's end", counters.add(add("ada", 0))).await.unwrap_err()),
+            "unknown not-saved"
+        );
+        rig.saves.shut(false);
+        rig.loses_answers.store(false, SeqCst);
+        // The first save might still overwrite this one.
+        assert_eq!(told(&counters.add(add("ada", 10)).now_or_never().unwrap().unwrap_err()), "not-executed not-loaded");
+        counters.add(add("bob", 10)).await.unwrap();
+        rig.loads.shut(false);
+        at_rest(&cluster, "counter", |it| it.epoch > before).await;
+        until("a save", async || counters.add(add("ada", 100)).await.map_err(|status| status.to_string())).await;
+        assert_eq!([rig.stored("ada"), rig.stored("bob")], [Some(101), Some(11)]);
+        let events = cluster.events("counter").await;
+        assert!(events.iter().all(|(kind, _)| kind != "module-failed"), "{events:?}");
+    }
 }
 
 #[tokio::test]
@@ -173,10 +187,12 @@ async fn error_of_a_save_is_not_the_answer_of_an_id_whether_or_not_the_store_has
     let (_cluster, counters, rig) = start(nodes(1), STORED, Module::durable).await;
     for (key, fault) in [("ada", &rig.is_broken), ("bob", &rig.loses_answers)] {
         fault.store(true, SeqCst);
-        // The node's own repeat may find the change in the store already.
-        let _ = counters.add_once(with_id(add(key, 100), key)).await;
+        let saves = rig.saves.arrivals();
+        assert_eq!(told(&counters.add_once(with_id(add(key, 100), key)).await.unwrap_err()), "unknown not-saved");
+        assert_eq!(rig.saves.arrivals(), saves + 1, "the node has run the call again");
         fault.store(false, SeqCst);
-        assert_eq!(counters.add_once(with_id(add(key, 100), key)).await.unwrap().get_ref().value, 0);
+        let retry = async || counters.add_once(with_id(add(key, 100), key)).await.map_err(|it| it.to_string());
+        assert_eq!(until("the retry", retry).await.get_ref().value, 0);
         assert_eq!(rig.stored(key), Some(100));
     }
 }

@@ -131,4 +131,5 @@ async fn errors_of_entities_tell_their_outcome_on_each_path() {
             );
         }
     }
+    shown(&cluster, r#""busy" is busy: a call of Add holds it"#).await;
 }

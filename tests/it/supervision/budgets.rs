@@ -40,7 +40,7 @@ async fn each_part_of_a_budget_refuses_by_its_name_on_every_path() {
 
 #[tokio::test]
 async fn queued_calls_follow_a_module_that_moves() {
-    let ward = Ward::start(nodes(2), |it| it.stateless().concurrency(1).queue_timeout(LONG), |_| {}).await;
+    let ward = Ward::with_sum(Sum::Own, nodes(2), |it| it.stateless().concurrency(1).queue_timeout(LONG), |_| {}).await;
     let _running = JoinSet::from_iter([ward.call("n1", "wait")]);
     ward.script_shows(|it| it.held.load(SeqCst) == 1).await;
     let queued = JoinSet::from_iter(["n1", "n2", "n1", "n2"].map(|node| ward.call(node, "")));

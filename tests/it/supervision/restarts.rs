@@ -165,7 +165,9 @@ async fn hook_that_runs_again_starts_its_task_once_and_keeps_no_instance_alive()
 
 #[tokio::test]
 async fn other_hosts_answer_for_a_replica_that_is_down() {
-    let ward = Ward::start(nodes(2), |it| it.stateless().on_every_node().restart(0, LONG), cannot_restart_on_n1).await;
+    let ward =
+        Ward::with_sum(Sum::Own, nodes(2), |it| it.stateless().on_every_node().restart(0, LONG), cannot_restart_on_n1)
+            .await;
     ward.hosts_of("patient", 2).await;
     ward.script.crashes.add_permits(1);
     ward.tree_shows("n1", |it| it.failures_in_a_row > 0).await;
@@ -209,7 +211,7 @@ async fn failed_health_checks_and_repeated_panics_restart_a_module() {
 /// INV-11.
 #[tokio::test]
 async fn module_that_would_lose_its_memory_restarts_only_if_it_asks_for_that() {
-    let ward = Ward::start(nodes(1), Module::stateful, Patient::works).await;
+    let ward = Ward::with_sum(Sum::Own, nodes(1), Module::stateful, Patient::works).await;
     ward.try_apply("[default]\nrestart = { max = 0, within = \"10ms\" }").await.unwrap();
     ward.tree_shows("n1", |it| !it.budget.is_empty()).await;
     ward.script.crashes.add_permits(2);
@@ -259,7 +261,7 @@ async fn failed_health_checks_without_a_restart_show_until_one_passes() {
             std::future::ready(if *script.released.borrow() { Ok(()) } else { Err("no pulse".into()) })
         });
     };
-    let ward = Ward::start(nodes(1), Module::stateful, begin).await;
+    let ward = Ward::with_sum(Sum::Own, nodes(1), Module::stateful, begin).await;
     assert!(shown_as(&ward, "impaired", &["health"]).await[0].ends_with("no pulse"));
     ward.release();
     shown_as(&ward, "serving", &[]).await;

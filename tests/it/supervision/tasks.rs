@@ -63,8 +63,9 @@ async fn task_runs_on_one_node_at_a_time_and_may_finish_before_a_move() {
             Ok(())
         });
     };
-    for (register, sum) in [(Module::ephemeral as fn(Module) -> Module, 201), (Module::stateless, 1)] {
-        let ward = Ward::start(nodes(2), register, begin).await;
+    let cases = [(Sum::Parameter, Module::ephemeral as fn(Module) -> Module, 201), (Sum::Own, Module::stateless, 1)];
+    for (origin, register, sum) in cases {
+        let ward = Ward::with_sum(origin, nodes(2), register, begin).await;
         for node in ["n2", "n1"] {
             ward.move_module("patient", node).await;
             ward.script_shows(|it| it.notes().last() == Some(&format!("+{node}"))).await;

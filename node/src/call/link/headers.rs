@@ -180,10 +180,16 @@ pub(crate) fn was_not_run(headers: &HeaderMap) -> bool {
         && headers.get(REASON).is_none_or(|reason| reason != NOT_LOADED)
 }
 
-/// Returns whether a node itself wrote the error, and the module may have run.
+/// Returns whether a node itself wrote the error, the module may have run, and another try may tell more.
 pub(crate) fn may_have_run(headers: &HeaderMap) -> bool {
     headers.get(OUTCOME).is_some_and(|outcome| outcome == UNKNOWN)
         && headers.get(Status::GRPC_STATUS).is_some_and(|status| status == UNAVAILABLE)
+        && !is_not_saved(headers)
+}
+
+/// Returns whether the store of an entity has failed to save the call's change.
+pub(crate) fn is_not_saved(headers: &HeaderMap) -> bool {
+    headers.get(REASON).is_some_and(|reason| reason == NOT_SAVED)
 }
 
 /// Returns whether the answer says that the module did not run.
@@ -205,6 +211,8 @@ pub(crate) const UNKNOWN: &str = "unknown";
 
 /// The reason of a call whose entity the store did not return.
 pub(crate) const NOT_LOADED: &str = "not-loaded";
+/// The reason of a call whose change the store may lack.
+pub(crate) const NOT_SAVED: &str = "not-saved";
 
 /// Tells the calling node the epoch at which a call was served, and the fence that ends earlier epochs.
 pub(crate) fn write_epoch(headers: &mut HeaderMap, epoch: Epoch, fence: Epoch) {

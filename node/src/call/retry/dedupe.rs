@@ -156,7 +156,13 @@ impl Dedupe {
                 EarlierTries::Remembered => book.dropped() > old,
                 EarlierTries::Lost => !probes::is_broken(Rule::RepeatNeedsMemory),
             };
-            match book.look(&key) {
+            // Only the store knows whether it has the change. For a client's retry, the entity finds that out. A node does
+            // not rely on the entity, whose memory is short.
+            let asks_store = |known: &Known<'_, Running>| {
+                earlier == EarlierTries::None
+                    && matches!(known, Known::Answered(reply) if headers::is_not_saved(&reply.headers))
+            };
+            match book.look(&key).filter(|known| !asks_store(known)) {
                 None if may_have_forgotten => return Err(CallError::Forgotten { module: self.module.clone() }),
                 Some(Known::Answered(reply)) => return Ok(Arc::clone(reply)),
                 Some(Known::Runs(running)) => running.subscribe(),
@@ -261,8 +267,7 @@ pub(crate) struct Ran {
 impl Ran {
     /// Reads the response of a server to its end.
     pub(crate) async fn read(response: Response) -> Self {
-        // Only the store knows whether it has the change. The entity finds that out in the next run.
-        let is_passing = matches!(CallError::inside(&response), Some(CallError::NotSaved { .. }));
+        let is_passing = response.extensions().get().is_some_and(super::retryable::is_marked);
         let ran = Self::from(Reply::read(response).await);
         Self { is_final: ran.is_final && !is_passing, ..ran }
     }

@@ -73,6 +73,7 @@ async fn take_over(checkpoints: &Checkpoints, since: u64) -> Result<(String, Opt
         shard: cart(),
         range: HashRange::ALL,
         epoch: Epoch(20),
+        is_confirmed: false,
         last_owner: Some(LastOwner { who, since: Epoch(since) }),
         state: Held::maker::<Text>()(),
         replies: replies(),
@@ -174,9 +175,12 @@ async fn store_or_hook_that_never_answers_is_an_error() {
 #[tokio::test]
 async fn checkpoint_from_beyond_the_log_is_refused() {
     let checkpoints = open(None).unwrap();
-    write(&owner(&checkpoints, 21), "later").await.unwrap();
-    let refused = take_over(&checkpoints, 1).await.unwrap_err();
-    assert!(refused.ends_with("cluster.epochs_above = 21"), "{refused}");
+    // A copy of a data directory takes the same next epoch as the original.
+    for epoch in [20, 21] {
+        write(&owner(&checkpoints, epoch), "foreign").await.unwrap();
+        let refused = take_over(&checkpoints, 1).await.unwrap_err();
+        assert!(refused.ends_with(&format!("cluster.epochs_above = {epoch}")), "{refused}");
+    }
 }
 
 #[test]

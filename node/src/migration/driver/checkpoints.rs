@@ -13,18 +13,21 @@ use crate::{
         checkpoint::{Recovery, Writer},
         core::InstanceId,
     },
-    placement::{Assignment, StateClass},
+    placement::{Assignment, Hosting, StateClass},
 };
 
 impl Driver {
     /// Returns what an instance needs to read its checkpoint, if it has a state.
     pub(super) fn recovery(&self, instance: &Instance, epoch: Epoch) -> Option<Recovery> {
         let placement = self.state.borrow();
+        let assignment = placement.assignments.get(&instance.module);
         Some(Recovery {
             shard: instance.module.clone(),
             range: placement.shards.range(&instance.module),
             epoch,
-            last_owner: placement.assignments.get(&instance.module).and_then(Assignment::last_owner),
+            is_confirmed: !assignment
+                .is_some_and(|it| it.epoch == epoch && matches!(it.hosting, Hosting::Exclusive { active: false, .. })),
+            last_owner: assignment.and_then(Assignment::last_owner),
             state: instance.running.state.clone()?,
             replies: Arc::clone(&instance.kept),
         })

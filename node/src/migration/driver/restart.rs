@@ -27,7 +27,7 @@ use tokio_util::task::AbortOnDropHandle;
 use super::{Driver, Running, finish_calls};
 use crate::{
     migration::core::InstanceId,
-    module::Built,
+    module::{Built, Replacement},
     placement::{AssignmentChange, Version},
 };
 
@@ -76,7 +76,7 @@ impl Driver {
 
     /// Takes the next step of each restart.
     pub(super) fn restart_failed(&mut self) {
-        let failed = self.instances.iter().filter(|(_, instance)| instance.running.tasks.failure().is_some());
+        let failed = self.instances.iter().filter(|(_, instance)| instance.running.tasks.replacement().is_some());
         for (module, id) in failed.map(|(id, instance)| (instance.module.clone(), *id)).collect::<Vec<_>>() {
             self.step(&module, id);
         }
@@ -90,10 +90,17 @@ impl Driver {
             return;
         };
         let Running { gate, tasks, ownership, .. } = &instance.running;
+        let Some(replacement) = tasks.replacement() else { return };
         let down = instance.down.get_or_insert_with(|| {
             gate.give_up();
             tasks.drain();
-            Down::after(supervisor.module_failed(module, tasks.failure().unwrap_or_default()))
+            Down::after(match replacement {
+                Replacement::Failure(reason) => supervisor.module_failed(module, reason),
+                Replacement::Renewal(reason) => {
+                    tracing::warn!(%module, "the instance restarts: {reason}");
+                    Duration::ZERO
+                }
+            })
         });
         if opened.term.is_some() && opened.epoch <= ownership.epoch() {
             // The node assigns the module to itself once more, unless the module has begun to leave.

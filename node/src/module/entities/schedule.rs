@@ -121,21 +121,23 @@ impl Schedule {
     /// Replaces the reminders of a key.
     pub(super) fn set(&self, key: &Key, reminders: &[Kept]) {
         self.alarms().change(key, |alarms| {
-            alarms.retain(|alarm| reminders.iter().any(|reminder| reminder.is_same_firing(&alarm.reminder)));
+            alarms.retain_mut(|alarm| {
+                let kept = reminders.iter().find(|reminder| reminder.is_same_firing(&alarm.reminder));
+                kept.inspect(|kept| alarm.reminder.progress.clone_from(&kept.progress)).is_some()
+            });
         });
         self.add(key, reminders);
     }
 
-    /// Adds reminders to those of a key, and updates the ones that it has.
+    /// Adds the reminders that a key lacks. The others stay as they are, parked or not.
     pub(super) fn add(&self, key: &Key, reminders: &[Kept]) {
         if reminders.is_empty() {
             return;
         }
         self.alarms().change(key, |alarms| {
             for reminder in reminders {
-                match alarms.iter_mut().find(|alarm| alarm.reminder.is_same_firing(reminder)) {
-                    Some(alarm) => alarm.reminder.progress.clone_from(&reminder.progress),
-                    None => alarms.push(Alarm::new(reminder.clone())),
+                if !alarms.iter().any(|alarm| alarm.reminder.is_same_firing(reminder)) {
+                    alarms.push(Alarm::new(reminder.clone()));
                 }
             }
         });
@@ -217,6 +219,19 @@ impl Schedule {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn reminder_stays_parked_until_the_store_has_its_retry() {
+        let schedule = Schedule::default();
+        let key = Key::new("ada");
+        let mut parked = Kept::default();
+        parked.park("no");
+        schedule.set(&key, &[parked]);
+        schedule.add(&key, &[Kept::default()]);
+        assert_eq!(schedule.parked(), 1);
+        schedule.set(&key, &[Kept::default()]);
+        assert_eq!(schedule.parked(), 0);
+    }
 
     #[test]
     fn twenty_attempts_take_about_an_hour_and_end_parked() {

@@ -1,7 +1,7 @@
 //! Defines [`Store`], and loads and saves entities.
 //!
-//! **Invariant:** the loads and saves of one key never overlap, and a move waits for them. A save that is given up may still
-//! reach the database, after a later one. So the shard then uses its store no more, until a new epoch fences that save off.
+//! **Invariant:** the loads and saves of one key never overlap, and a move waits for them. A save that may still reach the
+//! database counts as under way, until a new epoch fences it off: see `doubt`.
 
 use std::{
     panic::AssertUnwindSafe,
@@ -47,9 +47,17 @@ pub trait Store<T>: Send + Sync + 'static {
 
     /// Writes all parts of an entity in one transaction, or deletes the entity if it is `None`.
     ///
-    /// After an error, the write may have happened or not, but it must not happen later. The future runs to its end even if
-    /// the call does not, for [`Entities::store_timeout`] at most.
+    /// After an error, the write may have happened or not. The future runs to its end even if the call does not, for
+    /// [`Entities::store_timeout`] at most.
     fn save(&self, key: &Key, entity: Option<Stored<&T>>) -> impl Future<Output = Result<(), BoxError>> + Send;
+
+    /// Returns whether a write may still happen after [`Store::save`] has returned this error, as after a broken connection.
+    /// The key then fails until its shard has restarted, at an epoch that fences the write off.
+    ///
+    /// The default says so of each error. Return `false` for an answer of the database itself, to save that restart.
+    fn may_arrive_late(&self, _error: &BoxError) -> bool {
+        true
+    }
 
     /// Returns the key and the [`Stored::reminders`] of each entity in `range` that has some. A shard asks before it
     /// serves after a crash. Keys outside the range are ignored, but a column with
@@ -63,6 +71,7 @@ type Answer<'a, T> = BoxFuture<'a, Result<T, BoxError>>;
 pub(super) trait ErasedStore<T>: Send + Sync {
     fn load<'a>(&'a self, key: &'a Key) -> Answer<'a, Option<Stored<T>>>;
     fn save<'a>(&'a self, entity: &'a Entity<T>) -> Answer<'a, ()>;
+    fn may_arrive_late(&self, error: &BoxError) -> bool;
     fn reminders(&self, range: HashRange) -> Answer<'_, Vec<(Key, Vec<u8>)>>;
 }
 
@@ -76,6 +85,10 @@ impl<T: EntityState, S: Store<T>> ErasedStore<T> for S {
         let answers = entity.answers().map(Answers::encode_to_vec).unwrap_or_default();
         let stored = entity.exists.then_some(Stored { state: &entity.state, reminders, answers });
         caught(async move { Store::save(self, entity.key(), stored).await })
+    }
+
+    fn may_arrive_late(&self, error: &BoxError) -> bool {
+        Store::may_arrive_late(self, error)
     }
 
     fn reminders(&self, range: HashRange) -> Answer<'_, Vec<(Key, Vec<u8>)>> {
@@ -96,7 +109,7 @@ impl<T: EntityState> Entities<T> {
             .store
             .as_ref()
             .ok_or("the module is durable, and its entities have no store: call `Entities::store`")?;
-        self.health.end_doubt();
+        self.doubts.end();
         // After a gap in the epochs, another owner may have written to the store. So may the writer of a checkpoint.
         let last = self.table.epoch.load(Relaxed);
         if last == 0 || last + 1 != epoch || self.class == StateClass::Checkpointed {
@@ -163,10 +176,10 @@ impl<T: EntityState> Entities<T> {
                 self.max_wait, self.max_loads
             ))
         })?;
-        if self.health.is_in_doubt() {
+        if self.doubts.has(key) {
             return Err(not_loaded());
         }
-        let stored = self.bounded(store.load(key)).await.unwrap_or_else(Err);
+        let stored = self.bounded(store.load(key)).await;
         if let Some(stored) = stored.map_err(|error| failed(Access::Load, error))? {
             let damaged = |error: prost::DecodeError| failed(Access::Decode, error.to_string());
             let reminders = KeptList::decode(&*stored.reminders).map_err(damaged)?.reminders;
@@ -180,6 +193,13 @@ impl<T: EntityState> Entities<T> {
         self.table.schedule.set(key, entity.reminders());
         self.table.changed(cell);
         Ok(())
+    }
+
+    /// Returns whether the store answers for a key. Drops the answer, which may be out of date.
+    pub(super) async fn is_loadable(&self, key: &Key) -> bool {
+        let Some(store) = &self.store else { return true };
+        let _turn = self.throttles().loads.acquire().await;
+        self.bounded(store.load(key)).await.is_ok()
     }
 
     /// Saves the change of a durable entity. If the save fails or the future is dropped, the next call loads the entity
@@ -196,21 +216,22 @@ impl<T: EntityState> Entities<T> {
         Ok(())
     }
 
-    /// Saves an entity while the shard serves. Not cancel safe: if the future is dropped, the shard restarts.
+    /// Saves an entity while the shard serves. Not cancel safe: if the future is dropped, the key is in doubt.
     pub(super) async fn save(&self, entity: &mut Entity<T>) -> Result<(), CallError> {
-        let is_saved = !self.health.is_in_doubt() && self.write(entity).await.is_ok();
+        let is_saved = !self.doubts.has(entity.key()) && self.write(entity).await.is_ok();
         is_saved.then_some(()).ok_or_else(|| CallError::NotSaved { module: self.context.module().clone() })
     }
 
     /// Writes an entity to the store. The error is a text for operators.
     async fn write(&self, entity: &mut Entity<T>) -> Result<(), String> {
         let Some(store) = &self.store else { return Ok(()) };
-        let under_way = self.health.save_begins();
-        let answer = self.bounded(store.save(entity)).await;
-        if answer.is_ok() {
-            under_way.end();
-        }
-        if let Err(error) = answer.unwrap_or_else(Err) {
+        let under_way = self.doubts.save_begins(entity.key());
+        let save = store.save(entity).inspect(|saved| {
+            if !saved.as_ref().is_err_and(|error| store.may_arrive_late(error)) {
+                under_way.end();
+            }
+        });
+        if let Err(error) = self.bounded(save.boxed()).await {
             // The fence may have refused the save. The table's other entities are then out of date too.
             self.table.epoch.store(0, Relaxed);
             self.health.failed(entity.key(), Access::Save, &error);
@@ -221,12 +242,12 @@ impl<T: EntityState> Entities<T> {
         Ok(())
     }
 
-    /// Waits for the store's answer. The outer error says that there is none.
-    async fn bounded<R>(&self, access: Answer<'_, R>) -> Result<Result<R, String>, String> {
+    /// Waits for the store's answer. The error is a text for operators.
+    async fn bounded<R>(&self, access: Answer<'_, R>) -> Result<R, String> {
         let limit = self.store_timeout;
         let answer = timeout(limit, access).await;
         let answer = answer.map_err(|_| format!("it has not answered within {limit:?} (`Entities::store_timeout`)"))?;
-        Ok(answer.map_err(|error| with_causes(&*error)))
+        answer.map_err(|error| with_causes(&*error))
     }
 }
 

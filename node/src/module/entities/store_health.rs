@@ -5,10 +5,7 @@
 
 use std::{
     collections::BTreeMap,
-    sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
-        atomic::{AtomicBool, Ordering::SeqCst},
-    },
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::Duration,
 };
 
@@ -22,7 +19,7 @@ use crate::{module::Context, supervision::Problem};
 /// The most failing keys that a shard remembers.
 const MAX_KEYS: usize = 16;
 /// The pause between two probes of a store that fails.
-const PROBE_PAUSE: Duration = Duration::from_secs(2);
+pub(super) const PROBE_PAUSE: Duration = Duration::from_secs(2);
 
 /// The steps at which a store can fail.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -61,13 +58,11 @@ pub(super) struct StoreHealth {
     context: Context,
     failures: Mutex<BTreeMap<Key, Failure>>,
     has_failed: Notify,
-    /// Whether a save was given up, and may still reach the database.
-    is_in_doubt: AtomicBool,
 }
 
 impl StoreHealth {
     pub(super) fn new(context: Context) -> Self {
-        Self { context, failures: Mutex::default(), has_failed: Notify::new(), is_in_doubt: AtomicBool::new(false) }
+        Self { context, failures: Mutex::default(), has_failed: Notify::new() }
     }
 
     fn failures(&self) -> MutexGuard<'_, BTreeMap<Key, Failure>> {
@@ -110,37 +105,6 @@ impl StoreHealth {
                     supervisor.problem_begins(problem, shard, &format!("{}; other keys fail too", first.text))
                 }
             }
-        }
-    }
-
-    pub(super) fn is_in_doubt(&self) -> bool {
-        self.is_in_doubt.load(SeqCst)
-    }
-
-    /// Notes that the fence is raised, so that no earlier save can reach the database.
-    pub(super) fn end_doubt(&self) {
-        self.is_in_doubt.store(false, SeqCst);
-    }
-
-    pub(super) fn save_begins(&self) -> SaveUnderWay<'_> {
-        SaveUnderWay(Some(self))
-    }
-}
-
-/// A save that the store has yet to answer. Dropping it before its end restarts the shard.
-pub(super) struct SaveUnderWay<'a>(Option<&'a StoreHealth>);
-
-impl SaveUnderWay<'_> {
-    pub(super) fn end(mut self) {
-        self.0 = None;
-    }
-}
-
-impl Drop for SaveUnderWay<'_> {
-    fn drop(&mut self) {
-        if let Some(health) = self.0 {
-            health.is_in_doubt.store(true, SeqCst);
-            health.context.tasks.fail("its store has not answered a save, which a new epoch must fence off".to_owned());
         }
     }
 }

@@ -167,8 +167,11 @@ impl<T: EntityState> Visit<'_, T> {
             return Err(CallError::EntitiesFull(self.busy(&format!("{MAX_WAITING} calls are waiting"))));
         }
         let wait = self.entities.max_wait;
-        let late = |_| self.busy(&format!("this call has waited for {wait:?} (`Entities::max_wait`)"));
-        timeout(wait, lock).await.map_err(late).map_err(CallError::EntityBusy)
+        timeout(wait, lock).await.map_err(|_| {
+            let text = self.busy(&format!("this call has waited for {wait:?} (`Entities::max_wait`)"));
+            self.entities.context.tasks.supervisor().report(Incident::EntityBusy, "", &text);
+            CallError::EntityBusy(text)
+        })
     }
 
     fn method_name(&self) -> &'static str {

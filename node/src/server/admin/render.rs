@@ -96,6 +96,9 @@ pub(crate) fn cluster(view: &View, state: &State, members: &Members, leadership:
             troubles: troubles.remove(module).unwrap_or_default(),
             lost: assignment
                 .and_then(|assignment| assignment.lost.as_ref())
+                .into_iter()
+                .chain(state.losses.get(module))
+                .max_by_key(|lost| lost.index)
                 .filter(|lost| now.0.saturating_sub(lost.at.0) < TOLD_MS)
                 .map(|lost| proto::Loss { at_ms: lost.at.0, text: lost.text.clone() }),
             ..proto::ClusterModule::default()

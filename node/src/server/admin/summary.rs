@@ -48,7 +48,7 @@ pub(super) fn module(module: ClusterModule, shards: Vec<ClusterModule>) -> Clust
             .map(|(shards, _, problem)| format!("{shards}: {problem}"))
             .collect(),
         hosts,
-        lost,
+        lost: lost.into_iter().chain(module.lost.clone()).max_by_key(|lost| lost.at_ms),
         shards,
         ..module
     }

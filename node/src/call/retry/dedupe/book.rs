@@ -121,11 +121,11 @@ impl<R> Book<R> {
     }
 
     pub(crate) fn look(&self, key: &Key) -> Option<Known<'_, R>> {
-        let answered = self.answers.get(key).map(|(answer, _)| Known::Answered(answer));
-        answered.or_else(|| self.running.get(key).map(Known::Runs))
+        let answered = || self.answers.get(key).map(|(answer, _)| Known::Answered(answer));
+        self.running.get(key).map(Known::Runs).or_else(answered)
     }
 
-    /// Writes down a call that begins to run. The call must not be known yet. Drops old answers to make room.
+    /// Writes down a call that begins to run. Its answer will replace an earlier one. Drops old answers to make room.
     ///
     /// # Errors
     /// No more calls can run. The error is how many do.
