@@ -154,18 +154,19 @@ impl Fence {
     /// The owner may not write. Roll the transaction back, and let the call fail.
     pub fn check(&self, stored: Option<&str>) -> Result<(), Fenced> {
         let checked = if probes::is_broken(Rule::FenceIsChecked) { Ok(()) } else { self.compare(stored) };
-        // An owner without a lease is refused as a matter of course.
-        let Some(tasks) = self.tasks.as_ref().filter(|tasks| tasks.gate().may_answer().is_ok()) else { return checked };
+        // An owner without a lease is refused as a matter of course. So is an instance that a restart has replaced.
+        let is_owner = |tasks: &&Tasks| tasks.gate().may_answer().is_ok() && tasks.replacement().is_none();
+        let Some(tasks) = self.tasks.as_ref().filter(is_owner) else { return checked };
         match &checked {
             Ok(()) => tasks.supervisor().problem_ends(Problem::Fence, &self.shard),
             Err(fenced) => {
                 tasks.supervisor().problem_begins(Problem::Fence, &self.shard, &fenced.to_string());
                 if tasks.serves() {
+                    if matches!(fenced, Fenced::Behind { .. }) {
+                        let text = format!("{fenced}; restart the nodes, so that all shards load anew");
+                        tasks.supervisor().state_lost(&self.shard, &text);
+                    }
                     tasks.fail(fenced.to_string());
-                }
-                if tasks.serves() && matches!(fenced, Fenced::Behind { .. }) {
-                    let text = format!("{fenced}; restart the nodes, so that all shards load anew");
-                    tasks.supervisor().state_lost(&self.shard, &text);
                 }
             }
         }
