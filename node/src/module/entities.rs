@@ -14,6 +14,7 @@ mod answers;
 mod doubt;
 mod entity;
 mod eviction;
+mod orders;
 mod parking;
 mod reminder;
 mod run_to_end;

@@ -1,13 +1,10 @@
 //! Reports the parked reminders of a shard, and retries or cancels them for operators.
 
-use std::{
-    sync::{Arc, Mutex, PoisonError},
-    time::Duration,
-};
+use std::{sync::Arc, time::Duration};
 
 use futures_util::{FutureExt as _, StreamExt as _, TryStreamExt as _, stream};
 use outpost_proto::shard::Key;
-use tokio::{sync::Notify, time::timeout};
+use tokio::time::timeout;
 
 use super::{Entities, EntityState, eviction::AT_ONCE, reminder::Kept};
 use crate::{
@@ -17,28 +14,6 @@ use crate::{
 
 /// The longest time until `outpost status` hears of a parked reminder.
 const INTERVAL: Duration = Duration::from_secs(1);
-
-/// The orders of operators that wait for the shard's task. The admin API may not run a module's code itself.
-#[derive(Debug, Default)]
-pub(super) struct Orders {
-    waiting: Mutex<Vec<UnparkOrder>>,
-    added: Notify,
-}
-
-impl Orders {
-    pub(super) fn add(&self, order: UnparkOrder) {
-        let mut waiting = self.waiting.lock().unwrap_or_else(PoisonError::into_inner);
-        waiting.retain(|order| !order.done.is_closed());
-        waiting.push(order);
-        self.added.notify_one();
-    }
-
-    /// Takes the orders whose operators still wait.
-    fn take(&self) -> impl Iterator<Item = UnparkOrder> + use<> {
-        let waiting = std::mem::take(&mut *self.waiting.lock().unwrap_or_else(PoisonError::into_inner));
-        waiting.into_iter().filter(|order| !order.done.is_closed())
-    }
-}
 
 impl<T: EntityState> Entities<T> {
     /// Carries out orders, and keeps `outpost status` up to date. Never returns.

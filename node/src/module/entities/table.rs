@@ -18,7 +18,7 @@ use foldhash::fast::FixedState;
 use outpost_proto::{admin::v1 as admin, shard::Key};
 use tokio::sync::RwLock;
 
-use super::{Entity, EntityState, parking::Orders, schedule::Schedule};
+use super::{Entity, EntityState, orders::Orders, schedule::Schedule};
 use crate::{
     call::{Census, Selection, UnparkOrder},
     machine::probes::{self, Rule},
