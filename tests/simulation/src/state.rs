@@ -242,8 +242,12 @@ fn cluster_of(token: &str) -> String {
 pub async fn rival() {
     for epoch in 1_u64.. {
         sleep(Duration::from_millis(rand::random_range(100..2000))).await;
-        if book::lists(|lists| lists.fence.is_some()) && at_the_store(RIVAL.to_owned(), epoch * 10, None).await.is_ok()
-        {
+        if book::lists(|lists| lists.fence.is_none()) {
+            continue;
+        }
+        // A refusal shows in the token.
+        let _ = at_the_store(RIVAL.to_owned(), epoch * 10, None).await;
+        if book::lists(|lists| lists.token().is_some_and(|token| cluster_of(token) == RIVAL)) {
             // The store itself notices such a write.
             let _ = at_the_store(RIVAL.to_owned(), epoch * 10, Some(format!("{RIVAL}-{epoch}"))).await;
         }
