@@ -44,10 +44,20 @@ if [ -n "${NODE_PATH:-}" ] && [ -d "$NODE_PATH/@grpc" ]; then
 fi
 
 outpost() { "$built/outpost" "$@" --node "127.0.0.1:$((base + 4))" --context none >"$folder/tool.log" 2>&1; }
+# The cluster balances a module until an operator has chosen its node, and refuses a second move meanwhile.
+move_to() {
+  for _ in 1 2 3; do
+    if outpost move "$1" --to "$2"; then return; fi
+    grep -q 'it is on its way\|has not begun to serve\|changed in between' "$folder/tool.log"
+    # That move may be over already.
+    outpost move "$1" --wait || true
+  done
+  return 1
+}
 modules=(checkout support cart payment shipping orders)
 for move in $(seq "${2:-24}"); do
   # Each round goes to the next node.
-  outpost move "${modules[move % 6]}" --to "shop-$((move / 6 % 3 + 1))"
+  move_to "${modules[move % 6]}" "shop-$((move / 6 % 3 + 1))"
 done
 
 waits_for "$folder/payment.log" '^serving' "the service in Python"
@@ -61,12 +71,19 @@ for node in 2 3; do
   grep -q '"python-' "$folder/tool.log"
   outpost move payment --to "shop-$node"
 done
-kill -TERM "$payment" && wait "$payment"
-echo "the service in Python made $(tail -n 1 "$folder/payment.log")"
 
 kill -TERM "$client"
 wait "$client" || { echo "calls failed while modules moved:"; cat "$folder/client.log"; exit 1; }
 cat "$folder/client.log"
+
+# Only now is no call under way to the service in Python. Its stop would cancel one that still waits for a thread.
+kill -TERM "$payment" && wait "$payment"
+echo "the service in Python made $(tail -n 1 "$folder/payment.log")"
+for node in 1 2 3; do
+  "$built/outpost" call --internal shop.v1.Payment/Charge '{"idempotencyKey": "direct"}' \
+    --node "127.0.0.1:$((base + 3 + node))" --context none >"$folder/tool.log" 2>&1 || grep -q INVALID_ARGUMENT "$folder/tool.log"
+done
+
 for process in "${processes[@]:0:3}"; do
   kill -TERM "$process"
 done
