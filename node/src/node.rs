@@ -92,7 +92,7 @@ const VOTERS_TIMEOUT: Duration = Duration::from_secs(30);
 /// The most events of supervision that wait for the placement log.
 const NOTICES: usize = 64;
 
-/// What stopping a node has cut off or lost. The default is a clean stop.
+/// The work that the stop of a node has cut off, and the state that it has lost. The default is a clean stop.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Stopped {
     /// Calls in flight at the deadline.

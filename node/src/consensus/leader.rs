@@ -95,7 +95,8 @@ impl Leader {
 
     /// Removes a node that has left long ago, if nothing depends on it any more.
     async fn forget(&self, state: &State) {
-        let (now, after) = (self.log.clock().now().0, self.forget_after.as_millis().max(u128::from(LEAVE_REPEATED_MS)));
+        let now = self.log.clock().now().0;
+        let after = self.forget_after.as_millis().max(u128::from(LEAVE_REPEATED_MS));
         if !state.nodes.values().all(|node| node.left || node.forgets) {
             return;
         }

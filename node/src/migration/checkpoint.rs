@@ -275,7 +275,8 @@ fn connect(url: &str) -> Result<(Arc<dyn ObjectStore>, Path), StartError> {
     // The variables have the names that the stores' own tools use, in capitals.
     let options = std::env::vars().map(|(name, value)| (name.to_ascii_lowercase(), value));
     let (store, root) = object_store::parse_url_opts(url, options).map_err(|error| refused(with_causes(&error)))?;
-    let ("file", Ok(folder)) = (url.scheme(), url.to_file_path()) else { return Ok((store.into(), root)) };
+    let folder = url.to_file_path().ok().filter(|_| url.scheme() == "file");
+    let Some(folder) = folder else { return Ok((store.into(), root)) };
     let mut builder = std::fs::DirBuilder::new();
     // A state is only for the user that the node runs as.
     #[cfg(unix)]

@@ -92,7 +92,7 @@ struct Instance {
     again: bool,
     /// The move for which the instance does not release the module, and the reason.
     keeps: Option<(u64, String)>,
-    /// What the checkpoint of this instance lacks, as a text for people, until the log knows it.
+    /// The changes that this instance's checkpoint lacks, as a text for people. The instance keeps it until the log knows it.
     loss: Option<String>,
     /// The epoch at which this instance became the one that serves. The assignment's epoch may be higher, after a move that
     /// came to nothing. Nobody else has written to the module's own store since then, and that store has this epoch as its

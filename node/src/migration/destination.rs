@@ -233,9 +233,7 @@ mod tests {
         others.iter().map(member).collect()
     }
 
-    fn owned_by(name: &str) -> Assignment {
-        let owner = Incarnation { node: node(name), generation: 1 };
-        let hosting = Hosting::Exclusive { owner, since: Epoch(3), active: true, moving: None, from: None };
+    fn assigned(hosting: Hosting) -> Assignment {
         Assignment {
             external: None,
             version: 1,
@@ -248,19 +246,16 @@ mod tests {
         }
     }
 
+    fn owned_by(name: &str) -> Assignment {
+        let owner = Incarnation { node: node(name), generation: 1 };
+        let hosting = Hosting::Exclusive { owner, since: Epoch(3), active: true, moving: None, from: None };
+        assigned(hosting)
+    }
+
     fn replicated(names: &[&str]) -> Assignment {
         let hosts: BTreeSet<NodeId> = names.iter().map(|name| node(name)).collect();
         let hosting = Hosting::Replicated { hosts };
-        Assignment {
-            external: None,
-            version: 1,
-            epoch: Epoch(3),
-            fence: Epoch(0),
-            hosting,
-            chosen: false,
-            lost: None,
-            taken_from: None,
-        }
+        assigned(hosting)
     }
 
     fn go(assignment: &Assignment, own: Own, members: &Members, hint: Option<(u64, &str)>) -> Destination {

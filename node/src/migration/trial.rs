@@ -66,7 +66,7 @@ struct Subject {
     make_state: fn() -> Held,
 }
 
-/// What a trial remembers between two rounds.
+/// The facts that a trial remembers between two rounds.
 #[derive(Default)]
 struct Progress {
     /// The shards whose state was read.

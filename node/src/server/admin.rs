@@ -427,7 +427,8 @@ impl Admin for Operators {
                     now = render::phases(&known, &there, &leadership.borrow());
                     let before = phases.unwrap_or_default();
                     let new = now.iter().filter(|(module, phase)| before.get(*module) != Some(*phase));
-                    let (index, at_ms) = (known.index, clock.now().0);
+                    let index = known.index;
+                    let at_ms = clock.now().0;
                     events.extend(new.map(|(_, phase)| proto::Event { index, at_ms, ..phase.clone() }));
                 }
                 Some((stream::iter(events.into_iter().map(Ok)), (state, members, after, Some(now))))

@@ -98,7 +98,7 @@ pub(crate) enum Event {
     Activated {
         module: ModuleName,
         id: InstanceId,
-        /// What the checkpoint that the instance has read lacks, as a text for people.
+        /// The changes that the instance's checkpoint lacks, as a text for people.
         loss: Option<String>,
     },
     /// The gate of an instance that is being sealed has closed. From now on, calls wait.
