@@ -41,10 +41,7 @@ pub(crate) enum CliError {
     Unreachable(#[from] Unreachable),
     #[error("{0}")]
     NoTunnel(#[from] NoTunnel),
-    #[error(
-        "{address} has no admin API ({answer}); set the node's admin.listen with --node, this may be its ingress; or \
-         it is of an older version than this tool"
-    )]
+    #[error("{address} has no admin API ({answer}); set the node's admin.listen with --node, this may be its ingress")]
     NotAdmin { address: Address, answer: Answer },
     #[error("the node at {node} is {state} and has no ingress yet; try again, or set a server with --address")]
     NoIngress { node: Address, state: String },

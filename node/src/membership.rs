@@ -18,7 +18,10 @@ mod transport;
 
 use std::{collections::BTreeMap, net::SocketAddr, sync::Arc};
 
-use outpost_proto::id::{Epoch, ModuleName, NodeId, RaftId, Timestamp};
+use outpost_proto::{
+    id::{Epoch, ModuleName, NodeId, RaftId, Timestamp},
+    protocol::ProtocolLevel,
+};
 use serde::{Deserialize, Serialize};
 
 use crate::security::Shown;
@@ -51,6 +54,7 @@ pub(crate) struct Member {
     pub(crate) admin: String,
     pub(crate) application: String,
     pub(crate) version: String,
+    pub(crate) protocol: ProtocolLevel,
     pub(crate) raft_id: RaftId,
     /// Whether the node's log outlives its process.
     pub(crate) persistent: bool,
@@ -63,14 +67,10 @@ pub(crate) struct Member {
     /// if its move takes long. Only a few exclusive modules that serve are listed. The log knows the others.
     pub(crate) hosting: BTreeMap<ModuleName, Hosted>,
     pub(crate) troubles: BTreeMap<ModuleName, Trouble>,
-    /// Whether the node's version enforces the budgets of a placement.
-    pub(crate) budgets: bool,
-    /// The digest of the keys of each module that is registered as sharded; `None` if the version reads no shards.
-    pub(crate) keys: Option<BTreeMap<ModuleName, String>>,
     /// The calls a second and the KiB of the node's shards. The figures of a shard that has left fade out.
     pub(crate) shard_loads: BTreeMap<ModuleName, (u32, u32)>,
-    /// The external modules, as the node reaches them; `None` if the version knows neither them nor pools.
-    pub(crate) externals: Option<BTreeMap<ModuleName, Reach>>,
+    /// The external modules, as the node reaches them.
+    pub(crate) externals: BTreeMap<ModuleName, Reach>,
     pub(crate) pools: BTreeMap<ModuleName, PoolLoad>,
     pub(crate) load: Load,
     pub(crate) trust: Shown,
@@ -90,6 +90,7 @@ impl Member {
             admin: String::new(),
             application: String::new(),
             version: String::new(),
+            protocol: ProtocolLevel::CURRENT,
             raft_id: 0,
             persistent: false,
             cluster: String::new(),
@@ -97,15 +98,27 @@ impl Member {
             labels: BTreeMap::new(),
             hosting: BTreeMap::new(),
             troubles: BTreeMap::new(),
-            budgets: false,
-            keys: None,
             shard_loads: BTreeMap::new(),
-            externals: None,
+            externals: BTreeMap::new(),
             pools: BTreeMap::new(),
             load: Load::default(),
             trust: Shown::default(),
         }
     }
+}
+
+/// Names each live node whose protocol level does not work with this node's, as texts for people. The log refuses such a
+/// node, but the node may be unable to read the refusal.
+pub(crate) fn protocol_problems(members: &Members) -> impl Iterator<Item = String> {
+    let own = ProtocolLevel::CURRENT;
+    let misfits = members.iter().filter(move |(_, member)| member.alive && !member.protocol.works_with(own));
+    misfits.map(move |(node, member)| {
+        format!(
+            "{node} has protocol level {}, and this node has level {own}, so they can't be in one cluster; change the \
+             version of Outpost by one level at a time",
+            member.protocol
+        )
+    })
 }
 
 /// The stages in the life of a node.

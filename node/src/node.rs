@@ -13,7 +13,7 @@ use std::{
     io,
     net::SocketAddr,
     sync::{
-        Arc, Mutex, OnceLock,
+        Arc, Mutex,
         atomic::{AtomicU32, AtomicU64, Ordering},
     },
     time::Duration,
@@ -719,7 +719,7 @@ fn declared(app: &App, facts: &Facts, reflection: &Reflection, max_message: usiz
             let (router, sharding) =
                 resolved.map_err(|problem| StartError::Sharding { module: name.clone(), problem })?;
             entry.supervisor.facts.router.set(call::Router { max_message, ..router }).ok();
-            declared.sharding = Some(entry.sharding.get_or_init(|| sharding).clone());
+            declared.sharding = Some(sharding);
         }
         if !descriptors.is_empty() {
             let (digest, interface) = Interface::pack(&descriptors);
@@ -823,7 +823,6 @@ fn facts(
     };
     let modules = app.modules.iter().zip(&program.names).map(|(module, name)| ModuleEntry {
         supervisor: supervisor(module, name),
-        sharding: OnceLock::new(),
         services: module.services.iter().map(ToString::to_string).collect(),
         calls: program.calls[name].iter().map(ToString::to_string).collect(),
     });

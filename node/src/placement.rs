@@ -30,7 +30,7 @@ pub(crate) use scheduler::{Explanation, Facts, Limits, Observed, Plan, ShardLoad
 pub(crate) use shards::{KeyField, Keys, Sharding};
 pub(crate) use spec::{Count, Kind, KindName, Pin, Spec, StateClass};
 pub(crate) use state::{
-    Asked, Claim, Command, CommandRejected, Declared, Event, Node, Notice, Outcome, Packed, Proposal, SpecVersion,
-    Split, State,
+    Asked, Claim, Command, CommandRejected, Declarations, Declared, Event, Node, Notice, Outcome, Packed, Proposal,
+    Registration, SpecVersion, Split, State,
 };
 pub(crate) use versions::Versions;

@@ -17,6 +17,8 @@ pub mod gossip {
     pub const APPLICATION: &str = "app";
     /// The application's version.
     pub const VERSION: &str = "app.version";
+    /// The node's [protocol level](crate::protocol), in decimal.
+    pub const PROTOCOL: &str = "protocol";
     /// The node's number in the placement log's consensus.
     pub const RAFT_ID: &str = "raft.id";
     /// `true` if the node's log outlives its process.
@@ -31,13 +33,9 @@ pub mod gossip {
     pub const HOSTING: &str = "hosting";
     /// The modules that fail or stall on the node: a JSON object, from module to trouble.
     pub const TROUBLES: &str = "troubles";
-    /// `true` if the node's version enforces the budgets of a placement.
-    pub const BUDGETS: &str = "budgets";
-    /// The digest of the keys of each sharded module: a JSON object. A version without shards sends none.
-    pub const KEYS: &str = "keys";
     /// The measured load of the node's shards: a JSON object, from shard to calls a second and KiB.
     pub const SHARD_LOADS: &str = "shard-loads";
-    /// The health of each external module: a JSON object. A version without external modules and pools sends none.
+    /// The health of each external module: a JSON object.
     pub const EXTERNALS: &str = "externals";
     /// The node's demand for each pool: a JSON object.
     pub const POOLS: &str = "pools";
@@ -85,7 +83,7 @@ pub mod metadata {
 }
 
 /// Names of fields that calls between nodes often have. A field travels as its position in this list, counted from 1. The
-/// list never changes, since an earlier version of a node could not read a new name.
+/// list changes only with the [protocol level](crate::protocol).
 pub const KNOWN_FIELDS: [&str; 18] = [
     "content-type",
     "user-agent",

@@ -19,6 +19,7 @@ pub mod graph;
 pub mod id;
 pub mod keys;
 pub mod options;
+pub mod protocol;
 pub mod routing;
 pub mod shard;
 pub mod text;

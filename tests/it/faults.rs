@@ -687,12 +687,16 @@ mod networks {
     }
 }
 
-/// `tests/upgrade.sh` runs this, and names the programs of earlier versions in `TEST_OLDER` and `TEST_PREVIOUS`.
+/// `tests/upgrade.sh` runs this, and names the program of the last release in `TEST_RELEASE`, if there is one.
 mod upgrade {
     use outpost_proto::admin::v1::{ApplyRequest, Document, EventsRequest};
     use tokio_stream::StreamExt as _;
 
     use super::*;
+
+    fn release() -> String {
+        std::env::var("TEST_RELEASE").unwrap_or_else(|_| FLEET.to_owned())
+    }
 
     /// Restarts a node with another program, while clients call the other nodes.
     async fn replace(fleet: &mut Fleet, index: usize, program: &str) -> Vec<Call> {
@@ -724,20 +728,17 @@ mod upgrade {
     }
 
     #[tokio::test]
-    #[ignore = "needs an earlier version"]
+    #[ignore = "tests/upgrade.sh runs it"]
     async fn upgrade_and_rollback_fail_no_call() {
         const BUDGET: &str = "[module.kinds]\nthreads = 1\nconcurrency = 8";
-        let before = std::env::var("TEST_OLDER").expect("tests/upgrade.sh sets it");
+        let before = release();
         let mut fleet = Fleet::started(&before, 3, &["cluster.max_rebalancing=0"]).await;
         let mut calls = Vec::new();
         for index in 0..3 {
             calls.extend(replace(&mut fleet, index, FLEET).await);
             restart_kinds(&fleet, index).await;
-            match apply(&fleet, 0, BUDGET).await {
-                Err(status) => assert!(index < 2 && status.message().contains("upgrade the node first"), "{status}"),
-                Ok(()) => assert_eq!(index, 2, "an earlier version runs"),
-            }
         }
+        apply(&fleet, 0, BUDGET).await.unwrap();
         until("a notice in the log", async || {
             let mut events = fleet.admin(0).events(EventsRequest::default()).await.unwrap().into_inner();
             events.any(|event| event.unwrap().kind == "module-restarted").await.then_some(()).ok_or_else(String::new)
@@ -752,32 +753,17 @@ mod upgrade {
     }
 
     #[tokio::test]
-    #[ignore = "needs an earlier version"]
-    async fn pools_and_addresses_wait_until_each_node_is_upgraded() {
+    #[ignore = "tests/upgrade.sh runs it"]
+    async fn cluster_of_two_versions_changes_kinds_and_fails_no_call() {
         const POOL: &str = "[module.kinds]\nkind = 'pool'\nmin = 2\nconcurrency = 8";
         let outside = outpost_tests::outside::Outside::start();
         let external = format!("[module.kinds]\nkind = 'external'\naddress = '{}'", outside.url());
-        let before = std::env::var("TEST_PREVIOUS").expect("tests/upgrade.sh sets it");
+        let before = release();
         let mut fleet = Fleet::started(&before, 3, &["cluster.max_rebalancing=0"]).await;
-        let mut calls = Vec::new();
-        // Up, back, and up again.
-        for program in [FLEET, &before, FLEET] {
-            for index in 0..3 {
-                calls.extend(replace(&mut fleet, index, program).await);
-                if index == 2 {
-                    continue;
-                }
-                let newer = if program == FLEET { 0 } else { 2 };
-                for text in [POOL, &external] {
-                    let status = apply(&fleet, newer, text).await.expect_err("an earlier version runs");
-                    assert!(status.message().contains("upgrade the node first"), "{status}");
-                }
-            }
-        }
+        let mut calls = replace(&mut fleet, 0, FLEET).await;
         let load = load(&fleet, &[0, 1, 2], 10 * SECOND);
         for (text, kind) in [(POOL, "pool"), (&external, "external"), ("[default]", "exclusive")] {
-            let placed = async || apply(&fleet, 0, text).await.map_err(|status| status.to_string());
-            until("each node to be known as upgraded", placed).await;
+            apply(&fleet, 0, text).await.unwrap();
             let is_so = |view: &Cluster| all_served(view) && module(view, "kinds").is_some_and(|it| it.kind == kind);
             fleet.until(0, kind, START, is_so).await;
         }

@@ -336,7 +336,7 @@ impl Everywhere for Obedient {
 #[must_use]
 pub fn fleet() -> App {
     let everywhere = || async { Ok::<_, BoxError>(EverywhereServer::new(Obedient::default())) };
-    // Raise the version when the services change. Else `tests/upgrade.sh` can't roll back to an earlier commit.
+    // Raise the version when the services change. Else `tests/upgrade.sh` can't roll back to the last release.
     app_of_version("1.1.0", Obedient::default()).with(Module::new("everywhere", everywhere).on_every_node())
 }
 

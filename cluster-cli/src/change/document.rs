@@ -37,7 +37,7 @@ pub(crate) async fn plan(args: &PlanArgs, out: &mut Output) -> Result<(), CliErr
     let name = document.name.clone();
     let admin = Admin::connect(&args.node).await?;
     let plan = ask_plan(&admin, document).await?;
-    // A plan holds without a price too, and a node of an earlier version has no figures.
+    // A plan holds without a price too.
     let rates = if plan.changes.is_empty() { None } else { traffic::measure(&admin, args.price.window).await.ok() };
     let price = match rates {
         Some(rates) => Some(Price::of(&plan.changes, &admin.cluster().await?, &rates, args.price.cost.call_cost)),

@@ -113,7 +113,6 @@ pub(crate) fn waits_for(movement: &Movement) -> Option<String> {
         0 => String::new(),
         closed_ms => format!("; callers wait since {}", time(closed_ms)),
     };
-    // Older nodes do not report this.
     (!movement.waits_for.is_empty()).then(|| format!("waits for {}{since}", movement.waits_for))
 }
 

@@ -30,7 +30,7 @@ fn narrow<'a>(nodes: impl Iterator<Item = &'a ClusterNode>) -> String {
 }
 
 fn wide<'a>(nodes: impl Iterator<Item = &'a ClusterNode>) -> String {
-    const HEADER: [&str; 13] = [
+    const HEADER: [&str; 14] = [
         "NAME",
         "STATE",
         "ROLE",
@@ -44,15 +44,29 @@ fn wide<'a>(nodes: impl Iterator<Item = &'a ClusterNode>) -> String {
         "ADMIN",
         "DISK",
         "GENERATION",
+        "PROTOCOL",
     ];
     let rows = nodes.map(|node| {
         let [name, state, role, version, ingress, _, _, calls] = columns(node);
         let labels = labels(node, true);
         let disk = if node.persistent { "yes" } else { "no" }.to_owned();
-        let (cluster, admin) = (dash(&node.address), dash(&node.admin));
-        let (connections, generation) = (node.connections.to_string(), node.generation.to_string());
         let modules = list(&node.modules);
-        [name, state, role, version, ingress, modules, labels, calls, connections, cluster, admin, disk, generation]
+        [
+            name,
+            state,
+            role,
+            version,
+            ingress,
+            modules,
+            labels,
+            calls,
+            node.connections.to_string(),
+            dash(&node.address),
+            dash(&node.admin),
+            disk,
+            node.generation.to_string(),
+            node.protocol.to_string(),
+        ]
     });
     table(HEADER, rows)
 }
@@ -117,6 +131,7 @@ mod tests {
             modules: vec!["cart".to_owned(), "orders".to_owned()],
             calls_in_flight: 3,
             persistent: true,
+            protocol: 7,
             ..ClusterNode::default()
         };
         let nodes = [node];
@@ -138,5 +153,7 @@ mod tests {
         let drained = ClusterNode { drained: true, ..nodes[0].clone() };
         assert_eq!(state(&drained), "ready, drained");
         assert!(wide.contains("cart, orders") && wide.contains("127.0.0.1:7001  yes"), "{wide}");
+        let last_column: Vec<_> = wide.lines().filter_map(|line| line.split_whitespace().last()).collect();
+        assert_eq!(last_column, ["PROTOCOL", "7"]);
     }
 }

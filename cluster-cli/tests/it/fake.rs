@@ -251,15 +251,15 @@ pub(crate) fn end_move(module: &mut ClusterModule) {
 impl Admin for Operators {
     /// One change, by ada.
     async fn tree(&self, _: Request<TreeRequest>) -> Result<Response<TreeResponse>, Status> {
-        Err(Status::unimplemented("an earlier version"))
+        Err(Status::unimplemented("the tests of this are run against a node"))
     }
 
     async fn traffic(&self, _: Request<v1::TrafficRequest>) -> Result<Response<v1::TrafficResponse>, Status> {
-        Err(Status::unimplemented("an earlier version"))
+        Err(Status::unimplemented("the tests of this are run against a node"))
     }
 
     async fn top(&self, _: Request<v1::TopRequest>) -> Result<Response<v1::TopResponse>, Status> {
-        Err(Status::unimplemented("an earlier version"))
+        Err(Status::unimplemented("the tests of this are run against a node"))
     }
 
     async fn unpark(&self, _: Request<v1::UnparkRequest>) -> Result<Response<v1::UnparkResponse>, Status> {
@@ -273,11 +273,11 @@ impl Admin for Operators {
     }
 
     async fn reminders(&self, _: Request<v1::RemindersRequest>) -> Result<Response<v1::RemindersResponse>, Status> {
-        Err(Status::unimplemented("an earlier version"))
+        Err(Status::unimplemented("the tests of this are run against a node"))
     }
 
     async fn split(&self, _: Request<v1::SplitRequest>) -> Result<Response<v1::SplitResponse>, Status> {
-        Err(Status::unimplemented("an earlier version"))
+        Err(Status::unimplemented("the tests of this are run against a node"))
     }
 
     async fn audit(&self, _: Request<AuditRequest>) -> Result<Response<AuditResponse>, Status> {

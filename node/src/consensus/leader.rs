@@ -19,10 +19,7 @@ use super::{
 };
 use crate::{
     membership::{Instance, Lifecycle, Members},
-    placement::{
-        AssignmentChange, Command, Facts, Hosting, Limits, Node, Plan, Proposal, State, Versions, scheduler,
-        state::LEAVE_REPEATED_MS,
-    },
+    placement::{AssignmentChange, Command, Facts, Hosting, Limits, Plan, Proposal, State, Versions, scheduler},
 };
 
 /// The interval at which the leader looks when nothing has changed, since leases end without a sign.
@@ -31,6 +28,9 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// The time that the first placement waits for the nodes that a cluster begins with, since a module with state stays where
 /// it is put.
 const GATHER: Duration = Duration::from_secs(10);
+
+/// A node that gets no answer may propose its leave again within this time. So the log keeps its record at least as long.
+const LEAVE_REPEATED: Duration = Duration::from_secs(60);
 
 /// The most proposals of the leader that wait for the log. Leases would wait behind a long queue.
 const IN_FLIGHT: usize = 8;
@@ -96,10 +96,7 @@ impl Leader {
     /// Removes a node that has left long ago, if nothing depends on it any more.
     async fn forget(&self, state: &State) {
         let now = self.log.clock().now().0;
-        let after = self.forget_after.as_millis().max(u128::from(LEAVE_REPEATED_MS));
-        if !state.nodes.values().all(|node| node.left || node.forgets) {
-            return;
-        }
+        let after = self.forget_after.max(LEAVE_REPEATED).as_millis();
         let voters = self.log.leadership().borrow().voters.clone();
         let long_gone = state.nodes.iter().find(|(name, node)| {
             node.left
@@ -109,7 +106,7 @@ impl Leader {
                 && !state.assignments.values().any(|assignment| assignment.names(name))
         });
         if let Some((name, node)) = long_gone {
-            let command = Command::Leave(Incarnation { node: name.clone(), generation: node.generation });
+            let command = Command::Expire(Incarnation { node: name.clone(), generation: node.generation });
             let proposal = Proposal::new(self.log.clock().now(), self.me.to_string(), command);
             if let Err(error) = self.log.propose(proposal).await {
                 tracing::debug!(node = %name, %error, "can't forget a node that has left");
@@ -144,11 +141,7 @@ impl Leader {
         if state.cluster.is_empty() {
             return;
         }
-        let reads_shards = |node: &NodeId, record: &Node| {
-            record.reads_shards
-                || members.get(node).is_some_and(|it| it.generation == record.generation && it.keys.is_some())
-        };
-        if let Some(split) = state.first_split(reads_shards) {
+        if let Some(split) = state.first_split() {
             self.propose_one(Command::Split(split), None).await;
             return;
         }

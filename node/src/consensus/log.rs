@@ -68,7 +68,7 @@ use wire::{consensus_server::ConsensusServer, placement_server::PlacementServer}
 use crate::{
     machine::{ClusterClock, Opaque, disk},
     membership::{Identity, Members},
-    placement::{AssignmentChange, Command, Outcome, Proposal, State},
+    placement::{AssignmentChange, Command, Outcome, Proposal, Registration, State},
     security::{Datagrams, NodeTls},
 };
 use lease_table::Leases;
@@ -532,7 +532,7 @@ impl Log {
     ///
     /// If an answer is lost, the change is proposed again, and so may be in the log twice. The second entry changes
     /// nothing: each change of an assignment or of the spec names the version that it replaces, and registering or leaving
-    /// twice is the same as once. But the caller gets the outcome of the second entry. So `CommandRejected::PartChanged` or
+    /// twice is the same as once. But the caller gets the outcome of the second entry. So `CommandRejected::AssignmentChanged` or
     /// `SpecChanged` may mean that the caller's own first attempt was applied. A caller that is refused has to look at the
     /// state again before it decides anything. That does not hold for an operator's request, which has an id: its caller
     /// gets the outcome of the entry that was applied.
@@ -790,7 +790,8 @@ impl Shared {
     /// Adds an entry, if this node leads.
     pub(crate) async fn write(&self, request: Request, limit: Duration) -> Written {
         let Ok(_writing) = self.writes.try_read() else { return Written::NotLeader(None) };
-        if let Some(Proposal { command: Command::Register { node, record, .. }, .. }) = &request.proposal {
+        if let Some(Proposal { command: Command::Register(Registration { node, record, .. }), .. }) = &request.proposal
+        {
             // This comes before anybody plans with the node: a node that has just joined does not count as silent.
             let incarnation = Incarnation { node: node.clone(), generation: record.generation };
             self.leases().joins(&incarnation, Instant::now());
@@ -821,7 +822,6 @@ impl Shared {
             at: self.clock.now(),
             by: self.node.to_string(),
             asked: None,
-            notice: None,
             command: Command::Found { cluster: self.cluster.borrow().clone() },
         };
         let request = Request { proposal: (!founded).then(found), term: Some(term) };

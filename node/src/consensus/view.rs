@@ -134,10 +134,8 @@ fn reports(state: &State, spec: &Spec, members: &Members, observed: &BTreeMap<No
             !record.left && observed[*node].standing != Standing::Silent && record.modules.contains_key(module)
         });
         for (node, _) in callers {
-            let reach = members
-                .get(node)
-                .and_then(|member| member.externals.as_ref()?.get(module))
-                .filter(|it| it.address == *address);
+            let reach =
+                members.get(node).and_then(|member| member.externals.get(module)).filter(|it| it.address == *address);
             if !reach.is_some_and(|reach| reach.is_ready) {
                 let problem = reach.and_then(|reach| reach.problem.as_deref()).unwrap_or("it is connecting");
                 reports

@@ -74,7 +74,7 @@ pub(crate) fn encode(member: &Member) -> Result<Words, TooLarge> {
         (keys::RAFT_ID, member.raft_id.to_string()),
         (keys::PERSISTENT, member.persistent.to_string()),
         (keys::ENDS, member.ends.to_string()),
-        (keys::BUDGETS, member.budgets.to_string()),
+        (keys::PROTOCOL, member.protocol.to_string()),
         (keys::INGRESS, member.ingress.clone()),
         (keys::INGRESS_TLS, member.ingress_tls.to_string()),
         (keys::ADMIN, member.admin.clone()),
@@ -87,13 +87,8 @@ pub(crate) fn encode(member: &Member) -> Result<Words, TooLarge> {
     words.push((keys::TRUST.to_owned(), json(&member.trust)));
     words.extend(object(keys::LABELS, member.labels.iter())?);
     words.extend(object(keys::HOSTING, hosting)?);
-    if let Some(digests) = &member.keys {
-        words.extend(object(keys::KEYS, digests.iter())?);
-    }
-    if let Some(externals) = &member.externals {
-        words.extend(object(keys::EXTERNALS, externals.iter())?);
-        words.extend(object(keys::POOLS, member.pools.iter())?);
-    }
+    words.extend(object(keys::EXTERNALS, member.externals.iter())?);
+    words.extend(object(keys::POOLS, member.pools.iter())?);
     for (key, value) in &words {
         if value.len() > VALUE_MAX {
             return Err(TooLarge::Value { what: format!("`{key}`"), bytes: value.len() });
@@ -248,18 +243,13 @@ pub(crate) fn decode<'a>(
             }
             keys::PERSISTENT => member.persistent = value == "true",
             keys::ENDS => member.ends = value == "true",
-            keys::BUDGETS => member.budgets = value == "true",
+            keys::PROTOCOL => member.protocol = read_json(key, value)?,
             keys::CLUSTER => value.clone_into(&mut member.cluster),
             keys::CLOCK => value.clone_into(&mut member.clock_problem),
             keys::TRUST => member.trust = read_json(key, value)?,
             keys::LOAD => member.load = read_json::<Load>(key, value)?,
             key if part(key, keys::LABELS) => member.labels.extend(read_json::<BTreeMap<_, _>>(key, value)?),
-            key if part(key, keys::KEYS) => {
-                member.keys.get_or_insert_default().extend(read_json::<BTreeMap<_, _>>(key, value)?)
-            }
-            key if part(key, keys::EXTERNALS) => {
-                member.externals.get_or_insert_default().extend(read_json::<BTreeMap<_, _>>(key, value)?)
-            }
+            key if part(key, keys::EXTERNALS) => member.externals.extend(read_json::<BTreeMap<_, _>>(key, value)?),
             key if part(key, keys::POOLS) => member.pools.extend(read_json::<BTreeMap<_, _>>(key, value)?),
             key if part(key, keys::SHARD_LOADS) => member.shard_loads.extend(read_json::<BTreeMap<_, _>>(key, value)?),
             key if part(key, keys::TROUBLES) => member.troubles.extend(read_json::<BTreeMap<_, _>>(key, value)?),
@@ -454,6 +444,20 @@ mod tests {
         assert_eq!(with(keys::LOAD, r#"{"cpu":0.5}"#).unwrap().unwrap().load, Load::default());
         assert_eq!(with("colour", "blue"), Ok(Some(full())));
         assert_eq!(with("hosting.x", "blue"), Ok(Some(full())));
+    }
+
+    #[test]
+    fn live_node_whose_protocol_level_is_too_far_is_named() {
+        let problems = |level: u32, alive| {
+            let member = Member { alive, ..with(keys::PROTOCOL, &level.to_string()).unwrap().unwrap() };
+            let members = Members::from([(NodeId::parse("b").unwrap(), Arc::new(member))]);
+            crate::membership::protocol_problems(&members).collect::<String>()
+        };
+        let own = outpost_proto::protocol::ProtocolLevel::CURRENT.0;
+        assert_eq!(problems(own + 1, true), "");
+        assert_eq!(problems(own + 2, false), "");
+        let expected = format!("b has protocol level {}, and this node has level {own}", own + 2);
+        assert!(problems(own + 2, true).starts_with(&expected));
     }
 
     #[test]

@@ -310,7 +310,7 @@ impl Membership {
 
     /// Reports how this node reaches external modules.
     pub(crate) fn set_externals(&self, externals: BTreeMap<ModuleName, super::Reach>) -> Result<(), TooLarge> {
-        self.change(|own| own.externals = Some(externals))
+        self.change(|own| own.externals = externals)
     }
 
     /// Reports the part that this node has in each pool.

@@ -120,7 +120,7 @@ impl Identity {
             let written = serde_json::json!({ "marker": marker, "raft_id": raft_id });
             write(dir, IDENTITY, format!("{written:#}\n").as_bytes())?;
         }
-        // Earlier versions wrote no such file.
+        // The first start finds no such file.
         let mut starts: Vec<String> =
             fs::read_to_string(dir.join(STARTS)).unwrap_or_default().lines().map(str::to_owned).collect();
         if starts.len() > MAX_STARTS {

@@ -15,6 +15,7 @@ use futures_util::FutureExt as _;
 use outpost_proto::{
     cluster::v1::handoff_server::HandoffServer,
     id::{Epoch, Incarnation, ModuleName, NodeId, Timestamp},
+    protocol::ProtocolLevel,
 };
 use tokio::{
     sync::{oneshot, watch},
@@ -36,7 +37,8 @@ pub(crate) use crate::{
     migration::{Offers, Source},
     module::StartError,
     placement::{
-        Command, CommandRejected, Declared, Interface, Limits, Node as Record, Proposal, State, StateClass, Versions,
+        Command, CommandRejected, Declared, Interface, Limits, Node as Record, Proposal, Registration, State,
+        StateClass, Versions,
     },
     security::{Acceptor, Follows, GossipKeys, NodeTls, Shown},
     server::{Facts, Front, MuxServer, Server, View, reports, seats},
@@ -237,14 +239,6 @@ impl Cluster {
             raft_id: identity.raft_id,
             persistent: identity.persistent,
             labels: node.labels.clone(),
-            budgets: true,
-            externals: Some(BTreeMap::new()),
-            keys: Some(
-                declared
-                    .iter()
-                    .filter_map(|(name, it)| Some((name.clone(), it.sharding.as_ref()?.keys.digest())))
-                    .collect(),
-            ),
             trust: Shown::of(&trust, seal.as_ref(), &followed),
             ..Member::new(identity.generation, address)
         };
@@ -281,8 +275,7 @@ impl Cluster {
             lets_go: false,
             left: false,
             left_at: Timestamp(0),
-            forgets: true,
-            reads_shards: true,
+            protocol: ProtocolLevel::CURRENT,
             keeps_checkpoints: node.data_dir.is_some() && settings.checkpoints.url.is_empty(),
             build: disk::program_stamp(),
         };
@@ -795,10 +788,14 @@ async fn joined(log: &Log) -> Result<String, StartError> {
 async fn report_wait(view: View, operators: oneshot::Sender<View>) {
     sleep(JOIN_TIME).await;
     let log = view.log.clone();
+    let members = view.members.clone();
     // Nobody listens once the start has ended.
     let _ = operators.send(view);
     loop {
         tracing::warn!(status = log.status(), "this node has not joined its cluster yet");
+        for problem in crate::membership::protocol_problems(&members.borrow()) {
+            tracing::error!(problem, "this node may be unable to join");
+        }
         sleep(REPORT_INTERVAL).await;
     }
 }
@@ -849,7 +846,7 @@ impl Newcomer<'_> {
             let brings = new.map(|(digest, interface)| (digest.clone(), interface.clone())).collect();
             let (node, record) = (self.me.node.clone(), self.record.clone());
             let before = self.before.clone();
-            let command = Command::Register { node, record, brings, compared, before };
+            let command = Command::Register(Registration { node, record, brings, compared, before });
             let proposal = Proposal::new(log.clock().now(), self.me.node.to_string(), command);
             let mut lost = log.lost();
             let proposed = tokio::select! {

@@ -16,11 +16,9 @@ pub(crate) struct Assignment {
     pub(crate) epoch: Epoch,
     /// The epoch of the last take-over. Answers of owners from before it no longer count, since nobody waited for their
     /// calls to finish. Answers of owners that handed the module over still count, however late they arrive.
-    #[serde(default)]
     pub(crate) fence: Epoch,
     pub(crate) hosting: Hosting,
     /// Whether an operator chose the place. The scheduler then does not move the module for balance.
-    #[serde(default)]
     pub(crate) chosen: bool,
     /// The last loss of the module's state.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -73,11 +71,17 @@ pub(crate) enum Hosting {
         active: bool,
         moving: Option<Move>,
         /// The previous owner, until the new owner has reported that it serves.
-        #[serde(default)]
         from: Option<Box<Source>>,
     },
     /// All of these nodes at the same time.
     Replicated { hosts: BTreeSet<NodeId> },
+}
+
+impl Hosting {
+    /// Returns the hosting by an owner that has yet to report that it serves.
+    pub(super) fn assigned(owner: Incarnation, since: Epoch) -> Self {
+        Self::Exclusive { owner, since, active: false, moving: None, from: None }
+    }
 }
 
 /// A move that is under way.
@@ -88,9 +92,7 @@ pub(crate) struct Move {
     pub(crate) to: Incarnation,
     pub(crate) cause: MoveCause,
     /// The time at which the move began. `by` names who asked for it.
-    #[serde(default)]
     pub(crate) at: Timestamp,
-    #[serde(default)]
     pub(crate) by: String,
     /// The number of shards, if this is a split. The target is then the owner itself.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -121,21 +123,11 @@ pub(crate) struct Source {
     pub(crate) who: Incarnation,
     /// The epoch at which the source serves.
     pub(crate) epoch: Epoch,
-    /// The epoch since which the source has had the module, as in [`Hosting::Exclusive`]. Entries of an earlier version
-    /// lack it.
-    #[serde(default)]
-    pub(super) since: Option<Epoch>,
+    /// The epoch since which the source has had the module, as in [`Hosting::Exclusive`].
+    pub(crate) since: Epoch,
     pub(crate) by: Move,
     /// Whether somebody asked to give the move up. The source does so if it has not released the module yet.
-    #[serde(default)]
     pub(crate) unwanted: bool,
-}
-
-impl Source {
-    /// Returns the epoch since which no other node has had the module, if the source gets it back.
-    pub(super) fn since(&self) -> Epoch {
-        self.since.unwrap_or(self.epoch)
-    }
 }
 
 /// A change of a module's assignment.
@@ -229,7 +221,7 @@ impl Assignment {
     pub(crate) fn last_owner(&self) -> Option<LastOwner> {
         let Hosting::Exclusive { owner, since, active, from, .. } = &self.hosting else { return None };
         if let Some(from) = from {
-            return Some(LastOwner { who: from.who.clone(), since: from.since() });
+            return Some(LastOwner { who: from.who.clone(), since: from.since });
         }
         // After a split, a restart or a move that was given up, the owner has state before it reports that it serves.
         let has_state = *active || *since < self.epoch;

@@ -11,7 +11,6 @@ const KEPT: usize = 1000;
 
 /// The kept entries of the chain.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-#[serde(default)]
 pub(crate) struct Audit {
     /// The hash before the oldest entry.
     pub(crate) previous: String,

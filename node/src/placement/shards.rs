@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 
 use outpost_proto::{
     id::ModuleName,
-    shard::{AsKey as _, HashRange, MAX_SHARDS},
+    shard::{HashRange, MAX_SHARDS},
 };
 use serde::{Deserialize, Serialize};
 
@@ -49,10 +49,9 @@ impl Keys {
         })
     }
 
-    /// Returns a text that is the same for programs with the same keys.
-    pub(crate) fn digest(&self) -> String {
-        let text: String = self.0.iter().map(|(method, key)| format!("{method} {}\n", key.wire)).collect();
-        text.with_bytes(blake3::hash).to_hex()[..16].to_owned()
+    /// Returns whether two programs have the same methods, and read each key from the same field.
+    pub(super) fn route_alike(&self, other: &Self) -> bool {
+        self.0.keys().eq(other.0.keys()) && self.conflict(other).is_none()
     }
 }
 

@@ -172,12 +172,6 @@ pub(crate) enum Origin {
 }
 
 impl Spec {
-    /// Returns the budgets that the spec sets, by module. The default has no name.
-    pub(crate) fn budgets(&self) -> Vec<(Option<&ModuleName>, &Budget)> {
-        let modules = self.modules.iter().map(|(module, rules)| (Some(module), &rules.budget));
-        modules.chain([(None, &self.default.budget)]).filter(|(_, budget)| !budget.is_empty()).collect()
-    }
-
     /// Returns the address of a module that should be external.
     pub(crate) fn external(&self, module: &ModuleName) -> Option<&String> {
         self.modules.get(module).filter(|rules| rules.kind == Some(KindName::External))?.address.as_ref()
@@ -193,14 +187,6 @@ impl Spec {
 
     pub(crate) fn pools(&self) -> impl Iterator<Item = (&ModuleName, PoolSize)> {
         self.modules.keys().filter_map(|module| Some((module, self.pool(module)?)))
-    }
-
-    /// Returns whether only a version with external modules and pools reads this spec right.
-    pub(crate) fn needs_external_or_pool(&self) -> bool {
-        self.modules.values().chain([&self.default]).any(|rules| {
-            let compares = rules.require.iter().flatten().any(|(_, wanted)| least(wanted).is_some());
-            rules.address.is_some() || rules.kind == Some(KindName::Pool) || compares
-        })
     }
 
     /// Returns the rules that hold for a module now.

@@ -20,27 +20,29 @@
 //! be asked, the module is taken over, as from any owner.
 
 mod adoption;
+mod assignments;
 mod batch;
 mod copy_on_write;
+mod event_draft;
 mod external;
+mod nodes;
 mod programs;
 mod split;
 
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
     sync::Arc,
-    time::Duration,
 };
 
-use bytesize::ByteSize;
 use outpost_proto::{
     admin::v1::AuditEntry,
     id::{Epoch, Incarnation, ModuleName, NodeId, RaftId, Timestamp},
+    protocol::ProtocolLevel,
 };
 use serde::{Deserialize, Serialize};
 
 use super::{
-    assignment::{Assignment, AssignmentChange, Hosting, Loss, Move, MoveCause, Source, Version},
+    assignment::{Assignment, AssignmentChange, Loss, Version},
     audit::Audit,
     interface::Interface,
     shards::{Sharding, Shards},
@@ -48,6 +50,8 @@ use super::{
 };
 pub(crate) use adoption::Claim;
 use copy_on_write::CopyOnWrite;
+use event_draft::EventDraft;
+pub(crate) use nodes::Registration;
 pub(crate) use programs::Packed;
 pub(crate) use split::Split;
 
@@ -58,12 +62,8 @@ const EVENTS: usize = 256;
 /// The number of operators' requests that are remembered. A node repeats a request for ten seconds at most.
 const REQUESTS: usize = 256;
 
-/// A node that gets no answer may propose its leave again within this time, in milliseconds.
-pub(crate) const LEAVE_REPEATED_MS: u64 = 60_000;
-
 /// All decisions of the cluster.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
-#[serde(default)]
 pub(crate) struct State {
     /// The index of the last entry that was applied.
     pub(crate) index: u64,
@@ -74,10 +74,9 @@ pub(crate) struct State {
     pub(crate) interfaces: CopyOnWrite<BTreeMap<String, Known>>,
     /// The index of the entry that brought the last new interface, or the last new version of the program.
     pub(crate) interfaces_since: u64,
-    /// The assignments of the modules. Earlier versions called them parts, so the log still does.
-    #[serde(rename = "parts")]
+    /// The assignments of the modules.
     pub(crate) assignments: BTreeMap<ModuleName, Assignment>,
-    #[serde(skip_serializing_if = "Shards::is_empty")]
+    #[serde(default, skip_serializing_if = "Shards::is_empty")]
     pub(crate) shards: Shards,
     /// The kept versions of the spec, the newest last. Never empty once a spec was set.
     pub(crate) specs: CopyOnWrite<VecDeque<SpecVersion>>,
@@ -108,54 +107,38 @@ pub(crate) struct Node {
     /// The identity of the node's data directory: 128 random bits in hexadecimal.
     pub(crate) marker: String,
     /// The generation of the node's first process with that data directory.
-    #[serde(default)]
     pub(crate) marker_since: u64,
     pub(crate) raft_id: RaftId,
-    /// The random number of the node's last start. Empty if the node has no data directory, or runs an earlier version.
-    #[serde(default)]
+    /// The random number of the node's last start. Empty if the node has no data directory.
     pub(crate) start: String,
     /// Whether the node's log outlives its process. Only then may the node vote beside others.
     pub(crate) persistent: bool,
     /// The highest epoch that the node knows of an earlier cluster.
-    #[serde(default)]
     pub(crate) epochs_above: Epoch,
     /// The time for which the node believes that nobody takes over from it, in milliseconds.
-    #[serde(default)]
     pub(crate) lease_ms: u64,
     pub(crate) labels: BTreeMap<String, String>,
     pub(crate) application: String,
     pub(crate) version: String,
     /// The index of the entry with which the first node of this version registered.
-    #[serde(default)]
     pub(crate) version_since: u64,
     /// The modules of the node's program. Nodes with equal programs share one map, since each entry of the log copies the state.
     pub(crate) modules: Declarations,
     /// Whether the node gets no new modules.
-    #[serde(default)]
     pub(crate) cordoned: bool,
     /// Whether the node also gives away what it hosts, and does not vote.
-    #[serde(default)]
     pub(crate) draining: bool,
     /// Whether the node gives away even modules whose state can't move. An operator has asked for this.
-    #[serde(default)]
     pub(crate) lets_go: bool,
     /// Whether the node has left. It then hosts nothing any more.
-    #[serde(default)]
     pub(crate) left: bool,
     /// The time at which the node left.
-    #[serde(default)]
     pub(crate) left_at: Timestamp,
-    /// Whether the node's version forgets nodes that leave again. All versions must have the same state.
-    #[serde(default)]
-    pub(crate) forgets: bool,
-    /// Whether the node's version reads shards. An earlier version drops this from the records that it stores.
-    #[serde(default)]
-    pub(crate) reads_shards: bool,
+    /// The protocol level of the node's version of Outpost.
+    pub(crate) protocol: ProtocolLevel,
     /// Whether the node keeps checkpoints in its data directory, where no other node finds them.
-    #[serde(default)]
     pub(crate) keeps_checkpoints: bool,
     /// Tells apart two programs of one version, by their files. Empty if that is not possible.
-    #[serde(default)]
     pub(crate) build: String,
 }
 
@@ -165,16 +148,14 @@ pub(crate) struct Declared {
     /// The kind that the module has if the spec names none.
     pub(crate) kind: Kind,
     /// The class of the module's state.
-    #[serde(default)]
     pub(crate) state: StateClass,
     /// Full names of the module's services.
     pub(crate) services: Vec<String>,
     /// The digest of the services' descriptors, if the program has some.
-    #[serde(default)]
     pub(crate) interface: Option<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) sharding: Option<Sharding>,
-    /// Whether the program has no code for the module. An earlier version drops this, so no decision depends on it.
+    /// Whether the program has no code for the module.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) external: bool,
 }
@@ -232,24 +213,18 @@ pub(crate) struct Proposal {
     /// The operator's request. `None` if no operator asked for the command.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) asked: Option<Asked>,
-    /// An event that takes the place of the command.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) notice: Option<Notice>,
     pub(crate) command: Command,
 }
 
 impl Proposal {
     /// Returns a proposal that no operator has asked for.
     pub(crate) fn new(at: Timestamp, by: String, command: Command) -> Self {
-        Self { at, by, asked: None, notice: None, command }
+        Self { at, by, asked: None, command }
     }
 
-    /// Returns a proposal that only adds an event. Earlier versions skip the notice, and reject the command, since no
-    /// assignment has this version. So they can read a log with notices, even after a rollback.
+    /// Returns a node's proposal that only adds an event.
     pub(crate) fn of_notice(at: Timestamp, node: &NodeId, notice: Notice) -> Self {
-        let (module, change) = (notice.module.clone(), AssignmentChange::AbortMove);
-        let nothing = Command::Assignment { module, expect: Version::MAX, change, why: String::new() };
-        Self { notice: Some(notice), ..Self::new(at, node.to_string(), nothing) }
+        Self::new(at, node.to_string(), Command::Notice(notice))
     }
 }
 
@@ -287,22 +262,12 @@ pub(crate) enum Command {
     /// Founds the cluster. This is the first entry of its log.
     Found { cluster: String },
     /// Registers a node that has started, for the first time or again.
-    Register {
-        node: NodeId,
-        record: Node,
-        /// The node's interfaces that it did not find in the state.
-        #[serde(default)]
-        brings: BTreeMap<String, Interface>,
-        /// The index of the state with whose interfaces the node has compared its own.
-        #[serde(default)]
-        compared: u64,
-        /// Earlier starts on the node's data directory, back to the last one that the cluster knows.
-        #[serde(default)]
-        before: Vec<String>,
-    },
-    /// Marks a node as left. It has stopped, and has handed over what it hosted. If the node left more than a minute
-    /// earlier, removes it. A node that comes back after that joins as it did the first time, with or without its data.
+    Register(Registration),
+    /// Marks a node as left. It has stopped, and has handed over what it hosted.
     Leave(Incarnation),
+    /// Removes a node that has left, unless it is cordoned or an assignment names it. If the node comes back, it joins as it
+    /// did the first time, with or without its data.
+    Expire(Incarnation),
     /// Removes a node that will not come back.
     Forget(NodeId),
     /// Sets whether a node may get new modules. If it may, this also ends a drain of the node.
@@ -312,7 +277,6 @@ pub(crate) enum Command {
         node: NodeId,
         why: String,
         /// Whether the node also gives away modules whose state can't move.
-        #[serde(default)]
         lose_state: bool,
     },
     /// Sets how many members should vote: 1, 3 or 5; 0 leaves it to the cluster.
@@ -320,8 +284,6 @@ pub(crate) enum Command {
     /// Replaces version `expect` of the spec.
     SetSpec { expect: u64, spec: Spec, why: String },
     /// Changes a module's assignment, if it still has version `expect`; 0 stands for no assignment.
-    /// The log of earlier versions calls an assignment a part.
-    #[serde(rename = "part")]
     Assignment { module: ModuleName, expect: Version, change: AssignmentChange, why: String },
     /// Lets a module take its database over from another cluster.
     Adopt { module: ModuleName, from: String },
@@ -329,6 +291,8 @@ pub(crate) enum Command {
     Split(Split),
     /// Changes the assignments of many shards. Each change is accepted or refused by itself.
     Batch(Vec<Command>),
+    /// Adds an event of supervision.
+    Notice(Notice),
 }
 
 /// The reason why a command changed nothing.
@@ -354,12 +318,18 @@ pub(crate) enum CommandRejected {
     Uncompared { node: NodeId, index: u64 },
     #[error("node `{0}` still hosts modules; stop it, and wait until other nodes host them")]
     StillThere(NodeId),
+    #[error(
+        "node `{node}` has protocol level {level}, and node `{other}` is registered with level {other_level}; the levels \
+         in a cluster may differ by one: change the version of Outpost by one level at a time, or remove `{other}` with \
+         `outpost forget` if it is gone"
+    )]
+    Protocol { node: NodeId, level: ProtocolLevel, other: NodeId, other_level: ProtocolLevel },
     #[error("the number of voters is {0}; it must be 1, 3 or 5, or 0 for automatic")]
     Voters(u32),
     #[error("the placement is at version {current}, not {expected}: somebody has changed it; look at it again")]
     SpecChanged { expected: u64, current: u64 },
     #[error("module `{module}` was changed in between: its record is at version {current}, not {expected}")]
-    PartChanged { module: ModuleName, expected: Version, current: Version },
+    AssignmentChanged { module: ModuleName, expected: Version, current: Version },
     #[error("can't make this change to module `{module}`: {problem}")]
     Phase { module: ModuleName, problem: String },
     #[error(
@@ -397,15 +367,9 @@ impl State {
         {
             return Ok(*first);
         }
-        let events = match (&proposal.notice, &proposal.command) {
-            (Some(Notice { module, kind, text }), _) => {
-                if kind == Notice::STATE_LOST {
-                    self.losses.insert(module.clone(), Loss { index, at: proposal.at, text: text.clone() });
-                }
-                vec![(kind.as_str(), Some(module.clone()), NodeId::parse(&proposal.by).ok(), text.clone())]
-            }
-            (None, Command::Batch(_)) => self.apply_batch(index, proposal)?,
-            (None, command) => vec![self.change(index, proposal, command)?],
+        let events = match &proposal.command {
+            Command::Batch(_) => self.apply_batch(proposal)?,
+            command => vec![self.change(proposal, command)?],
         };
         let Proposal { at, by, asked, .. } = proposal;
         if let Some(Asked { id, node, from, kind, text }) = asked {
@@ -413,12 +377,18 @@ impl State {
             if self.requests.len() > REQUESTS {
                 self.requests.pop_front();
             }
-            let (by, from) = (by.clone(), format!("{from} at {node}"));
-            let (kind, text) = (kind.clone(), text.clone());
-            self.audit.add(AuditEntry { index, at_ms: at.0, by, from, kind, text, hash: String::new() });
+            self.audit.add(AuditEntry {
+                index,
+                at_ms: at.0,
+                by: by.clone(),
+                from: format!("{from} at {node}"),
+                kind: kind.clone(),
+                text: text.clone(),
+                hash: String::new(),
+            });
         }
-        for (kind, module, node, text) in events {
-            let event = Event { index, at: *at, kind: kind.to_owned(), module, node, by: by.clone(), text };
+        for EventDraft { kind, module, node, text } in events {
+            let event = Event { index, at: *at, kind: kind.into_owned(), module, node, by: by.clone(), text };
             self.events.push_back(Arc::new(event));
             if self.events.len() > EVENTS {
                 // A module that keeps failing must not push all other events out.
@@ -437,459 +407,92 @@ impl State {
         if exists && current == expected {
             Ok(())
         } else {
-            Err(CommandRejected::PartChanged { module: module.clone(), expected, current })
+            Err(CommandRejected::AssignmentChanged { module: module.clone(), expected, current })
         }
     }
 
-    fn change(&mut self, index: u64, proposal: &Proposal, command: &Command) -> Result<Told, CommandRejected> {
+    fn change(&mut self, proposal: &Proposal, command: &Command) -> Result<EventDraft, CommandRejected> {
         match command {
             Command::Batch(_) => unreachable!("a batch is applied by its members"),
-            Command::Split(split) => self.begin_split(index, proposal, split),
-            Command::Adopt { module, from } => Ok(self.adopt(index, module, from)),
-            Command::Found { cluster } => {
-                if !self.cluster.is_empty() {
-                    return Err(CommandRejected::Founded);
-                }
-                self.cluster.clone_from(cluster);
-                Ok(("cluster-founded", None, None, format!("cluster {cluster} was founded")))
-            }
-            Command::Register { node, record, brings, compared, before } => {
-                self.register(index, node, record, brings, (*compared, before))
-            }
-            Command::Leave(incarnation) => {
-                let hosts = self.assignments.values().any(|assignment| assignment.names(&incarnation.node));
-                let record = self.node(&incarnation.node)?;
-                if record.generation != incarnation.generation {
-                    return Err(superseded(incarnation, record.generation));
-                }
-                let long_ago = record.left && proposal.at.0 > record.left_at.0 + LEAVE_REPEATED_MS;
-                // An operator's cordon or drain holds until the operator ends it.
-                if long_ago && record.left_at != Timestamp(0) && !hosts && !record.cordoned {
-                    self.nodes.remove(&incarnation.node);
-                    return Ok(told_of_node(
-                        "node-forgotten",
-                        &incarnation.node,
-                        format!("{} was forgotten: it left long ago", incarnation.node),
-                    ));
-                }
-                // An earlier version does not note the time.
-                if !record.left || record.left_at == Timestamp(0) {
-                    (record.left, record.left_at) = (true, proposal.at);
-                }
-                self.drop_interfaces();
-                Ok(told_of_node("node-left", &incarnation.node, format!("{} has left", incarnation.node)))
-            }
-            Command::Forget(node) => {
-                let hosts = self.assignments.values().any(|assignment| assignment.names(node));
-                let record = self.node(node)?;
-                // A crashed node can be forgotten too, once other nodes have what it hosted.
-                if !record.left && hosts {
-                    return Err(CommandRejected::StillThere(node.clone()));
-                }
-                let raft_id = record.raft_id;
-                self.retired.insert(raft_id);
-                self.nodes.remove(node);
-                self.drop_interfaces();
-                Ok(told_of_node("node-forgotten", node, format!("{node} was forgotten")))
-            }
-            Command::Cordon { node, cordoned } => {
-                let record = self.node(node)?;
-                record.cordoned = *cordoned;
-                record.draining &= *cordoned;
-                record.lets_go &= *cordoned;
-                let (kind, text) = if *cordoned {
-                    ("node-cordoned", format!("{node} gets nothing new"))
-                } else {
-                    ("node-uncordoned", format!("{node} may get modules again"))
-                };
-                Ok(told_of_node(kind, node, text))
-            }
-            Command::Drain { node, why, lose_state } => {
-                let record = self.node(node)?;
-                (record.cordoned, record.draining) = (true, true);
-                record.lets_go |= lose_state;
-                let why = if why.is_empty() { String::new() } else { format!(": {why}") };
-                Ok(told_of_node("node-drained", node, format!("{node} is to give away what it hosts{why}")))
-            }
-            Command::SetVoters { count } => {
-                if ![0, 1, 3, 5].contains(count) {
-                    return Err(CommandRejected::Voters(*count));
-                }
-                self.voters_set = *count;
-                let text = match count {
-                    0 => "the cluster chooses how many members vote".to_owned(),
-                    count => format!("{count} members are to vote"),
-                };
-                Ok(("voters-set", None, None, text))
-            }
-            Command::SetSpec { expect, spec, why } => {
-                let (current, _) = self.spec();
-                if current != *expect {
-                    return Err(CommandRejected::SpecChanged { expected: *expect, current });
-                }
-                let (by, at, version) = (proposal.by.clone(), proposal.at, current + 1);
-                self.specs.push_back(SpecVersion { version, spec: spec.clone(), by, at, why: why.clone() });
-                if self.specs.len() > HISTORY {
-                    self.specs.pop_front();
-                }
-                let why = if why.is_empty() { String::new() } else { format!(": {why}") };
-                Ok(("spec-changed", None, None, format!("the placement is now version {version}{why}")))
-            }
+            Command::Found { cluster } => self.found(cluster),
+            Command::Register(registration) => self.register(registration),
+            Command::Leave(incarnation) => self.leave(incarnation, proposal.at),
+            Command::Expire(incarnation) => self.expire(incarnation),
+            Command::Forget(node) => self.forget(node),
+            Command::Cordon { node, cordoned } => self.cordon(node, *cordoned),
+            Command::Drain { node, why, lose_state } => Ok(self.drain(node, *lose_state)?.because(why)),
+            Command::SetVoters { count } => self.set_voters(*count),
+            Command::SetSpec { expect, spec, why } => self.set_spec(proposal, *expect, spec, why),
             Command::Assignment { module, expect, change, why } => {
                 self.is_at(module, *expect)?;
-                let (kind, node, text) = self.change_part(index, proposal, module, change, why)?;
-                let why = if why.is_empty() { String::new() } else { format!(": {why}") };
-                Ok((kind, Some(module.clone()), node, format!("{text}{why}")))
+                Ok(self.change_assignment(proposal, module, change, why)?.about(module).because(why))
             }
+            Command::Adopt { module, from } => Ok(self.adopt(self.index, module, from)),
+            Command::Split(split) => Ok(self.begin_split(proposal, split)?.about(&split.module)),
+            Command::Notice(notice) => Ok(self.note(proposal, notice)),
         }
     }
 
-    fn register(
+    fn found(&mut self, cluster: &str) -> Result<EventDraft, CommandRejected> {
+        if !self.cluster.is_empty() {
+            return Err(CommandRejected::Founded);
+        }
+        cluster.clone_into(&mut self.cluster);
+        Ok(EventDraft::new("cluster-founded", format!("cluster {cluster} was founded")))
+    }
+
+    fn set_voters(&mut self, count: u32) -> Result<EventDraft, CommandRejected> {
+        let text = match count {
+            0 => "the cluster chooses how many members vote".to_owned(),
+            1 | 3 | 5 => format!("{count} members are to vote"),
+            _ => return Err(CommandRejected::Voters(count)),
+        };
+        self.voters_set = count;
+        Ok(EventDraft::new("voters-set", text))
+    }
+
+    fn set_spec(
         &mut self,
-        index: u64,
-        node: &NodeId,
-        record: &Node,
-        brings: &BTreeMap<String, Interface>,
-        (compared, before): (u64, &[String]),
-    ) -> Result<Told, CommandRejected> {
-        if self.retired.contains(&record.raft_id) {
-            return Err(CommandRejected::Retired(node.clone()));
-        }
-        // Otherwise one node would be taken for the other.
-        let taken =
-            |(other, known): &(&NodeId, &Node)| *other != node && !known.left && known.raft_id == record.raft_id;
-        if let Some((of, _)) = self.nodes.iter().find(taken) {
-            return Err(CommandRejected::Copied { node: node.clone(), of: of.clone() });
-        }
-        let mut record = record.clone();
-        record.marker_since = record.generation;
-        let mut text = format!("{node} has joined");
-        if let Some(known) = self.nodes.get(node) {
-            if known.generation >= record.generation {
-                let (known, seen) = (known.generation, record.generation);
-                // The node has registered before, but did not get the answer.
-                if known == seen && self.nodes[node].marker == record.marker {
-                    return Ok(told_of_node("node-joined", node, text));
-                }
-                return Err(CommandRejected::Superseded { node: node.clone(), known, seen });
-            }
-            let told = !known.start.is_empty() && !record.start.is_empty();
-            if told && known.marker == record.marker && !before.contains(&known.start) {
-                return Err(CommandRejected::Copied { node: node.clone(), of: node.clone() });
-            }
-            (record.cordoned, record.draining) = (known.cordoned, known.draining);
-            record.lets_go = known.lets_go;
-            if known.marker == record.marker {
-                record.marker_since = known.marker_since;
-            }
-            text = format!("{node} has started again");
-            if known.raft_id != record.raft_id {
-                text = format!("{node} has started again with another data directory");
-            }
-        }
-        self.admit_keys(&record)?;
-        let interfaces = || record.modules.values().filter_map(|declared| declared.interface.as_ref());
-        let unknown: Vec<&String> = interfaces().filter(|digest| !self.interfaces.contains_key(*digest)).collect();
-        let brought = unknown.iter().all(|digest| brings.contains_key(*digest));
-        if !brought || (compared < self.interfaces_since && interfaces().next().is_some()) {
-            return Err(CommandRejected::Uncompared { node: node.clone(), index });
-        }
-        for digest in unknown {
-            let known = Known { since: index, interface: brings[digest].clone() };
-            self.interfaces.insert(digest.clone(), known);
-            self.interfaces_since = index;
-        }
-        let same = |known: &&Node| !known.left && known.version == record.version;
-        let since = self.nodes.values().filter(same).map(|known| known.version_since).min();
-        record.version_since = since.unwrap_or_else(|| {
-            self.interfaces_since = index;
-            index
-        });
-        if let Some(replaced) = self.nodes.get(node).cloned() {
-            if replaced.raft_id != record.raft_id {
-                self.retired.insert(replaced.raft_id);
-            }
-            self.give_up_changed(index, node, &replaced, &record);
-        }
-        self.begin_epochs_above(index, record.epochs_above);
-        self.learn_keys(&record);
-        self.nodes.insert(node.clone(), record);
-        self.share_programs();
-        self.drop_interfaces();
-        Ok(told_of_node("node-joined", node, text))
-    }
-
-    /// Makes each new epoch higher than `above`. Modules with a store of their own get a higher epoch at once, since the
-    /// store may know the old one. They lose nothing: their state is in the store.
-    fn begin_epochs_above(&mut self, index: u64, above: Epoch) {
-        if above <= self.epochs_above {
-            return;
-        }
-        self.epochs_above = above;
-        let classes: BTreeMap<ModuleName, StateClass> =
-            self.declared().into_iter().map(|(module, declared)| (module.clone(), declared.state)).collect();
-        for (module, assignment) in &mut self.assignments {
-            let Hosting::Exclusive { since, active, from: None, .. } = &mut assignment.hosting else { continue };
-            if assignment.epoch <= above && classes.get(module.module()) == Some(&StateClass::Durable) {
-                let epoch = above.next();
-                (assignment.version, assignment.epoch, assignment.fence, *since, *active) =
-                    (index, epoch, epoch, epoch, false);
-            }
-        }
-    }
-
-    /// Removes a node that has started again with another version from replicated modules whose interface has changed
-    /// there, if they have other hosts. Otherwise the node would serve them before anybody has checked whether the versions
-    /// fit.
-    fn give_up_changed(&mut self, index: u64, node: &NodeId, before: &Node, now: &Node) {
-        let interface = |record: &Node, module| record.modules.get(module).map(|declared| declared.interface.clone());
-        let above = self.epochs_above;
-        for (module, assignment) in &mut self.assignments {
-            let Hosting::Replicated { hosts } = &mut assignment.hosting else { continue };
-            if interface(before, module) != interface(now, module) && hosts.len() > 1 && hosts.remove(node) {
-                (assignment.version, assignment.epoch) = (index, assignment.epoch.max(above).next());
-            }
-        }
-    }
-
-    /// Removes interfaces that no node has any more.
-    fn drop_interfaces(&mut self) {
-        let there = self.programs().flat_map(|program| program.values());
-        let used: BTreeSet<String> = there.filter_map(|declared| declared.interface.clone()).collect();
-        self.interfaces.retain(|digest, _| used.contains(digest));
-    }
-
-    fn node(&mut self, node: &NodeId) -> Result<&mut Node, CommandRejected> {
-        self.nodes.get_mut(node).ok_or_else(|| CommandRejected::NoNode(node.clone()))
-    }
-
-    /// Checks that an incarnation is the one in force.
-    fn in_force(&self, incarnation: &Incarnation) -> Result<(), CommandRejected> {
-        match self.nodes.get(&incarnation.node) {
-            Some(record) if record.generation == incarnation.generation && !record.left => Ok(()),
-            Some(record) => Err(superseded(incarnation, record.generation)),
-            None => Err(CommandRejected::NoNode(incarnation.node.clone())),
-        }
-    }
-
-    fn change_part(
-        &mut self,
-        index: u64,
         proposal: &Proposal,
-        module: &ModuleName,
-        change: &AssignmentChange,
+        expect: u64,
+        spec: &Spec,
         why: &str,
-    ) -> Result<ToldOfPart, CommandRejected> {
-        let phase = |problem: &str| CommandRejected::Phase { module: module.clone(), problem: problem.to_owned() };
-        let class = self.class(module);
-        let loss = |text: String| Loss { index, at: proposal.at, text };
-        let above = self.epochs_above;
-        let known = self.assignments.get(module).cloned();
-        let assignment = known.clone().unwrap_or_else(Assignment::unplaced);
-        match change {
-            AssignmentChange::Assign(to) => {
-                self.in_force(to)?;
-                let epoch = assignment.epoch.max(above).next();
-                let served = match &assignment.hosting {
-                    // A new shard has acknowledged state before it has served.
-                    Hosting::Exclusive { owner, since, .. } if module.is_shard() && *since < assignment.epoch => {
-                        Some(owner.clone())
-                    }
-                    _ => assignment.served().cloned(),
-                };
-                let taken_from = assignment.last_owner().filter(|_| class == StateClass::Checkpointed);
-                let since = match known.map(|assignment| assignment.hosting) {
-                    Some(Hosting::Replicated { hosts }) if hosts.iter().any(|host| *host != to.node) => {
-                        return Err(phase("other nodes host it still"));
-                    }
-                    // The new owner has had the module all along, or still has what it gave away: more than any other node.
-                    Some(Hosting::Exclusive { from: Some(from), .. }) if from.who == *to => from.since(),
-                    Some(Hosting::Exclusive { owner, since, .. }) if owner == *to => since,
-                    _ => epoch,
-                };
-                let hosting = Hosting::Exclusive { owner: to.clone(), since, active: false, moving: None, from: None };
-                let mut text = format!("{module} is for {} to serve", to.node);
-                let mut lost = assignment.lost;
-                if let Some(text_of_loss) = served.filter(|_| since == epoch).and_then(|owner| lost_with(&owner, class))
-                {
-                    text = format!("{text}; {text_of_loss}");
-                    lost = Some(loss(text_of_loss));
-                }
-                // An owner that restarts its module lets its calls finish, so their answers count. Earlier versions reject
-                // such answers. No command depends on these two values.
-                let restarts =
-                    matches!(&assignment.hosting, Hosting::Exclusive { owner, from: None, .. } if owner == to);
-                let (fence, chosen) = if restarts { (assignment.fence, assignment.chosen) } else { (epoch, false) };
-                let external = assignment.external;
-                // A module that returns replaces no owner. Calls of its last one may still finish.
-                let (fence, chosen) =
-                    external.as_ref().map_or((fence, chosen), |it| (assignment.fence, it.returns_to.is_some()));
-                let assignment =
-                    Assignment { version: index, epoch, fence, hosting, chosen, lost, taken_from, external };
-                self.assignments.insert(module.clone(), assignment);
-                return Ok(("assigned", Some(to.node.clone()), text));
-            }
-            AssignmentChange::Replicate(hosts) => {
-                if hosts.is_empty() && self.spec().1.pool(module).is_none() {
-                    return Err(phase("it would be on no node"));
-                }
-                if let Some(unknown) = hosts.iter().find(|host| !self.nodes.contains_key(*host)) {
-                    return Err(CommandRejected::NoNode(unknown.clone()));
-                }
-                let names: Vec<&str> = hosts.iter().map(NodeId::as_str).collect();
-                let text = format!(
-                    "{module} is for {} to serve",
-                    if names.is_empty() { "no node".to_owned() } else { names.join(", ") }
-                );
-                let (epoch, hosting) =
-                    (assignment.epoch.max(above).next(), Hosting::Replicated { hosts: hosts.clone() });
-                self.assignments.insert(module.clone(), Assignment { version: index, epoch, hosting, ..assignment });
-                return Ok(("replicated", None, text));
-            }
-            AssignmentChange::External(outside) => {
-                return self.set_external(proposal, module, assignment, outside.clone()).map_err(phase);
-            }
-            AssignmentChange::Split => {
-                return self.end_split(index, module, assignment).map_err(|problem| phase(&problem));
-            }
-            _ => {}
+    ) -> Result<EventDraft, CommandRejected> {
+        let (current, _) = self.spec();
+        if current != expect {
+            return Err(CommandRejected::SpecChanged { expected: expect, current });
         }
-        let Hosting::Exclusive { owner, since, active, moving, from } = assignment.hosting.clone() else {
-            return Err(phase("it is not placed on one node"));
-        };
-        let on_its_way = |under_way: &Move| phase(&format!("it is on its way to {} already", under_way.to.node));
-        let (kind, node, text, next) = match (change, moving, from) {
-            (AssignmentChange::BeginMove { .. }, Some(under_way), _) => return Err(on_its_way(&under_way)),
-            (AssignmentChange::BeginMove { .. }, _, Some(from)) => return Err(on_its_way(&from.by)),
-            (AssignmentChange::BeginMove { .. }, None, None) if !active => {
-                return Err(phase(&format!("{} has not begun to serve it yet", owner.node)));
-            }
-            // An operator gathers all shards. The balance must not take those away that are there already.
-            (AssignmentChange::BeginMove { to, cause: MoveCause::Operator }, None, None)
-                if *to == owner && module.is_shard() =>
-            {
-                (
-                    "kept",
-                    owner.node,
-                    format!("{module} stays on {}", to.node),
-                    Assignment { chosen: true, ..assignment },
-                )
-            }
-            (AssignmentChange::BeginMove { to, .. }, None, None) if *to == owner => {
-                return Err(phase(&format!("it is on {}", to.node)));
-            }
-            (AssignmentChange::BeginMove { to, cause }, None, None) => {
-                self.in_force(to)?;
-                let text = format!("{module} moves from {} to {}", owner.node, to.node);
-                let node = to.node.clone();
-                let moving = Some(Move {
-                    id: index,
-                    to: to.clone(),
-                    cause: *cause,
-                    at: proposal.at,
-                    by: proposal.by.clone(),
-                    split: None,
-                });
-                let hosting = Hosting::Exclusive { owner, since, active, moving, from: None };
-                ("move-begun", node, text, Assignment { hosting, ..assignment })
-            }
-            (AssignmentChange::AbortMove, Some(moving), from) => {
-                let whole = if moving.split.is_some() { " whole" } else { "" };
-                let text = format!("{module} stays{whole} on {}", owner.node);
-                let hosting = Hosting::Exclusive { owner, since, active, moving: None, from };
-                ("move-aborted", moving.to.node, text, Assignment { hosting, ..assignment })
-            }
-            (AssignmentChange::AbortMove, None, Some(from)) => {
-                let (node, source) = (owner.node.clone(), from.who.node.clone());
-                let text = format!("{module} is to stay on {source}, if that has not given it to {node} yet");
-                let from = Some(Box::new(Source { unwanted: true, ..*from }));
-                let hosting = Hosting::Exclusive { owner, since, active, moving: None, from };
-                ("move-unwanted", source, text, Assignment { hosting, ..assignment })
-            }
-            (AssignmentChange::Handover, Some(moving), _) => {
-                self.in_force(&moving.to)?;
-                let (node, epoch) = (moving.to.node.clone(), assignment.epoch.max(above).next());
-                let text = format!("{node} is ready for {module}, and gets it from {}", owner.node);
-                let owned = moving.to.clone();
-                let from =
-                    Source { who: owner, epoch: assignment.epoch, since: Some(since), by: moving, unwanted: false };
-                let from = Some(Box::new(from));
-                let hosting = Hosting::Exclusive { owner: owned, since: epoch, active: false, moving: None, from };
-                ("move-prepared", node, text, Assignment { epoch, hosting, ..assignment })
-            }
-            (AssignmentChange::TakeBack, _, Some(from)) => {
-                self.in_force(&from.who)?;
-                let (node, epoch) = (from.who.node.clone(), assignment.epoch.max(above).next());
-                let text = format!("{module} stays on {node}");
-                let since = from.since();
-                let hosting = Hosting::Exclusive { owner: from.who, since, active: false, moving: None, from: None };
-                ("move-aborted", owner.node, text, Assignment { epoch, hosting, ..assignment })
-            }
-            (AssignmentChange::Moved { bytes, waited_us }, moving, Some(from)) => {
-                let node = owner.node.clone();
-                let (size, waited) = (ByteSize(*bytes).display().iec(), Duration::from_micros(*waited_us));
-                let with = if *bytes > 0 { format!(", with {size} of state") } else { String::new() };
-                let mut text = format!(
-                    "{node} serves {module}, at epoch {}{with}; calls waited for {waited:.1?}",
-                    assignment.epoch
-                );
-                let hosting = Hosting::Exclusive { owner, since, active: true, moving, from: None };
-                let mut lost = assignment.lost;
-                if class == StateClass::Fixed {
-                    let left = format!("what it had in memory on {} is lost", from.who.node);
-                    text = format!("{text}; {left}");
-                    lost = Some(loss(left));
-                }
-                ("moved", node, text, Assignment { hosting, chosen: from.by.is_chosen(), lost, ..assignment })
-            }
-            (AssignmentChange::AbortMove | AssignmentChange::Handover, None, _)
-            | (AssignmentChange::TakeBack | AssignmentChange::Moved { .. }, _, None) => {
-                return Err(phase("no move is under way"));
-            }
-            (AssignmentChange::Activated | AssignmentChange::ActivatedAfterLoss, _, Some(from)) => {
-                return Err(phase(&format!("{} has yet to get it from {}", owner.node, from.who.node)));
-            }
-            (AssignmentChange::Activated | AssignmentChange::ActivatedAfterLoss, moving, None) => {
-                let (node, text) = (owner.node.clone(), format!("{} serves {module}", owner.node));
-                let hosting = Hosting::Exclusive { owner, since, active: true, moving, from: None };
-                let has_lost = *change == AssignmentChange::ActivatedAfterLoss;
-                let lost = if has_lost { Some(loss(why.to_owned())) } else { assignment.lost };
-                ("activated", node, text, Assignment { hosting, lost, taken_from: None, ..assignment })
-            }
-            (
-                AssignmentChange::Assign(_)
-                | AssignmentChange::Replicate(_)
-                | AssignmentChange::Split
-                | AssignmentChange::External(_),
-                ..,
-            ) => {
-                unreachable!("these are answered above")
-            }
-        };
-        self.assignments.insert(module.clone(), Assignment { version: index, ..next });
-        Ok((kind, Some(node), text))
+        let version = current + 1;
+        self.specs.push_back(SpecVersion {
+            version,
+            spec: spec.clone(),
+            by: proposal.by.clone(),
+            at: proposal.at,
+            why: why.to_owned(),
+        });
+        if self.specs.len() > HISTORY {
+            self.specs.pop_front();
+        }
+        Ok(EventDraft::new("spec-changed", format!("the placement is now version {version}")).because(why))
     }
-}
 
-/// The kind, module, node and text of an event.
-type Told = (&'static str, Option<ModuleName>, Option<NodeId>, String);
-type ToldOfPart = (&'static str, Option<NodeId>, String);
-
-/// Returns what a module loses if another node takes it over from `owner`, as text for people.
-fn lost_with(owner: &Incarnation, class: StateClass) -> Option<String> {
-    match class {
-        StateClass::Fixed | StateClass::Ephemeral => Some(format!("what it had in memory on {} is lost", owner.node)),
-        // The new owner of a checkpointed module reports the loss, once it has seen which checkpoint there is.
-        StateClass::Checkpointed | StateClass::Durable | StateClass::None => None,
+    fn note(&mut self, proposal: &Proposal, notice: &Notice) -> EventDraft {
+        let Notice { module, kind, text } = notice.clone();
+        if kind == Notice::STATE_LOST {
+            self.losses.insert(module.clone(), self.loss(proposal, text.clone()));
+        }
+        EventDraft { kind: kind.into(), module: Some(module), node: NodeId::parse(&proposal.by).ok(), text }
     }
-}
 
-fn told_of_node(kind: &'static str, node: &NodeId, text: String) -> Told {
-    (kind, None, Some(node.clone()), text)
-}
+    /// Returns a loss that the entry in hand reports.
+    fn loss(&self, proposal: &Proposal, text: String) -> Loss {
+        Loss { index: self.index, at: proposal.at, text }
+    }
 
-fn superseded(incarnation: &Incarnation, known: u64) -> CommandRejected {
-    CommandRejected::Superseded { node: incarnation.node.clone(), known, seen: incarnation.generation }
+    /// Returns the epoch that follows that of an assignment.
+    fn next_epoch(&self, assignment: &Assignment) -> Epoch {
+        assignment.epoch.max(self.epochs_above).next()
+    }
 }
 
 #[cfg(test)]

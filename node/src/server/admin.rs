@@ -38,10 +38,10 @@ use super::{
 use crate::{
     call::Externals,
     consensus::{LeaseView, ProposeError, view},
-    membership::Member,
     placement::{
-        Asked, Assignment, AssignmentChange, Claim, Command, CommandRejected, Count, Declared, Document, Format,
-        Hosting, KindName, Move, MoveCause, Notice, Pin, Proposal, Spec, State, StateClass, document, scheduler,
+        Asked, Assignment, AssignmentChange, Claim, Command, CommandRejected, Count, Declarations, Declared, Document,
+        Format, Hosting, KindName, Move, MoveCause, Notice, Pin, Proposal, Spec, State, StateClass, document,
+        scheduler,
     },
     security::{Forbidden, Operator},
 };
@@ -184,28 +184,10 @@ impl Operators {
         })
     }
 
-    /// Checks whether a document can be put in force now. A new kind of rule must wait until every node can read it.
+    /// Checks whether a document can be put in force now.
     fn check(&self, state: &State, document: &Document) -> Result<(), AdminError> {
         let faults = self.with_facts(state, &document.spec, |facts| document::check(document, facts));
-        if !faults.is_empty() {
-            return Err(AdminError::Faults(faults));
-        }
-        let (members, known) = (Arc::clone(&self.view.members.borrow()), state.spec().1.budgets());
-        let all_read = |what, reads: fn(&Member) -> bool| {
-            let reads = |node, generation| members.get(node).is_some_and(|it| reads(it) && it.generation >= generation);
-            let older = state.nodes.iter().find(|(node, record)| !record.left && !reads(*node, record.generation));
-            older.map_or(Ok(()), |(node, _)| Err(AdminError::OlderNode { node: node.clone(), what }))
-        };
-        if document.spec.budgets().iter().any(|budget| !known.contains(budget)) {
-            all_read("a budget", |member| member.budgets)?;
-        }
-        // A node that follows a log with a pool or an external module has shown that it reads them.
-        let is_proven =
-            state.specs.iter().any(|it| it.spec.pools().next().is_some() || it.spec.externals().next().is_some());
-        if document.spec.needs_external_or_pool() && !is_proven {
-            all_read("an address, a pool or `>=`", |member| member.externals.is_some())?;
-        }
-        Ok(())
+        if faults.is_empty() { Ok(()) } else { Err(AdminError::Faults(faults)) }
     }
 
     /// Puts a changed spec in force, if it is valid.
@@ -283,7 +265,7 @@ fn told(command: &Command) -> (&'static str, String) {
             ("move", with(format!("{module} back into the program"), why))
         }
         Command::Assignment { module, why, .. } => ("abort-move", with(format!("{module} stays"), why)),
-        Command::Split(split) => ("split", format!("{} into {} shards", split.module, split.into.count)),
+        Command::Split(split) => ("split", format!("{} into {} shards", split.module, split.count)),
         Command::Batch(moves) => {
             ("move", format!("{} shards, such as {}", moves.len(), moves.first().map(told).unwrap_or_default().1))
         }
@@ -294,7 +276,9 @@ fn told(command: &Command) -> (&'static str, String) {
         Command::SetVoters { count: 0 } => ("voters", "as many as the cluster chooses".to_owned()),
         Command::SetVoters { count } => ("voters", format!("{count} nodes vote")),
         // Operators can't give these commands.
-        Command::Found { .. } | Command::Register { .. } | Command::Leave(_) => ("other", String::new()),
+        Command::Found { .. } | Command::Register(_) | Command::Leave(_) | Command::Expire(_) | Command::Notice(_) => {
+            ("other", String::new())
+        }
     }
 }
 
@@ -353,9 +337,8 @@ impl Admin for Operators {
             return Err(AdminError::NoModule { name, known: Vec::new() }.into());
         };
         let members = Arc::clone(&self.view.members.borrow());
-        let may_split =
-            |keys: &BTreeMap<ModuleName, String>| keys.contains_key(&module) && !state.shards.is_split(&name);
-        if members.values().filter_map(|member| member.keys.as_ref()).any(may_split) {
+        let is_sharded = |program: &Declarations| program.get(&module).is_some_and(|it| it.sharding.is_some());
+        if state.programs().any(is_sharded) && !state.shards.is_split(&name) {
             explained.rules.push(format!("registered as sharded, and whole until `outpost split {module}`"));
         }
         let leadership = self.view.log.leadership().borrow().clone();
@@ -656,7 +639,7 @@ impl Admin for Operators {
                 // The assignment has changed. Its target may have become ready: then it is the same move, and can still
                 // be given up. Or the answer to an earlier request was lost, and the operator asks again. Or there is
                 // no such move.
-                Err(AdminError::CommandRejected(CommandRejected::PartChanged { current, .. })) => {
+                Err(AdminError::CommandRejected(CommandRejected::AssignmentChanged { current, .. })) => {
                     let has_come = |state: &Arc<State>| {
                         state.assignments.get(&module).is_none_or(|assignment| assignment.version >= current)
                     };

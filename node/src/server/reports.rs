@@ -26,7 +26,7 @@ use tokio::{
     sync::{oneshot, watch},
     time::{sleep, timeout},
 };
-use tonic::{Code, Request, Response, Status, transport::Channel};
+use tonic::{Request, Response, Status, transport::Channel};
 
 use super::view::{Facts, View};
 use crate::{
@@ -103,9 +103,6 @@ async fn ask_all<T, F: Future<Output = Result<Response<T>, Status>>>(
             let Some(answer) = answer else { return (name.clone(), Err("the node is dead".to_owned())) };
             let answer = match timeout(patience, answer).await {
                 Ok(Ok(answer)) => Ok(answer.into_inner()),
-                Ok(Err(status)) if status.code() == Code::Unimplemented => {
-                    Err("the node's version is too old for this".to_owned())
-                }
                 Ok(Err(status)) => Err(format!("the node does not answer: {}", status.message())),
                 Err(_) => Err(format!("the node did not answer within {patience:?}")),
             };

@@ -22,7 +22,7 @@ use crate::{
     consensus::{LeaseView, Log, leader},
     machine::clock,
     membership::{Hosted, Instance, Members},
-    placement::{Limits, Sharding, State, Versions},
+    placement::{Limits, State, Versions},
     supervision::{Problem, Supervisor},
 };
 
@@ -52,7 +52,6 @@ pub(crate) struct ModuleEntry {
     pub(crate) services: Vec<String>,
     /// The modules that it declares as its dependencies.
     pub(crate) calls: Vec<String>,
-    pub(crate) sharding: OnceLock<Sharding>,
 }
 
 #[derive(Debug)]

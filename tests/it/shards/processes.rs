@@ -1,4 +1,4 @@
-//! Shards in real processes: a frozen owner, and an earlier version of the program.
+//! Shards in real processes: a frozen owner, and a version of the program that has the module whole.
 
 use outpost_tests::{
     processes::{Fleet, START},
@@ -11,14 +11,19 @@ use super::*;
 const PROGRAM: &str = env!("CARGO_BIN_EXE_node");
 const KEYS: usize = 40;
 
-/// Starts three nodes with a store that this version registers as sharded.
-async fn fleet(program: &str) -> Fleet {
-    let mut fleet = Fleet::of(program, 3, &["cluster.lease=2s"]);
+/// Starts three nodes with a store that the program registers as sharded, or whole.
+async fn fleet(is_sharded: bool) -> Fleet {
+    let mut fleet = Fleet::of(PROGRAM, 3, &["cluster.lease=2s"]);
     for index in 0..3 {
-        fleet.node_mut(index).wrapper.extend(["env", "TEST_APP=whole", "TEST_SHARDED=1"].map(str::to_owned));
+        set_program(&mut fleet, index, is_sharded);
     }
     fleet.start_all().await;
     fleet
+}
+
+fn set_program(fleet: &mut Fleet, index: usize, is_sharded: bool) {
+    let words = ["env", "TEST_APP=whole"].into_iter().chain(is_sharded.then_some("TEST_SHARDED=1"));
+    fleet.node_mut(index).wrapper = words.map(str::to_owned).collect();
 }
 
 /// Adds to all keys at a node while `change` runs. Each answer must show all `rounds` before it.
@@ -43,7 +48,8 @@ async fn under_load(fleet: &mut Fleet, at: usize, rounds: &mut i64, change: impl
 #[tokio::test]
 #[ignore = "slow"]
 async fn frozen_owner_loses_only_its_shards_and_never_answers_for_them() {
-    let (mut fleet, mut rounds) = (fleet(PROGRAM).await, 0);
+    let mut fleet = fleet(true).await;
+    let mut rounds = 0;
     under_load(&mut fleet, 0, &mut rounds, async |fleet| drop(fleet.settled(0, 3, START).await)).await;
     let (before, frozen) = (fleet.settled(0, 3, START).await.modules.remove(0), fleet.node(2).name.clone());
     fleet.freeze(2);
@@ -62,10 +68,10 @@ async fn frozen_owner_loses_only_its_shards_and_never_answers_for_them() {
 mod upgrade {
     use super::*;
 
-    async fn replace(fleet: &mut Fleet, index: usize, program: &str) {
+    async fn replace(fleet: &mut Fleet, index: usize, is_sharded: bool) {
         fleet.terminate(index);
         assert!(fleet.ended(index, START).await.success());
-        fleet.node_mut(index).program = Some(program.into());
+        set_program(fleet, index, is_sharded);
         fleet.start(index);
         for at in 0..3 {
             fleet.settled(at, 3, START).await;
@@ -77,26 +83,26 @@ mod upgrade {
     }
 
     #[tokio::test]
-    #[ignore = "needs an earlier version"]
+    #[ignore = "tests/upgrade.sh runs it"]
     #[expect(clippy::print_stdout, reason = "the figure is for people")]
     async fn module_stays_whole_through_upgrade_and_rollback_and_splits_afterwards() {
-        let before = std::env::var("TEST_OLDER").expect("tests/upgrade.sh sets it");
-        let (mut fleet, mut rounds) = (fleet(&before).await, 0);
-        for program in [PROGRAM, &before, PROGRAM] {
+        let mut fleet = fleet(false).await;
+        let mut rounds = 0;
+        for is_sharded in [true, false, true] {
             for index in 0..3 {
                 under_load(&mut fleet, (index + 1) % 3, &mut rounds, async |fleet| {
-                    replace(fleet, index, program).await
+                    replace(fleet, index, is_sharded).await
                 })
                 .await;
-                if program == PROGRAM && index < 2 {
-                    refused(split(&fleet).await, Code::FailedPrecondition, "upgrade the node first");
+                if is_sharded && index < 2 {
+                    refused(split(&fleet).await, Code::FailedPrecondition, "does not register it with");
                 }
             }
         }
         let split_and_restart = async |fleet: &mut Fleet| {
             split(fleet).await.unwrap();
             fleet.until(0, "shards on all nodes", START, |view| view.modules[0].hosts.len() == 3).await;
-            replace(fleet, 0, PROGRAM).await;
+            replace(fleet, 0, true).await;
         };
         under_load(&mut fleet, 1, &mut rounds, split_and_restart).await;
         println!("{} calls, 0 failed", rounds * KEYS as i64);

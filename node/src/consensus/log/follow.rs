@@ -107,7 +107,7 @@ fn someone(shared: &Shared, behind: bool) -> Option<(Option<NodeId>, SocketAddr)
 async fn watch(shared: &Shared, node: Option<&NodeId>, address: SocketAddr) -> bool {
     let silence = shared.timing.ask * 3 + Duration::from_millis(500);
     let after = shared.states.borrow().index;
-    let request = WatchRequest { cluster: shared.cluster.borrow().clone(), after, reads_packed: true };
+    let request = WatchRequest { cluster: shared.cluster.borrow().clone(), after };
     let mut client = shared.peers.placement(address, node);
     let mut changes = match timeout(silence, client.watch(request)).await {
         Ok(Ok(changes)) => changes.into_inner().ready_chunks(AT_ONCE),
@@ -142,8 +142,7 @@ async fn watch(shared: &Shared, node: Option<&NodeId>, address: SocketAddr) -> b
 /// Applies a change to a state. After an error, the node has to ask again.
 fn learn(shared: &Shared, state: &mut Arc<State>, change: Option<Change>) -> Result<(), BoxError> {
     let whole: State = match change {
-        Some(Change::State(whole)) => serde_json::from_slice(&whole)?,
-        Some(Change::PackedState(packed)) => {
+        Some(Change::State(packed)) => {
             serde_json::from_slice::<Packed>(&packed)?.unpack().ok_or("the state refers to a node that it lacks")?
         }
         Some(Change::Entry(entry)) if entry.index > state.index + 1 => return Err("entries are missing".into()),

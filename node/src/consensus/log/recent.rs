@@ -2,7 +2,7 @@
 
 use std::{
     collections::VecDeque,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{Mutex, MutexGuard, PoisonError},
 };
 
 use outpost_proto::cluster::v1 as wire;
@@ -16,16 +16,12 @@ const MAX_BYTES: usize = 8 << 20;
 
 /// An applied entry, as watchers get it.
 #[derive(Debug, Clone)]
-pub(crate) struct Kept {
-    abridged: wire::Entry,
-    /// The proposal, if `abridged` leaves out its program. The state shares the program.
-    whole: Option<Arc<Proposal>>,
-}
+pub(crate) struct Kept(pub(super) wire::Entry);
 
 impl Kept {
     /// Creates an entry that has changed nothing.
     pub(super) fn empty(index: u64) -> Self {
-        Self { abridged: wire::Entry { index, ..wire::Entry::default() }, whole: None }
+        Self(wire::Entry { index, ..wire::Entry::default() })
     }
 
     /// Creates the entry of a proposal. `before` is the state that the proposal is applied to.
@@ -33,15 +29,7 @@ impl Kept {
         let (abridged, same_as) = before.abridge(proposal).unzip();
         let same_program_as = same_as.map(String::from).unwrap_or_default();
         let proposal = serde_json::to_vec(abridged.as_ref().unwrap_or(proposal))?;
-        let whole = abridged.and_then(|abridged| before.complete(abridged, &same_program_as)).map(Arc::new);
-        Ok(Self { abridged: wire::Entry { index, proposal, same_program_as }, whole })
-    }
-
-    /// Returns the entry for a watcher. A watcher of an earlier version needs the program in each registration.
-    pub(super) fn into_wire(self, reads_packed: bool) -> serde_json::Result<wire::Entry> {
-        let Some(whole) = self.whole.filter(|_| !reads_packed) else { return Ok(self.abridged) };
-        let proposal = serde_json::to_vec(&*whole)?;
-        Ok(wire::Entry { proposal, same_program_as: String::new(), ..self.abridged })
+        Ok(Self(wire::Entry { index, proposal, same_program_as }))
     }
 }
 
@@ -63,14 +51,14 @@ impl Recent {
 
     pub(super) fn push(&self, entry: Kept) {
         let mut ring = self.ring();
-        if ring.entries.back().is_some_and(|last| last.abridged.index + 1 != entry.abridged.index) {
+        if ring.entries.back().is_some_and(|last| last.0.index + 1 != entry.0.index) {
             *ring = Ring::default();
         }
-        ring.bytes += entry.abridged.proposal.len();
+        ring.bytes += entry.0.proposal.len();
         ring.entries.push_back(entry);
         while ring.entries.len() > MAX_ENTRIES || ring.bytes > MAX_BYTES {
             let Some(dropped) = ring.entries.pop_front() else { break };
-            ring.bytes -= dropped.abridged.proposal.len();
+            ring.bytes -= dropped.0.proposal.len();
         }
     }
 
@@ -81,7 +69,7 @@ impl Recent {
     /// Returns the entries after `index`; `None` if some of them are gone.
     pub(super) fn after(&self, index: u64) -> Option<Vec<Kept>> {
         let ring = self.ring();
-        let skip = (index + 1).checked_sub(ring.entries.front()?.abridged.index)?;
+        let skip = (index + 1).checked_sub(ring.entries.front()?.0.index)?;
         let skip = usize::try_from(skip).ok()?;
         (skip <= ring.entries.len()).then(|| ring.entries.iter().skip(skip).cloned().collect())
     }

@@ -22,6 +22,7 @@ use tonic::{Request, Response, Status, codegen::BoxStream};
 
 use super::{
     Leadership, MAX_PROPOSAL, Renewed, Shared, Written, bootstrap,
+    recent::Kept,
     store::{self, Elected},
 };
 use crate::{
@@ -122,7 +123,7 @@ impl Placement for Service {
         let proposal: Proposal = serde_json::from_slice(&request.proposal)
             .map_err(|error| Status::invalid_argument(format!("can't read the proposal: {error}")))?;
         match &proposal.command {
-            Command::Register { node, .. } => security::may_speak_for(peer.as_ref(), node.as_str())?,
+            Command::Register(registration) => security::may_speak_for(peer.as_ref(), registration.node.as_str())?,
             Command::Leave(leaver) => security::may_speak_for(peer.as_ref(), leaver.node.as_str())?,
             _ => {}
         }
@@ -147,14 +148,13 @@ impl Placement for Service {
     type WatchStream = BoxStream<WatchResponse>;
 
     async fn watch(&self, request: Request<WatchRequest>) -> Result<Response<BoxStream<WatchResponse>>, Status> {
-        let WatchRequest { cluster, after, reads_packed } = request.into_inner();
+        let WatchRequest { cluster, after } = request.into_inner();
         self.of_this_cluster(&cluster)?;
         let shared = self.shared.clone();
         let mut tick = interval(shared.timing.ask);
         tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let watching = Watching {
             after,
-            reads_packed,
             queue: VecDeque::new(),
             states: shared.states.subscribe(),
             leadership: shared.leadership.subscribe(),
@@ -186,7 +186,6 @@ struct Watching {
     shared: Arc<Shared>,
     /// The index that the watcher knows once it has read the queue.
     after: u64,
-    reads_packed: bool,
     queue: VecDeque<Change>,
     states: watch::Receiver<Arc<State>>,
     leadership: watch::Receiver<Leadership>,
@@ -237,23 +236,14 @@ impl Watching {
         if self.after > 0
             && let Some(entries) = self.shared.recent.after(self.after)
         {
-            // Registrations grow for a watcher of an earlier version. So the next call queues the rest.
-            let (mut entries, mut bytes) = (entries.into_iter(), 0);
-            while bytes < MAX_PROPOSAL
-                && let Some(entry) = entries.next()
-            {
-                let entry = entry.into_wire(self.reads_packed).map_err(|error| Status::internal(error.to_string()))?;
-                bytes += entry.proposal.len();
+            for Kept(entry) in entries {
                 self.after = entry.index;
                 self.queue.push_back(Change::Entry(entry));
             }
             return Ok(());
         }
-        let whole = match self.reads_packed {
-            true => serde_json::to_vec(&Packed::from(State::clone(&state))).map(Change::PackedState),
-            false => serde_json::to_vec(&*state).map(Change::State),
-        };
-        self.queue.push_back(whole.map_err(|error| Status::internal(error.to_string()))?);
+        let whole = serde_json::to_vec(&Packed::from(State::clone(&state)));
+        self.queue.push_back(Change::State(whole.map_err(|error| Status::internal(error.to_string()))?));
         self.after = state.index;
         Ok(())
     }

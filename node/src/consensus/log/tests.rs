@@ -12,6 +12,7 @@ use futures_util::StreamExt as _;
 use outpost_proto::{
     cluster::v1::{WatchRequest, placement_server::Placement as _, watch_response::Change},
     id::{ModuleName, Timestamp},
+    protocol::ProtocolLevel,
 };
 use tempfile::TempDir;
 use tokio::{
@@ -227,13 +228,13 @@ impl Running {
 
     async fn register(&self, generation: u64) -> u64 {
         let record = self.record(generation);
-        self.propose(Command::Register {
+        self.propose(Command::Register(Registration {
             node: self.node.clone(),
             record,
             brings: BTreeMap::new(),
             compared: 0,
             before: Vec::new(),
-        })
+        }))
         .await
     }
 
@@ -258,8 +259,7 @@ impl Running {
             lets_go: false,
             left: false,
             left_at: Timestamp(0),
-            forgets: true,
-            reads_shards: true,
+            protocol: ProtocolLevel::CURRENT,
             keeps_checkpoints: false,
             build: String::new(),
         }
@@ -414,29 +414,18 @@ async fn watcher_follows_the_state_and_can_propose() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn known_program_is_left_out_only_for_watchers_that_read_that() {
+async fn known_program_is_left_out_for_watchers() {
     let a = Setup::new("a", 11).start(&Gossip::default()).await;
     // The entry that proves the lead must not come between the two registrations.
     wait("it leads", &[&a], || a.leadership().is_me).await;
     let after = a.register(1).await;
     a.register(2).await;
     let service = service::Service { shared: Arc::clone(&a.log.inner.shared) };
-    let first_change = async |reads_packed, after| {
-        let request = WatchRequest { cluster: a.state().cluster.clone(), after, reads_packed };
-        let mut changes = service.watch(tonic::Request::new(request)).await.unwrap().into_inner();
-        changes.next().await.unwrap().unwrap().change.unwrap()
-    };
-    let Change::Entry(entry) = first_change(true, after).await else { panic!("no entry") };
+    let request = WatchRequest { cluster: a.state().cluster.clone(), after };
+    let mut changes = service.watch(tonic::Request::new(request)).await.unwrap().into_inner();
+    let Some(Change::Entry(entry)) = changes.next().await.unwrap().unwrap().change else { panic!("no entry") };
     assert_eq!(entry.same_program_as, "a");
     assert!(!String::from_utf8(entry.proposal).unwrap().contains("cart"));
-    let Change::Entry(whole) = first_change(false, after).await else { panic!("no entry") };
-    assert_eq!((whole.index, &*whole.same_program_as), (entry.index, ""));
-    let Command::Register { record, .. } = serde_json::from_slice::<Proposal>(&whole.proposal).unwrap().command else {
-        panic!("no registration")
-    };
-    assert_eq!(record, a.record(2));
-    let Change::State(plain) = first_change(false, 0).await else { panic!("no plain state") };
-    assert_eq!(serde_json::from_slice::<State>(&plain).unwrap(), *a.state());
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -1,7 +1,12 @@
-use outpost_proto::id::{NodeId, Timestamp};
+use outpost_proto::{
+    id::{NodeId, Timestamp},
+    protocol::ProtocolLevel,
+};
 
 use super::*;
-use crate::placement::{Command as LogCommand, Declared, Kind, MoveCause, Node, Proposal, Sharding, Split, StateClass};
+use crate::placement::{
+    Command as LogCommand, Declared, Keys, Kind, MoveCause, Node, Proposal, Registration, Sharding, Split, StateClass,
+};
 
 fn node(name: &str) -> NodeId {
     NodeId::parse(name).unwrap()
@@ -49,7 +54,7 @@ impl World {
                 state: class,
                 services: Vec::new(),
                 interface: None,
-                sharding: None,
+                sharding: Some(Sharding { count: 2, keys: Keys::default() }),
             };
             let record = Node {
                 generation: 1,
@@ -70,18 +75,17 @@ impl World {
                 lets_go: false,
                 left: false,
                 left_at: Timestamp(0),
-                forgets: true,
-                reads_shards: true,
+                protocol: ProtocolLevel::CURRENT,
                 keeps_checkpoints: false,
                 build: String::new(),
             };
-            world.log(LogCommand::Register {
+            world.log(LogCommand::Register(Registration {
                 node: node(name),
                 record,
                 brings: BTreeMap::new(),
                 compared: 0,
                 before: Vec::new(),
-            });
+            }));
             world.cores.insert(node(name), Core::new(incarnation(name), BTreeMap::from([(cart(), class)]), SEALED_FOR));
             world.on(name, Event::Lease { term: Some(1) });
         }
@@ -609,9 +613,8 @@ fn divided(id: InstanceId, move_id: u64) -> Event {
 /// Returns a world in which node a has closed the gate for a split, with the instance and the id of the split.
 fn sealed_for_split() -> (World, InstanceId, u64) {
     let mut world = World::owned_by_a_of(StateClass::Ephemeral);
-    let (expect, checked) = (world.state.assignments[&cart()].version, world.state.incarnations().collect());
-    let into = Sharding { count: 2, keys: crate::placement::Keys::default() };
-    world.log(LogCommand::Split(Split { module: cart(), expect, into, checked }));
+    let expect = world.state.assignments[&cart()].version;
+    world.log(LogCommand::Split(Split { module: cart(), expect, count: 2 }));
     let [Command::Split { id, move_id, .. }] = *world.look("a") else { panic!("{:?}", world.done) };
     world.on("a", Event::Closed { module: cart(), id });
     (world, id, move_id)

@@ -18,8 +18,7 @@ fn world(nodes: &[&str], count: u16, state: StateClass) -> World {
     let cart = Declared { state, sharding: Some(sharding(count)), ..declared(Kind::Exclusive, false) };
     world.program.insert(module("cart"), cart);
     nodes.iter().for_each(|name| world.join(name, &[]));
-    assert_eq!(world.state.first_split(|_, _| false), None, "an earlier version could not read the split");
-    world.command(Command::Split(world.state.first_split(|_, _| true).unwrap()));
+    world.command(Command::Split(world.state.first_split().unwrap()));
     settle(&mut world, &[]);
     world
 }
@@ -136,8 +135,8 @@ proptest! {
         let mut world = world(&["a", "b", "c"], 7, StateClass::Ephemeral);
         for (which, count) in splits {
             let module = which.get(&world.state.shards.of("cart")).0.clone();
-            let (expect, checked) = (world.state.assignments[&module].version, world.state.incarnations().collect());
-            world.command(Command::Split(Split { module, expect, into: sharding(count), checked }));
+            let expect = world.state.assignments[&module].version;
+            world.command(Command::Split(Split { module, expect, count }));
             finish(&mut world);
             settle(&mut world, &calls);
         }

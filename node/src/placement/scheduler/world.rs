@@ -2,14 +2,17 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use outpost_proto::id::{Incarnation, ModuleName, NodeId, Timestamp};
+use outpost_proto::{
+    id::{Incarnation, ModuleName, NodeId, Timestamp},
+    protocol::ProtocolLevel,
+};
 
 use super::{Facts, Limits, Observed, Plan, Reports, Standing, plan};
 use crate::placement::{
     assignment::{Assignment, AssignmentChange, Hosting},
     document::{Format, parse},
     spec::{Kind, Spec, StateClass},
-    state::{Command, Declared, Node, Proposal, State},
+    state::{Command, Declared, Node, Proposal, Registration, State},
 };
 
 pub(crate) fn module(name: &str) -> ModuleName {
@@ -91,18 +94,17 @@ impl World {
             lets_go: false,
             left: false,
             left_at: Timestamp(0),
-            forgets: true,
-            reads_shards: true,
+            protocol: ProtocolLevel::CURRENT,
             keeps_checkpoints: false,
             build: String::new(),
         };
-        self.command(Command::Register {
+        self.command(Command::Register(Registration {
             node: name.clone(),
             record,
             brings: BTreeMap::new(),
             compared: 0,
             before: Vec::new(),
-        });
+        }));
         let observed = Observed {
             avoids: BTreeMap::new(),
             standing: Standing::Ready,

@@ -3,7 +3,7 @@
 use outpost_proto::id::ModuleName;
 use serde::{Deserialize, Serialize};
 
-use super::{State, Told};
+use super::{State, event_draft::EventDraft};
 
 /// The longest name of an owner.
 const MAX_OWNER: usize = 64;
@@ -32,14 +32,14 @@ impl State {
         adopted.unwrap_or_else(|| Claim { owner: self.cluster.clone(), replaces: Vec::new() })
     }
 
-    pub(super) fn adopt(&mut self, index: u64, module: &ModuleName, from: &str) -> Told {
+    pub(super) fn adopt(&mut self, index: u64, module: &ModuleName, from: &str) -> EventDraft {
         let Claim { owner, mut replaces } = self.claim(module);
         // An adoption may be proposed again, since its answer was lost.
         if !replaces.iter().any(|replaced| replaced == from) {
             replaces.extend([owner, from.to_owned()]);
             self.adoptions.insert(module.clone(), Claim { owner: format!("{}.{index}", self.cluster), replaces });
         }
-        ("adopted", Some(module.clone()), None, format!("{module} takes its data over from cluster {from}"))
+        EventDraft::new("adopted", format!("{module} takes its data over from cluster {from}")).about(module)
     }
 }
 

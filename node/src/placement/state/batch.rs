@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use outpost_proto::{id::ModuleName, shard::abbreviate};
 
-use super::{Command, CommandRejected, Proposal, State, Told};
+use super::{Command, CommandRejected, Proposal, State, event_draft::EventDraft};
 use crate::placement::Assignment;
 
 /// The most commands in a batch. So a batch stays far below the largest entry of the log.
@@ -13,7 +13,7 @@ const MAX_BATCH: usize = 512;
 const FOLLOWED: usize = 4;
 
 impl Command {
-    /// Joins the changes of shards into batches. Other commands stay as they are, since earlier versions read no batch.
+    /// Joins the changes of shards into batches. Other commands stay as they are, so that each has an event of its own.
     pub(crate) fn batched(commands: Vec<Self>) -> Vec<Self> {
         let of_shard = |command: &Self| matches!(command, Self::Assignment { module, .. } if module.is_shard());
         let (shards, mut all): (Vec<_>, Vec<_>) = commands.into_iter().partition(of_shard);
@@ -32,15 +32,17 @@ impl Command {
 
 impl State {
     /// Applies each command that still fits. Fails only if none does.
-    pub(super) fn apply_batch(&mut self, index: u64, proposal: &Proposal) -> Result<Vec<Told>, CommandRejected> {
-        let (mut followed, mut others, mut refusal) = (Vec::new(), Vec::new(), None);
+    pub(super) fn apply_batch(&mut self, proposal: &Proposal) -> Result<Vec<EventDraft>, CommandRejected> {
+        let mut followed = Vec::new();
+        let mut others = Vec::new();
+        let mut refusal = None;
         for command in proposal.command.members() {
             let Command::Assignment { module, why, .. } = command else { continue };
             let is_chosen =
                 self.assignments.get(module).and_then(Assignment::movement).is_some_and(|it| it.is_chosen());
-            match self.change(index, proposal, command) {
-                Ok(told) if is_chosen => followed.push((module, why, told)),
-                Ok(told) => others.push((module, why, told)),
+            match self.change(proposal, command) {
+                Ok(event) if is_chosen => followed.push((module, why, event)),
+                Ok(event) => others.push((module, why, event)),
                 Err(refused) => refusal = Some(refused),
             }
         }
@@ -48,22 +50,23 @@ impl State {
             others.append(&mut followed);
         }
         let mut groups: BTreeMap<_, Vec<_>> = BTreeMap::new();
-        for (shard, why, told) in others {
-            let lost = self.assignments.get(shard).and_then(|it| it.lost.as_ref()).filter(|lost| lost.index == index);
+        for (shard, why, event) in others {
+            let lost =
+                self.assignments.get(shard).and_then(|it| it.lost.as_ref()).filter(|lost| lost.index == self.index);
             groups
-                .entry((shard.module(), told.0, told.2.clone(), lost.is_some()))
+                .entry((shard.module(), event.kind.clone(), event.node.clone(), lost.is_some()))
                 .or_default()
-                .push((shard, why, told));
+                .push((shard, why, event));
         }
-        let mut events: Vec<Told> = followed.into_iter().map(|(.., told)| told).collect();
+        let mut events: Vec<EventDraft> = followed.into_iter().map(|(.., event)| event).collect();
         for ((module, kind, node, loses), mut group) in groups {
             let shards = abbreviate(group.iter().map(|(shard, ..)| shard.as_str()));
-            let (first, why, told) = group.swap_remove(0);
+            let (first, why, event) = group.swap_remove(0);
             let Some(node) = node.filter(|_| !group.is_empty() && kind != "split") else {
-                events.extend(group.into_iter().map(|(.., told)| told).chain([told]));
+                events.extend(group.into_iter().map(|(.., event)| event).chain([event]));
                 continue;
             };
-            let mut text = match kind {
+            let mut text = match &*kind {
                 "assigned" => format!("{shards} are for {node} to serve"),
                 "move-begun" => format!("{shards} move to {node}"),
                 "kept" => format!("{shards} stay on {node}"),
@@ -77,7 +80,7 @@ impl State {
             if !why.is_empty() {
                 text = format!("{text} ({first}: {why})");
             }
-            events.push((kind, ModuleName::parse(module).ok(), Some(node), text));
+            events.push(EventDraft { kind, module: ModuleName::parse(module).ok(), node: Some(node), text });
         }
         refusal.filter(|_| events.is_empty()).map_or(Ok(events), Err)
     }

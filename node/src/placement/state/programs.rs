@@ -8,7 +8,8 @@ use std::{
 use outpost_proto::id::{ModuleName, NodeId};
 use serde::{Deserialize, Serialize};
 
-use super::{Command, Declarations, Declared, Node, Proposal, State, StateClass};
+use super::{Command, Declarations, Declared, Node, Proposal, State};
+use crate::placement::spec::StateClass;
 
 /// A state in which each program is written once. A plain state grows with nodes times modules.
 #[derive(Debug, Serialize, Deserialize)]
@@ -21,7 +22,8 @@ pub(crate) struct Packed {
 impl From<State> for Packed {
     fn from(mut state: State) -> Self {
         state.share_programs();
-        let (mut first, mut same_as) = (BTreeMap::new(), BTreeMap::new());
+        let mut first = BTreeMap::new();
+        let mut same_as = BTreeMap::new();
         for (name, node) in &mut *state.nodes {
             let first = first.entry(Arc::as_ptr(&node.modules)).or_insert(name);
             if *first != name {
@@ -75,7 +77,7 @@ impl State {
     /// Returns a registration without its modules, and a node that has the same modules. Returns `None` for a new program,
     /// and for any other proposal.
     pub(crate) fn abridge(&self, proposal: &Proposal) -> Option<(Proposal, NodeId)> {
-        let mut abridged = matches!(proposal.command, Command::Register { .. }).then(|| proposal.clone())?;
+        let mut abridged = matches!(proposal.command, Command::Register(_)).then(|| proposal.clone())?;
         let program = std::mem::take(program_of(&mut abridged)?);
         let (same, _) = self.nodes.iter().find(|(_, node)| node.modules == program)?;
         Some((abridged, same.clone()))
@@ -102,7 +104,7 @@ impl State {
 
 fn program_of(proposal: &mut Proposal) -> Option<&mut Declarations> {
     match &mut proposal.command {
-        Command::Register { record, .. } => Some(&mut record.modules),
+        Command::Register(registration) => Some(&mut registration.record.modules),
         _ => None,
     }
 }

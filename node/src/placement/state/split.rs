@@ -8,15 +8,10 @@
 //!
 //! **Invariant:** a shard enters the log only after its owner has all of its state, and has closed the parent's gate.
 
-use std::sync::Arc;
-
-use outpost_proto::{
-    id::{Incarnation, ModuleName, NodeId},
-    shard::abbreviate,
-};
+use outpost_proto::{id::ModuleName, shard::abbreviate};
 use serde::{Deserialize, Serialize};
 
-use super::{CommandRejected, Node, Proposal, State, Told, ToldOfPart};
+use super::{CommandRejected, Node, Proposal, State, event_draft::EventDraft};
 use crate::placement::{Assignment, Hosting, Move, MoveCause, Sharding, StateClass, Version};
 
 /// The request to split a module or a shard.
@@ -25,50 +20,49 @@ pub(crate) struct Split {
     pub(crate) module: ModuleName,
     /// The version of the assignment; 0 for a module that nobody has hosted yet.
     pub(crate) expect: Version,
-    pub(crate) into: Sharding,
-    /// The processes that the proposer has checked: they read shards, and agree on the keys.
-    pub(crate) checked: Vec<Incarnation>,
+    /// The number of new shards.
+    pub(crate) count: u16,
 }
 
 impl State {
-    /// Returns the split of a module that begins sharded: nobody has hosted it yet, all programs agree on its keys, and
-    /// each node `reads` shards.
-    pub(crate) fn first_split(&self, reads: impl Fn(&NodeId, &Node) -> bool) -> Option<Split> {
-        let nodes = || self.nodes.iter().filter(|(_, record)| !record.left);
+    /// Returns the split of a module that begins sharded: nobody has hosted it yet, and all programs agree on its keys.
+    pub(crate) fn first_split(&self) -> Option<Split> {
         self.programs().flat_map(|program| program.iter()).find_map(|(module, declared)| {
-            let into = declared.sharding.as_ref()?;
-            let agrees = |record: &Node| {
-                record
-                    .modules
-                    .get(module)
-                    .is_none_or(|other| other.sharding.as_ref().is_some_and(|it| it.keys == into.keys))
-            };
-            let is_new = !self.assignments.contains_key(module) && self.shards.may_split(module, into.count).is_ok();
-            (is_new && nodes().all(|(node, record)| reads(node, record) && agrees(record))).then(|| Split {
-                module: module.clone(),
-                expect: 0,
-                into: into.clone(),
-                checked: self.incarnations().collect(),
-            })
+            let count = declared.sharding.as_ref()?.count;
+            let is_new = !self.assignments.contains_key(module) && self.shards.may_split(module, count).is_ok();
+            (is_new && self.agreed_sharding(module).is_ok()).then(|| Split { module: module.clone(), expect: 0, count })
         })
     }
 
-    pub(super) fn begin_split(
-        &mut self,
-        index: u64,
-        proposal: &Proposal,
-        split: &Split,
-    ) -> Result<Told, CommandRejected> {
-        let Split { module, expect, into, checked } = split;
-        let refuse = |problem: &str| CommandRejected::Phase { module: module.clone(), problem: problem.to_owned() };
-        self.shards.may_split(module, into.count).map_err(|problem| refuse(&problem))?;
-        self.is_at(module, *expect)?;
-        if !self.incarnations().all(|process| checked.contains(&process)) {
-            return Err(refuse("a node has joined meanwhile; try again"));
+    /// Returns the sharding of a module, or of a shard's module.
+    ///
+    /// # Errors
+    /// The programs of the nodes do not agree on the keys. The text is for people.
+    pub(crate) fn agreed_sharding(&self, module: &ModuleName) -> Result<&Sharding, String> {
+        let mut agreed = None;
+        for (node, record) in self.nodes.iter().filter(|(_, record)| !record.left) {
+            let Some(declared) = record.modules.get(module.module()) else { continue };
+            let Some(sharding) = &declared.sharding else {
+                return Err(format!("the program on {node} does not register it with `.sharded(..)`"));
+            };
+            let (first, known) = *agreed.get_or_insert((node, sharding));
+            // Since the first split, the log has admitted only nodes that send each key to its shard.
+            if !module.is_shard() && !known.keys.route_alike(&sharding.keys) {
+                return Err(format!("{node} and {first} have other keys or methods; finish the rollout first"));
+            }
         }
+        agreed.map(|(_, sharding)| sharding).ok_or_else(|| "no node's program has it".to_owned())
+    }
+
+    pub(super) fn begin_split(&mut self, proposal: &Proposal, split: &Split) -> Result<EventDraft, CommandRejected> {
+        let &Split { ref module, expect, count } = split;
+        let refuse = |problem: &str| CommandRejected::Phase { module: module.clone(), problem: problem.to_owned() };
+        self.shards.may_split(module, count).map_err(|problem| refuse(&problem))?;
+        self.is_at(module, expect)?;
+        let keys = self.agreed_sharding(module).map_err(|problem| refuse(&problem))?.keys.clone();
         let class = self.class(module);
-        let (kind, node, text) = match self.assignments.get_mut(module) {
-            None => ("split", None, format!("{module} has {} shards", self.shards.split(module, into.count).len())),
+        let event = match self.assignments.get_mut(module) {
+            None => EventDraft::new("split", format!("{module} has {} shards", self.shards.split(module, count).len())),
             Some(_) if class == StateClass::Fixed => {
                 return Err(refuse(
                     "its state can't be copied; give its factory a `State`, or register it `.stateless()`",
@@ -79,54 +73,45 @@ impl State {
                 version,
                 ..
             }) => {
-                let (at, by, split) = (proposal.at, proposal.by.clone(), Some(into.count));
-                (*version, *moving) =
-                    (index, Some(Move { id: index, to: owner.clone(), cause: MoveCause::Operator, at, by, split }));
-                let text = format!("{} splits {module} into {} shards", owner.node, into.count);
-                ("split-begun", Some(owner.node.clone()), text)
+                *version = self.index;
+                *moving = Some(Move {
+                    id: self.index,
+                    to: owner.clone(),
+                    cause: MoveCause::Operator,
+                    at: proposal.at,
+                    by: proposal.by.clone(),
+                    split: Some(count),
+                });
+                EventDraft::new("split-begun", format!("{} splits {module} into {count} shards", owner.node))
+                    .on(&owner.node)
             }
             Some(_) => return Err(refuse("it is starting or moving; try again")),
         };
         if !module.is_shard() {
-            self.shards.keys.insert(module.clone(), into.keys.clone());
-            // An earlier version may have stored these records, without their sharding.
-            for declared in self.nodes.values_mut().filter_map(|it| Arc::make_mut(&mut it.modules).get_mut(module)) {
-                declared.sharding = Some(into.clone());
-            }
-            self.share_programs();
+            self.shards.keys.insert(module.clone(), keys);
         }
-        Ok((kind, Some(module.clone()), node, text))
+        Ok(event)
     }
 
-    pub(super) fn end_split(
-        &mut self,
-        index: u64,
-        module: &ModuleName,
-        parent: Assignment,
-    ) -> Result<ToldOfPart, String> {
+    pub(super) fn end_split(&mut self, module: &ModuleName, parent: Assignment) -> Result<EventDraft, CommandRejected> {
+        let epoch = self.next_epoch(&parent);
         let Hosting::Exclusive { owner, since, moving: Some(Move { split: Some(count), .. }), .. } = parent.hosting
         else {
-            return Err("no split is under way".to_owned());
+            return Err(CommandRejected::Phase { module: module.clone(), problem: "no split is under way".to_owned() });
         };
-        let (node, epoch) = (owner.node.clone(), parent.epoch.max(self.epochs_above).next());
-        let hosting = Hosting::Exclusive { owner, since, active: false, moving: None, from: None };
-        let assignment = Assignment { version: index, epoch, hosting, chosen: false, ..parent };
         let shards = self.shards.split(module, count);
         let text = format!("{module} is now {}", abbreviate(shards.iter().map(ModuleName::as_str)));
+        let event = EventDraft::new("split", text).on(&owner.node);
+        let hosting = Hosting::assigned(owner, since);
+        let assignment = Assignment { version: self.index, epoch, hosting, chosen: false, ..parent };
         self.assignments.remove(module);
         self.assignments.extend(shards.into_iter().map(|shard| (shard, assignment.clone())));
-        Ok(("split", Some(node), text))
+        Ok(event)
     }
 
     /// Checks that a node would send each key to the shard that has it.
     pub(super) fn admit_keys(&self, record: &Node) -> Result<(), CommandRejected> {
         for module in self.shards.keys.keys() {
-            if !record.reads_shards {
-                // An earlier version can read this refusal.
-                let problem =
-                    "the cluster has shards, and this node's version of Outpost is too old for them".to_owned();
-                return Err(CommandRejected::Phase { module: module.clone(), problem });
-            }
             let splits = self.assignments.get(module).and_then(Assignment::moving).is_some_and(|it| it.split.is_some());
             if let Some(declared) =
                 record.modules.get(module).filter(|_| splits || self.shards.is_split(module.as_str()))

@@ -1,4 +1,5 @@
 use super::*;
+use crate::placement::shards::{KeyField, Keys};
 
 fn module(name: &str) -> ModuleName {
     ModuleName::parse(name).unwrap()
@@ -57,13 +58,31 @@ impl World {
             lets_go: false,
             left: false,
             left_at: Timestamp(0),
-            forgets: true,
-            reads_shards: true,
+            protocol: ProtocolLevel::CURRENT,
             keeps_checkpoints: false,
             build: String::new(),
         };
         let before = before.iter().map(ToString::to_string).collect();
-        self.apply(Command::Register { node: node(name), record, brings: BTreeMap::new(), compared: 0, before })
+        self.apply(Command::Register(Registration {
+            node: node(name),
+            record,
+            brings: BTreeMap::new(),
+            compared: 0,
+            before,
+        }))
+    }
+
+    /// Registers a node again, with a changed record.
+    fn restart(&mut self, name: &str, change: impl FnOnce(&mut Node)) -> Outcome {
+        let mut record = Node { generation: self.1 + 1, ..self.0.nodes[&node(name)].clone() };
+        change(&mut record);
+        self.apply(Command::Register(Registration {
+            node: node(name),
+            record,
+            brings: BTreeMap::new(),
+            compared: 0,
+            before: Vec::new(),
+        }))
     }
 
     fn change(&mut self, name: &str, change: AssignmentChange, why: &str) {
@@ -103,29 +122,72 @@ fn start_from_a_copied_data_directory_is_refused() {
     assert_eq!(copy, CommandRejected::Copied { node: node("a"), of: node("a") });
     // The cluster never heard of the start before this one.
     world.register("a", "5", &["2", "4"], &[], 0).unwrap();
-    world.register("a", "", &[], &[], 0).expect("an earlier version does not tell");
 }
 
 #[test]
-fn node_that_left_is_forgotten_when_it_leaves_again_later() {
+fn only_a_node_that_has_left_and_hosts_nothing_expires() {
     let mut world = World::default();
     world.register("a", "1", &[], &[], 0).unwrap();
     world.register("b", "1", &[], &[("cart", StateClass::None)], 0).unwrap();
     world.assign("cart", "b");
-    let leave = |world: &mut World, name: &str, at: u64| {
-        let command =
-            Command::Leave(Incarnation { node: node(name), generation: world.0.nodes[&node(name)].generation });
-        world.1 += 1;
-        let proposal = Proposal::new(Timestamp(at), "test".to_owned(), command);
-        world.0.apply(world.1, &proposal).unwrap();
-        world.0.nodes.contains_key(&node(name))
-    };
-    assert!(leave(&mut world, "a", 1_000));
-    assert!(leave(&mut world, "a", 61_000), "the node proposes its leave again if it got no answer");
-    assert!(!leave(&mut world, "a", 61_001));
+    let [a, b] = ["a", "b"].map(|name| world.0.incarnation(&node(name)).unwrap());
+    assert_eq!(world.apply(Command::Expire(a.clone())), Err(CommandRejected::StillThere(node("a"))));
+    let left_at = world.apply(Command::Leave(a.clone())).unwrap();
+    world.apply(Command::Leave(a.clone())).expect("the node proposes its leave again if it got no answer");
+    assert_eq!(world.0.nodes[&a.node].left_at, Timestamp(left_at));
+    world.apply(Command::Expire(a.clone())).unwrap();
+    assert!(!world.0.nodes.contains_key(&a.node));
     world.register("a", "2", &["1"], &[], 0).expect("it may come back with its disk");
-    assert!(leave(&mut world, "b", 1_000));
-    assert!(leave(&mut world, "b", 99_000), "a module's record names the node");
+    assert!(matches!(world.apply(Command::Expire(a)), Err(CommandRejected::Superseded { .. })));
+    world.apply(Command::Leave(b.clone())).unwrap();
+    assert_eq!(world.apply(Command::Expire(b)), Err(CommandRejected::StillThere(node("b"))));
+}
+
+#[test]
+fn protocol_levels_in_a_cluster_differ_by_one_at_most() {
+    let mut world = World::default();
+    let level = |level| move |record: &mut Node| record.protocol = ProtocolLevel(level);
+    world.register("a", "", &[], &[], 0).unwrap();
+    world.register("b", "", &[], &[], 0).unwrap();
+    world.restart("a", level(1)).unwrap();
+    world.restart("b", level(2)).expect("an upgrade begins");
+    assert_eq!(
+        world.restart("b", level(3)).unwrap_err().to_string(),
+        "node `b` has protocol level 3, and node `a` is registered with level 1; the levels in a cluster may differ by \
+         one: change the version of Outpost by one level at a time, or remove `a` with `outpost forget` if it is gone"
+    );
+    world.restart("a", level(2)).unwrap();
+    world.restart("b", level(3)).expect("the next upgrade begins");
+    assert!(matches!(world.restart("a", level(1)), Err(CommandRejected::Protocol { .. })), "a rollback goes too far");
+    world.apply(Command::Leave(world.0.incarnation(&node("a")).unwrap())).unwrap();
+    world.restart("b", level(4)).expect("a node that has left holds nobody back");
+}
+
+#[test]
+fn module_is_split_only_if_all_programs_have_the_same_keys() {
+    let keyed_by = |wire: &'static str| {
+        move |record: &mut Node| {
+            let key = KeyField { name: "user".to_owned(), wire: wire.to_owned() };
+            let sharding = Sharding { count: 2, keys: Keys([("/Cart/Add".to_owned(), key)].into()) };
+            Arc::make_mut(&mut record.modules).get_mut("cart").unwrap().sharding = Some(sharding);
+        }
+    };
+    let split = Split { module: module("cart"), expect: 0, count: 2 };
+    let refusal = |world: &mut World| {
+        assert_eq!(world.0.first_split(), None);
+        world.apply(Command::Split(split.clone())).unwrap_err().to_string()
+    };
+    let mut world = World::default();
+    for name in ["a", "b"] {
+        world.register(name, "", &[], &[("cart", StateClass::None)], 0).unwrap();
+    }
+    world.restart("a", keyed_by("1 string")).unwrap();
+    assert!(refusal(&mut world).contains("the program on b does not register it with"));
+    world.restart("b", keyed_by("2 string")).unwrap();
+    assert!(refusal(&mut world).contains("b and a have other keys or methods"));
+    world.restart("b", keyed_by("1 string")).unwrap();
+    assert_eq!(world.0.first_split().as_ref(), Some(&split));
+    world.apply(Command::Split(split)).unwrap();
 }
 
 #[test]
@@ -180,30 +242,18 @@ fn epochs_go_on_above_those_of_an_earlier_cluster() {
     assert_eq!(epoch(&world, "links"), Epoch(58));
 }
 
-/// Nodes of both versions share the log during an upgrade.
 #[test]
-fn log_names_assignments_as_earlier_versions_do() {
-    let change = AssignmentChange::AbortMove;
-    let command = Command::Assignment { module: module("cart"), expect: 3, change, why: String::new() };
-    let written = serde_json::to_value(&command).unwrap();
-    assert_eq!(written["part"]["expect"], 3, "{written}");
-    assert_eq!(serde_json::from_value::<Command>(written).unwrap(), command);
-    assert!(serde_json::to_value(State::default()).unwrap()["parts"].is_object());
-}
-
-#[test]
-fn notices_change_only_events_and_earlier_versions_skip_them() {
+fn notices_change_only_events_and_push_no_others_out() {
     let mut state = State::default();
     state.apply(1, &Proposal::new(Timestamp(1), String::new(), Command::Found { cluster: "c".to_owned() })).unwrap();
     let notice =
         Notice { module: ModuleName::parse("cart").unwrap(), kind: "task-failed".to_owned(), text: String::new() };
     let proposal = Proposal::of_notice(Timestamp(2), &NodeId::parse("a").unwrap(), notice);
-    let mut earlier = state.clone();
+    let before = state.clone();
     for index in 2..1000 {
         state.apply(index, &proposal).unwrap();
-        earlier.apply(index, &Proposal { notice: None, ..proposal.clone() }).unwrap_err();
     }
     assert_eq!((state.events.len(), state.events[0].kind.as_str()), (EVENTS, "cluster-founded"));
     state.events.truncate(1);
-    assert_eq!(state, earlier);
+    assert_eq!(state, State { index: 999, ..before });
 }

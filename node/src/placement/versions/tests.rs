@@ -1,6 +1,9 @@
 use std::collections::BTreeSet;
 
-use outpost_proto::id::{RaftId, Timestamp};
+use outpost_proto::{
+    id::{RaftId, Timestamp},
+    protocol::ProtocolLevel,
+};
 use prost_reflect::{
     prost::Message as _,
     prost_types::{
@@ -14,7 +17,7 @@ use super::*;
 use crate::placement::{
     assignment::AssignmentChange,
     spec::{Kind, StateClass},
-    state::{Command, CommandRejected, Declared, Outcome, Proposal},
+    state::{Command, CommandRejected, Declared, Outcome, Proposal, Registration},
 };
 
 fn named(name: &str) -> ModuleName {
@@ -87,8 +90,7 @@ fn record(generation: u64, version: &str, descriptors: &[u8]) -> (Node, BTreeMap
         lets_go: false,
         left: false,
         left_at: Timestamp(0),
-        forgets: true,
-        reads_shards: true,
+        protocol: ProtocolLevel::CURRENT,
         keeps_checkpoints: false,
         build: String::new(),
     };
@@ -103,7 +105,7 @@ fn apply(state: &mut State, command: Command) -> Outcome {
 fn register(state: &mut State, name: &str, version: &str, descriptors: &[u8], compared: u64) -> Outcome {
     let generation = state.index + 1;
     let (record, brings) = record(generation, version, descriptors);
-    apply(state, Command::Register { node: node(name), record, brings, compared, before: Vec::new() })
+    apply(state, Command::Register(Registration { node: node(name), record, brings, compared, before: Vec::new() }))
 }
 
 fn leave(state: &mut State, name: &str) {
@@ -205,7 +207,7 @@ fn registration_without_full_comparison_is_refused() {
     assert_eq!(register(&mut state, "c", "1.0.0", &one, seen), uncompared("c", 4));
     let (record, _) = record(9, "1.0.0", &descriptors(&["Other"], Type::String));
     let (brings, compared) = (BTreeMap::new(), state.index);
-    let command = Command::Register { node: node("c"), record, brings, compared, before: Vec::new() };
+    let command = Command::Register(Registration { node: node("c"), record, brings, compared, before: Vec::new() });
     assert_eq!(apply(&mut state, command), uncompared("c", 5), "what it looks like is not in the state, nor with it");
     // The version number decides which interface is the old one.
     let seen = state.index;

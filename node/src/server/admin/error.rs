@@ -55,11 +55,6 @@ pub(crate) enum AdminError {
     StillAlive(NodeId),
     #[error("module `{0}` is external or a pool, and has no replicas; change its rules with `outpost apply`")]
     NoReplicas(ModuleName),
-    #[error(
-        "the placement sets {what}, and node `{node}` is not known to run a version that reads that; upgrade the node \
-         first, or remove it with `outpost forget` if it is gone"
-    )]
-    OlderNode { node: NodeId, what: &'static str },
     #[error("{what} has {bytes} bytes, and 1024 are the most; write less")]
     TooLong { what: &'static str, bytes: usize },
     #[error("{0}")]
@@ -91,11 +86,10 @@ impl From<AdminError> for Status {
             | AdminError::CannotAbort { .. }
             | AdminError::WouldLose { .. }
             | AdminError::NoReplicas(_)
-            | AdminError::StillAlive(_)
-            | AdminError::OlderNode { .. } => Code::FailedPrecondition,
+            | AdminError::StillAlive(_) => Code::FailedPrecondition,
             AdminError::CommandRejected(refused) => match refused {
                 CommandRejected::SpecChanged { .. }
-                | CommandRejected::PartChanged { .. }
+                | CommandRejected::AssignmentChanged { .. }
                 | CommandRejected::Uncompared { .. } => Code::Aborted,
                 CommandRejected::NoNode(_) => Code::NotFound,
                 CommandRejected::Founded
@@ -104,6 +98,7 @@ impl From<AdminError> for Status {
                 | CommandRejected::Copied { .. }
                 | CommandRejected::StillThere(_)
                 | CommandRejected::Voters(_)
+                | CommandRejected::Protocol { .. }
                 | CommandRejected::OtherKey { .. }
                 | CommandRejected::Phase { .. } => Code::FailedPrecondition,
             },

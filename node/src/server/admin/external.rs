@@ -130,7 +130,7 @@ impl Operators {
 
 fn reaches<'a>(module: &ModuleName, members: &'a Members) -> Vec<(&'a NodeId, &'a Reach)> {
     let alive = members.iter().filter(|(_, member)| member.alive);
-    alive.filter_map(|(node, member)| Some((node, member.externals.as_ref()?.get(module)?))).collect()
+    alive.filter_map(|(node, member)| Some((node, member.externals.get(module)?))).collect()
 }
 
 /// Completes the description of a module that is external, or on its way out or in.

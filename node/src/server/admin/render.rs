@@ -10,7 +10,7 @@ use outpost_proto::{
 use super::{external, summary};
 use crate::{
     consensus::{Foreseen, Leadership, view},
-    membership::{Inside, Instance, Lifecycle, Member, Members},
+    membership::{Inside, Instance, Lifecycle, Member, Members, protocol_problems},
     placement::{
         Assignment, Count, Event, Explanation, Hosting, Kind, Node, SpecVersion, State, Unmet, document, scheduler,
     },
@@ -156,6 +156,7 @@ pub(crate) fn cluster(view: &View, state: &State, members: &Members, leadership:
         faults.push(format!("nobody leads the placement log, so nothing can be changed: {}", view.log.status()));
     }
     faults.extend(view.log.lost().borrow().as_ref().map(|lost| lost.reason.clone()));
+    faults.extend(protocol_problems(members));
     let alive = members.iter().filter(|(_, member)| member.alive);
     let wrong_clocks = alive.clone().filter(|(_, member)| !member.clock_problem.is_empty());
     faults.extend(wrong_clocks.map(|(name, member)| format!("on {name}, {}", member.clock_problem)));
@@ -247,6 +248,7 @@ fn node<'a>(
             .map(|member| member.version.clone())
             .or(record.map(|record| record.version.clone()))
             .unwrap_or_default(),
+        protocol: known.map(|member| member.protocol).or(record.map(|record| record.protocol)).map_or(0, |it| it.0),
         ingress: of(|member| &member.ingress),
         tls: known.is_some_and(|member| member.ingress_tls),
         address: known.map(|member| member.address.to_string()).unwrap_or_default(),

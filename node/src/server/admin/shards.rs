@@ -9,7 +9,7 @@ use outpost_proto::{
 
 use super::{AdminError, Operators, ended};
 use crate::{
-    placement::{Assignment, AssignmentChange, Command, MoveCause, Sharding, Split, State},
+    placement::{Assignment, AssignmentChange, Command, MoveCause, Split, State},
     security::Operator,
 };
 
@@ -24,15 +24,14 @@ impl Operators {
         let (module, _) = self.shard(&state, &request.module)?;
         asker.may_change(&module)?;
         let cannot = |problem: String| AdminError::CannotSplit { module: module.clone(), problem };
-        let registered = self.agreed_sharding(&state, &module).map_err(cannot)?;
+        let registered = state.agreed_sharding(&module).map_err(cannot)?;
         let count = match request.into {
             0 if module.is_shard() => 2,
             0 => registered.count.max(2),
             count => u16::try_from(count).unwrap_or(u16::MAX),
         };
         let expect = state.assignments.get(&module).map_or(0, |assignment| assignment.version);
-        let (into, checked) = (Sharding { count, ..registered }, state.incarnations().collect());
-        let split = Split { module: module.clone(), expect, into, checked };
+        let split = Split { module: module.clone(), expect, count };
         let index = self.propose(asker, request.by, Command::Split(split)).await?;
         let is_over = |state: &Arc<State>| {
             state.index >= index
@@ -48,39 +47,6 @@ impl Operators {
             || "the split was given up; see `outpost events`".to_owned(),
             |end| format!("the split was given up, and may be tried again: {}", end.text),
         )))
-    }
-
-    /// Returns the sharding of a module, if each node reads shards and has the same keys. The answer comes from gossip,
-    /// since an earlier version may have dropped it from the log.
-    fn agreed_sharding(&self, state: &State, module: &ModuleName) -> Result<Sharding, String> {
-        // Since the first split, the log has admitted only nodes that fit.
-        if let Some(known) = state.declaration(module).filter(|_| module.is_shard()).and_then(|it| it.sharding.clone())
-        {
-            return Ok(known);
-        }
-        let unsharded =
-            |node| format!("the program on {node} does not register it with `.sharded()` or `.keyed_by(..)`");
-        let own = self.facts.modules.iter().find(|entry| entry.supervisor.module() == module);
-        let own = own.and_then(|entry| entry.sharding.get()).ok_or_else(|| unsharded(&self.view.me))?;
-        let members = Arc::clone(&self.view.members.borrow());
-        for (node, record) in state.nodes.iter().filter(|(_, record)| !record.left) {
-            let member = members.get(node).filter(|member| member.generation == record.generation);
-            let keys = member.and_then(|member| member.keys.as_ref()).ok_or_else(|| {
-                format!(
-                    "node `{node}` is not known to run a version that reads shards; upgrade the node first, or remove it \
-                     with `outpost forget` if it is gone"
-                )
-            })?;
-            if record.modules.contains_key(module)
-                && *keys.get(module).ok_or_else(|| unsharded(node))? != own.keys.digest()
-            {
-                return Err(format!(
-                    "{node} and {} have other keys or methods; finish the rollout first",
-                    self.view.me
-                ));
-            }
-        }
-        Ok(own.clone())
     }
 }
 

@@ -8,7 +8,7 @@ use crate::server::View;
 pub(super) fn write(page: &mut Page<'_>, view: &View) -> fmt::Result {
     let members = Arc::clone(&view.members.borrow());
     let Some(me) = members.get(&view.me) else { return Ok(()) };
-    let servers = me.externals.iter().flatten().flat_map(|(module, reach)| {
+    let servers = me.externals.iter().flat_map(|(module, reach)| {
         [("up", reach.up), ("ejected", reach.known - reach.up)]
             .map(|(state, count)| ([("module", module.as_str()), ("state", state)], count as u64))
     });

@@ -91,7 +91,7 @@ async fn a_proposal_for_another_term_changes_nothing() {
     let mut machine = machine(&store);
     let answers = machine.apply([entry(1, Some(2)), entry(2, Some(3))]).await.unwrap();
     assert_eq!(answers, [Answer::OtherTerm, Answer::Applied(Ok(2))]);
-    let recent: Vec<_> = machine.recent.after(0).unwrap().into_iter().map(|it| it.into_wire(true).unwrap()).collect();
+    let recent: Vec<_> = machine.recent.after(0).unwrap().into_iter().map(|it| it.0).collect();
     assert!(recent[0].proposal.is_empty(), "watchers must not apply it either");
     assert!(!recent[1].proposal.is_empty());
 }
