@@ -14,10 +14,10 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     let descriptors = protox::compile(files, ["proto"])?;
     tonic_prost_build::configure()
         .bytes(".outpost.cluster.v1.TransferResponse")
-        .bytes(".outpost.cluster.v1.CarriedCall")
-        .bytes(".outpost.cluster.v1.CarriedHead")
-        .bytes(".outpost.cluster.v1.CarriedAnswer")
-        .bytes(".outpost.cluster.v1.CarriedField")
+        .bytes(".outpost.cluster.v1.MuxCall")
+        .bytes(".outpost.cluster.v1.MuxHead")
+        .bytes(".outpost.cluster.v1.MuxAnswer")
+        .bytes(".outpost.cluster.v1.MuxField")
         .message_attribute(".outpost.admin", "#[derive(::serde::Serialize)]")
         .compile_fds(descriptors)?;
     Ok(())

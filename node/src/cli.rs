@@ -22,10 +22,10 @@ use outpost_proto::{
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
 pub(crate) use crate::{
-    call::Variables,
     config::{Listen, Loaded, Settings, Sources, default_file},
     module::{Program, StartError},
     node::{Node, app::App, cluster::Failure},
+    observe::export::Variables,
 };
 
 /// The codes that an application exits with.

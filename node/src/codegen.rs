@@ -5,9 +5,14 @@ pub use bytes::Bytes;
 pub use inventory;
 
 pub use crate::{
-    call::{
-        BoxStream, CallFuture, CarriedFuture, Carries, Direct, Route, box_stream, carry, carry_nothing,
-        descriptors::Described,
+    call::route::{Route, box_stream},
+    context::{
+        descriptors::ServiceDescriptors,
+        direct_answer::{BoxStream, CallFuture},
+    },
+    host::{
+        encoded::{EncodedFuture, EncodedService, carry, carry_nothing},
+        local::Direct,
     },
     module::{Limits, Reach, built, entities::EntityService},
 };

@@ -11,18 +11,14 @@ use outpost_identity::{
     mutual::Credentials,
     revocation::Lists,
 };
-use outpost_proto::cluster::v1::{
-    CarriedAnswer, CarriedCall, CarryRequest, CarryResponse, carry_request, carry_response,
-};
+use outpost_proto::cluster::v1::{CarryRequest, CarryResponse, MuxAnswer, MuxCall, carry_request, carry_response};
 use prost::Message as _;
 
 use crate::{
-    call::{
-        fast_path::Arrived,
-        link::frame,
-        retry::dedupe::{Bounds, book::Book},
-    },
+    call::fast_path::MuxRequest,
     config::{Loaded, Sources, Span, TokenAlgorithm, TokenSettings},
+    host::dedupe::book::{Book, Bounds},
+    link::frame,
     placement::{
         document::{self, Format},
         state::{Proposal, State},
@@ -79,15 +75,15 @@ pub fn link_frames(data: &[u8]) {
         Ok(CarryRequest { frame: Some(carry_request::Frame::Call(call)) }) => Some(call),
         _ => None,
     };
-    for call in CarriedCall::decode(data).ok().into_iter().chain(in_stream) {
-        let _ = Arrived::of(&call);
+    for call in MuxCall::decode(data).ok().into_iter().chain(in_stream) {
+        let _ = MuxRequest::of(&call);
         let _ = frame::request(call);
     }
     let in_stream = match CarryResponse::decode(data) {
         Ok(CarryResponse { frame: Some(carry_response::Frame::Answer(answer)) }) => Some(answer),
         _ => None,
     };
-    for answer in CarriedAnswer::decode(data).ok().into_iter().chain(in_stream) {
+    for answer in MuxAnswer::decode(data).ok().into_iter().chain(in_stream) {
         let _ = frame::response(answer);
     }
 }

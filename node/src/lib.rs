@@ -37,10 +37,13 @@ mod cli;
 pub mod codegen;
 pub mod config;
 mod consensus;
+mod context;
 #[cfg(any(test, fuzzing))]
 #[doc(hidden)]
 pub mod fuzzing;
+mod host;
 mod json;
+mod link;
 mod machine;
 #[cfg(feature = "measure")]
 #[doc(hidden)]
@@ -49,6 +52,7 @@ mod membership;
 mod migration;
 mod module;
 mod node;
+mod observe;
 #[cfg(feature = "simulation")]
 mod observer;
 mod placement;
@@ -63,8 +67,10 @@ pub mod simulation {
     pub use crate::{machine::simulated::*, observer::*};
 }
 
-pub use call::{CallInfo, Caller, Channel, Handle, Interceptor, Streaming, Trace, remaining, retryable};
+pub use call::{channel::Channel, handle::Handle, stream::Streaming};
 pub use config::{Secret, Sources};
+pub use context::{caller::Caller, deadline::remaining, trace::Trace};
+pub use host::retryable::retryable;
 pub use module::{
     Config, Context, Entities, Entity, EntityState, Factory, Json, Keyed, Module, Parameter, ProgramError, Reminder,
     Restart, ServiceSet, Services, Snapshot, SnapshotError, SnapshotReader, SnapshotWriter, StartError, State, Store,
@@ -73,6 +79,7 @@ pub use module::{
 #[doc(hidden)]
 pub use node::testing;
 pub use node::{App, Failure, NoService, Node, Stopped};
+pub use observe::interceptor::{CallInfo, Interceptor};
 pub use outpost_proto::{
     id::{BadModuleName, BadNodeId, ModuleName, NodeId},
     shard::{AsKey, HashRange, Key},

@@ -19,6 +19,7 @@ mod relocation;
 #[doc(hidden)]
 pub(crate) mod simulated;
 mod switch;
+pub(crate) mod thread_line;
 mod threads;
 pub(crate) mod watchdog;
 pub(crate) mod write_coalescing;

@@ -7,29 +7,25 @@ use futures_util::FutureExt as _;
 use http::{HeaderMap, HeaderName, HeaderValue};
 use outpost_proto::{
     cluster::v1::{
-        CarriedAnswer, CarriedCall, CarriedOwner, CarryRequest, CarryResponse, carried_answer::Trailers, carry_request,
-        carry_response,
+        CarryRequest, CarryResponse, MuxAnswer, MuxCall, MuxOwner, carry_request, carry_response, mux_answer::Trailers,
     },
     id::{Epoch, ModuleName},
 };
 use prost::Message as _;
 
-pub use crate::call::figures::sample::sample_as_at_full_speed;
+pub use crate::observe::figures::sample::sample_as_at_full_speed;
 use crate::{
     Context, Module, Node, ServiceSet,
-    call::{
-        context::call_path::{CallPath, Sealing},
-        counters::Origin,
-        fast_path,
-        gate::Gate,
-        link::{
-            frame::{self, PREFIX, Written},
-            headers::Arrival,
-        },
-        slot::{ModuleFacts, Slot},
-        table::Table,
-    },
+    call::{fast_path, module::ModuleFacts, slot::Slot, table::Table},
     config::{CallerSettings, UnmarkedModules},
+    context::{
+        arrival::Arrival,
+        call_path::{CallPath, SealingModules},
+        message::PREFIX,
+        origin::Origin,
+    },
+    host::gate::Gate,
+    link::frame::{self, EncodedCall},
     machine::{clock::Coarse, lease_end::LeaseEnd},
     module::Built,
     security::{
@@ -73,7 +69,7 @@ impl LeasedGate {
     pub fn open() -> Self {
         let lease = Arc::new(LeaseEnd::default());
         let term = lease.grant(Coarse::now() + Duration::from_secs(3600), lease.revocations());
-        let gate = Gate::closed(lease, Arc::new(Sealing::default()));
+        let gate = Gate::closed(lease, Arc::new(SealingModules::default()));
         gate.open(Epoch(1), term.expect("a new lease is granted"));
         Self(gate)
     }
@@ -168,13 +164,13 @@ impl Frames {
     /// arrived.
     #[must_use]
     pub fn carry_answer(&mut self) -> bool {
-        let answer = CarriedAnswer {
+        let answer = MuxAnswer {
             id: 9,
             http_status: 0,
             headers: frame::fields(&self.fields),
             body: self.body.clone(),
             trailers: Some(Trailers::Ok(true)),
-            owner: Some(CarriedOwner { epoch: 7, fence: 5 }),
+            owner: Some(MuxOwner { epoch: 7, fence: 5 }),
         };
         written_answer(answer, &mut self.buffer).is_some_and(|answer| frame::response(answer).is_ok())
     }
@@ -209,7 +205,7 @@ impl Host {
         drop((inside, in_flight));
         let answer = written_answer(answer, &mut self.buffer)?;
         let _fields = frame::headers(answer.headers).ok()?;
-        Res::decode(fast_path::message_of(&answer.body)?).ok()
+        Res::decode(message::message_of(&answer.body)?).ok()
     }
 }
 
@@ -219,16 +215,16 @@ fn written_call(
     fields: &HeaderMap,
     message: &impl prost::Message,
     to: &mut BytesMut,
-) -> Option<CarriedCall> {
+) -> Option<MuxCall> {
     let way =
         Arrival { hops: 1, epoch: Epoch(7), depth: 1, call_path: CallPath::of("cart"), baggage: None, range: None };
-    let call = CarriedCall {
+    let call = MuxCall {
         path: Bytes::from_static(path.as_bytes()),
         fields: frame::fields(fields),
         head: Some(frame::head(way, Some(Duration::from_secs(5)))),
-        ..CarriedCall::default()
+        ..MuxCall::default()
     };
-    Written::with(message, &call).put(9, to);
+    EncodedCall::with(message, &call).put(9, to);
     match CarryRequest::decode(to.split().freeze().slice(PREFIX..)).ok()?.frame? {
         carry_request::Frame::Call(call) => Some(call),
         carry_request::Frame::Cancelled(_) => None,
@@ -236,7 +232,7 @@ fn written_call(
 }
 
 /// Writes an answer as the host does, and returns it as the caller's node reads it.
-fn written_answer(answer: CarriedAnswer, to: &mut BytesMut) -> Option<CarriedAnswer> {
+fn written_answer(answer: MuxAnswer, to: &mut BytesMut) -> Option<MuxAnswer> {
     frame::put_response(carry_response::Frame::Answer(answer), to);
     match CarryResponse::decode(to.split().freeze().slice(PREFIX..)).ok()?.frame? {
         carry_response::Frame::Answer(answer) => Some(answer),

@@ -29,7 +29,7 @@ use std::{sync::Arc, time::Duration};
 use outpost_proto::routing::Routing;
 
 use crate::{
-    call::Handle,
+    call::handle::Handle,
     placement::{Budget, Count, Kind, RestartLimit, StateClass},
     security::Exposed,
 };

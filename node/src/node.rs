@@ -30,9 +30,19 @@ use tokio_util::{sync::CancellationToken, task::TaskTracker};
 use tonic_health::server::HealthReporter;
 
 pub(crate) use crate::{
-    call::{self, Bounds, Channel, Handle, ModuleFacts, Patience, Route, Slot, StartupWaits, Table, Tonic},
+    call::{
+        channel::{Channel, DeclaredCalls},
+        handle::Handle,
+        module::{ModuleFacts, ModuleTerms},
+        route::Route,
+        shard::key_field::Router,
+        slot::Slot,
+        startup::StartupWaits,
+        table::Table,
+    },
     config::{IncompatibleVersions, Listen, Loaded, Settings},
     consensus::Lost,
+    host::{dedupe::book::Bounds, local::Tonic, queue::QueueLimits},
     machine::{TcpListener, TcpSocket, net},
     migration::{Checkpoints, Deps, Driver, Order, Preference, Runnable, Trial},
     module::{Limits, Program, StartError},
@@ -45,8 +55,9 @@ pub(crate) use crate::{
     },
 };
 use crate::{
-    call::{Contract, Export, Exporting, Externals, Variables},
+    link::external::{Contract, Externals},
     machine::{ClusterClock, Lag, Runtimes, Threads},
+    observe::export::{Export, Exporter, Variables},
     placement::{Kind, Notice},
     security::ExternalTrust,
     server::{ModuleEntry, View},
@@ -80,7 +91,7 @@ pub struct Node {
     _tasks: JoinSet<()>,
     /// The module that is stuck, once the node has given all modules away.
     stuck: watch::Receiver<Option<ModuleName>>,
-    traces: Option<Exporting>,
+    traces: Option<Exporter>,
     _control: Threads,
 }
 
@@ -234,7 +245,7 @@ impl Node {
         phase.send_replace(Phase::Starting);
         let traces = export.map(|export| {
             let (tracer, exporting) = export.start(&app.name, &app.version, cluster.me().node.as_str());
-            facts.modules().for_each(|module| drop(module.tracer.set(tracer.clone())));
+            facts.modules().for_each(|module| drop(module.observer.tracer.set(tracer.clone())));
             exporting
         });
 
@@ -675,7 +686,7 @@ fn runnables(
             class: module.class(),
             checkpoint_every: module.checkpoint_every,
             supervisor: Arc::clone(&entry.supervisor),
-            declared: Arc::new(call::Declared { module: name.clone(), calls: program.calls[name].clone() }),
+            declared: Arc::new(DeclaredCalls { module: name.clone(), calls: program.calls[name].clone() }),
             slots: slots.collect(),
         };
         (name.clone(), runnable)
@@ -718,7 +729,7 @@ fn declared(app: &App, facts: &Facts, reflection: &Reflection, max_message: usiz
             };
             let (router, sharding) =
                 resolved.map_err(|problem| StartError::Sharding { module: name.clone(), problem })?;
-            entry.supervisor.facts.router.set(call::Router { max_message, ..router }).ok();
+            entry.supervisor.facts.router.set(Router { max_message, ..router }).ok();
             declared.sharding = Some(sharding);
         }
         if !descriptors.is_empty() {
@@ -797,24 +808,24 @@ fn facts(
     lag: &Arc<Lag>,
     notices: &mpsc::Sender<Notice>,
 ) -> Facts {
-    let patience = Patience {
+    let queue_limits = QueueLimits {
         wait: settings.cluster.call_wait.get(),
         most: settings.cluster.max_waiting_calls,
         most_bytes: usize::try_from(settings.cluster.max_waiting_bytes.bytes()).unwrap_or(usize::MAX),
     };
     let supervisor = |module: &crate::Module, name: &ModuleName| {
         let (class, lag) = (module.class(), settings.supervision.shed.then(|| Arc::clone(lag)));
-        let facts = ModuleFacts::new(
-            name.clone(),
-            class.travels(),
-            module.exposed,
-            callers.clone(),
-            patience,
-            Arc::clone(wake),
+        let terms = ModuleTerms {
+            answers_travel: class.travels(),
+            exposed: module.exposed,
+            callers: callers.clone(),
+            queue_limits,
+            hinted: Arc::clone(wake),
             lag,
-        );
+            layers: app.layers.clone(),
+        };
         Supervisor::new(
-            facts.observed(app.layers.clone()),
+            ModuleFacts::new(name.clone(), terms),
             class,
             module.budget.clone(),
             notices.clone(),

@@ -7,8 +7,9 @@ use outpost_proto::id::Incarnation;
 use tokio::sync::watch;
 
 use crate::{
-    call::{context::call_path::CallPath, counters::Origin, table::Table},
+    call::table::Table,
     consensus::log::Log,
+    context::{call_path::CallPath, origin::Origin},
     machine::lease_end::LeaseEnd,
     node::cluster::Cluster,
     placement::{assignment::Hosting, state::State},

@@ -26,7 +26,7 @@ fn code(path: &str) -> String {
 fn pure_cores_do_no_io() {
     let mut files = [
         "node/src/module/program.rs",
-        "node/src/call/retry/dedupe/book.rs",
+        "node/src/host/dedupe/book.rs",
         "node/src/consensus/log/clocks/majority.rs",
         "node/src/consensus/view.rs",
         "node/src/migration/core.rs",

@@ -11,7 +11,7 @@ use outpost_proto::{
     },
     audit,
     cluster::v1::{
-        CarriedCall, CarryRequest, ConsensusRequest, ElectRequest, HelloRequest, ProposeRequest, RenewRequest,
+        CarryRequest, ConsensusRequest, ElectRequest, HelloRequest, MuxCall, ProposeRequest, RenewRequest,
         TransferBegin, TransferRequest, Voter, carry_request, carry_response, consensus_client::ConsensusClient,
         handoff_client::HandoffClient, link_client::LinkClient, placement_client::PlacementClient, transfer_request,
     },
@@ -176,7 +176,7 @@ async fn node_cannot_act_in_the_name_of_another() {
     is_refused(transfer.await.map(drop), "a state that is for another");
     // A carried call can't say who is at the other end.
     let path = "/outpost.cluster.v1.Placement/Renew".into();
-    let call = CarriedCall { id: 1, path, body: vec![0; 5].into(), ..Default::default() };
+    let call = MuxCall { id: 1, path, body: vec![0; 5].into(), ..Default::default() };
     let frame = CarryRequest { frame: Some(carry_request::Frame::Call(call)) };
     let frames = tokio_stream::once(frame).chain(tokio_stream::pending());
     let mut answers = LinkClient::new(channel("n3")).carry(frames).await.unwrap().into_inner();

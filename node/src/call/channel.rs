@@ -11,7 +11,11 @@ use futures_util::future::BoxFuture;
 use outpost_proto::id::ModuleName;
 use tonic::{Status, body::Body};
 
-use super::{CallError, Locality, Slot, Source, Table, incoming};
+use super::{incoming, slot::Slot, table::Table};
+use crate::{
+    context::error::CallError,
+    observe::figures::{Locality, Source},
+};
 
 /// A transport for any tonic client: `CartClient::new(channel)`. Cheap to clone.
 ///
@@ -22,12 +26,12 @@ use super::{CallError, Locality, Slot, Source, Table, incoming};
 #[derive(Debug, Clone)]
 pub struct Channel {
     table: Arc<Table>,
-    from: Option<Arc<Declared>>,
+    from: Option<Arc<DeclaredCalls>>,
 }
 
 /// A module, and the dependencies that it declares.
 #[derive(Debug)]
-pub(crate) struct Declared {
+pub(crate) struct DeclaredCalls {
     pub(crate) module: ModuleName,
     pub(crate) calls: BTreeSet<ModuleName>,
 }
@@ -38,17 +42,18 @@ impl Channel {
     }
 
     /// Returns the channel of a module.
-    pub(crate) fn of_module(from: Arc<Declared>, table: Arc<Table>) -> Self {
+    pub(crate) fn of_module(from: Arc<DeclaredCalls>, table: Arc<Table>) -> Self {
         Self { table, from: Some(from) }
     }
 
     /// Checks whether the channel's owner may call a method.
     fn may_call(&self, slot: &Slot, path: &str) -> Result<(), CallError> {
         let Some(from) = self.from.as_ref().filter(|_| !slot.is_built_in()) else { return Ok(()) };
+        let module = slot.facts();
         if from.module != *slot.module() && !from.calls.contains(slot.module()) {
-            slot.undeclared(&from.module, path)?;
+            module.callers.undeclared(&from.module, &module.name, path)?;
         }
-        slot.admits_module(&from.module, path)
+        Ok(module.callers.admits_module(&from.module, &module.name, path)?)
     }
 }
 
@@ -65,8 +70,9 @@ impl tower::Service<http::Request<Body>> for Channel {
         let path = request.uri().path();
         let source = self.from.as_ref().map_or(Source::Program, |from| Source::Module(from.module.clone()));
         let found = self.table.find(path).map_err(Status::from).and_then(|slot| {
-            let count =
-                |status: &Status| slot.series(path, source.as_str()).at(Locality::Local).codes.count(status.code());
+            let count = |status: &Status| {
+                slot.service.series(path, source.as_str()).at(Locality::Local).codes.count(status.code())
+            };
             self.may_call(slot, path).map(|()| Arc::clone(slot)).map_err(Status::from).inspect_err(count)
         });
         match found {

@@ -11,8 +11,6 @@
 //! The body of the answer is a `response::CallBody`, which ends with the call.
 
 pub(crate) mod attempt;
-pub(crate) mod balance;
-pub(crate) mod execution;
 pub(crate) mod external;
 pub(crate) mod pooled;
 pub(crate) mod remote_answer;
@@ -28,34 +26,48 @@ use tonic::Status;
 use tower::ServiceExt as _;
 
 use super::{
-    Address, Applicant, Arrival, CallContext, CallError, Crossing, Dedupe, Executor, Held, Local, Locality, Origin,
-    Pass, Refusal, Reply, Request, Responder, Response, Slot, Target, Waiting, Went,
-    context::deadline,
-    direct_answer::as_from_wire,
-    link::headers,
-    retry::{
-        self,
-        dedupe::{EarlierTries, REPEATED_WITHIN},
-        delivery,
-        lost_hosts::LostHosts,
-    },
-    shard::fan_out,
+    balance::{Choice, Hosts},
+    retry::{self, lost_hosts::LostHosts},
+    shard::{Address, fan_out},
+    slot::Slot,
+    target::Target,
+    waiting::ModuleWait,
 };
-use crate::{BoxError, machine::probes};
-use attempt::{Attempt, Outgoing, Sending, Tried};
-use balance::{Choice, Hosts};
-use execution::{may_answer, run_inside};
-use remote_answer::told;
+use crate::{
+    BoxError,
+    context::{
+        CallContext,
+        arrival::Arrival,
+        caller::BaggageGuard,
+        deadline, delivery,
+        direct_answer::as_from_wire,
+        error::CallError,
+        headers,
+        message::{Reply, Request, Response},
+        origin::Origin,
+    },
+    host::{
+        bulkhead::{AdmissionRequest, Crossing, executor::Executor},
+        dedupe::{Dedupe, EarlierTries, REPEATED_WITHIN, RunResult},
+        execution::{may_answer, run_inside},
+        gate::{Pass, Refusal},
+        local::Local,
+    },
+    machine::probes,
+    observe::{figures::Locality, recorder::CallLocation},
+};
+use attempt::{Attempt, PendingRequest, RememberedRequest, Tried};
+use remote_answer::{Responder, told};
 
 /// A call that a module is to answer.
-pub(crate) struct Call<'a> {
+pub(crate) struct Dispatch<'a> {
     pub(crate) slot: &'a Arc<Slot>,
     pub(crate) path: &'a str,
     pub(crate) method: MethodDelivery,
     pub(crate) context: CallContext,
     pub(crate) origin: Origin,
     pub(crate) arrival: Arrival,
-    pub(crate) went: &'a Went,
+    pub(crate) location: &'a CallLocation,
     /// The shards that the call is for, if its module has keys.
     pub(crate) address: Option<Address>,
 }
@@ -96,7 +108,7 @@ struct Search {
     why: String,
 }
 
-impl Call<'_> {
+impl Dispatch<'_> {
     /// Has the call served, wherever its module is.
     pub(crate) async fn answer(&self, mut request: Request) -> Result<Answer, Status> {
         let target = self.slot.target();
@@ -121,7 +133,7 @@ impl Call<'_> {
             }
             let remote = remote.clone();
             drop(target);
-            self.went.elsewhere(self.slot);
+            self.location.elsewhere(self.slot.shard().place(Locality::Remote));
             let response = remote.oneshot(request).await.map_err(Status::from_error)?;
             return Ok(Answer { response, pass: None, from: None, shard: None });
         }
@@ -131,7 +143,7 @@ impl Call<'_> {
 
     /// Makes the call until it is known to have run, or may not be made again.
     async fn repeat(&self, request: Request) -> Result<Answer, Status> {
-        let outgoing = Outgoing::new(request);
+        let outgoing = RememberedRequest::new(request);
         let mut tries = retry::Tries::default();
         let mut lost_hosts = LostHosts::default();
         // The result of the last try, if the module may have run.
@@ -151,25 +163,28 @@ impl Call<'_> {
                 Ok(answer) => self.whole(answer).await,
                 Err(status) => Err(status),
             };
-            let pause = match (retry::Ended::of(ended.as_ref().map(|answer| answer.response.headers())), lost.take()) {
-                // This try did not run, but an earlier one may have.
-                (retry::Ended::NotRun, Some(lost)) => return lost,
-                (retry::Ended::NotRun, None) => return ended,
-                (retry::Ended::Answered, _) => {
-                    self.slot.budget.answered();
-                    return ended;
-                }
-                (retry::Ended::MayHaveRun, _) => {
-                    let fields = ended.as_ref().map_or_else(|it| it.metadata().as_ref(), |it| it.response.headers());
-                    lost_hosts.note(fields, self.slot, self.path)?;
-                    let replicated = match &**self.slot.target() {
-                        Target::Hosts(hosts) => hosts.replicated,
-                        other => matches!(other, Target::Pool(_) | Target::External(_)),
-                    };
-                    let found = !replicated && self.slot.answers_travel() && began.elapsed() < REPEATED_WITHIN;
-                    tries.again(self.method.delivery, found, &self.slot.budget)
-                }
-            };
+            let pause =
+                match (retry::TryOutcome::of(ended.as_ref().map(|answer| answer.response.headers())), lost.take()) {
+                    // This try did not run, but an earlier one may have.
+                    (retry::TryOutcome::NotRun, Some(lost)) => return lost,
+                    (retry::TryOutcome::NotRun, None) => return ended,
+                    (retry::TryOutcome::Answered, _) => {
+                        self.slot.service.retries.answered();
+                        return ended;
+                    }
+                    (retry::TryOutcome::MayHaveRun, _) => {
+                        let fields =
+                            ended.as_ref().map_or_else(|it| it.metadata().as_ref(), |it| it.response.headers());
+                        lost_hosts.note(fields, self.slot, self.path)?;
+                        let replicated = match &**self.slot.target() {
+                            Target::Hosts(hosts) => hosts.replicated,
+                            other => matches!(other, Target::Pool(_) | Target::External(_)),
+                        };
+                        let found =
+                            !replicated && self.slot.facts().answers_travel && began.elapsed() < REPEATED_WITHIN;
+                        tries.again(self.method.delivery, found, &self.slot.service.retries)
+                    }
+                };
             match pause {
                 Some(pause) if self.context.deadline.is_none_or(|deadline| Instant::now() + pause < deadline) => {
                     lost = Some(ended);
@@ -193,9 +208,9 @@ impl Call<'_> {
     /// Looks for an instance that serves the call, for as long as the call may wait.
     async fn find(&self, request: Request) -> Result<Answer, Status> {
         let slot = &**self.slot;
-        let mut sending = Sending::new(request);
+        let mut sending = PendingRequest::new(request);
         let mut search = Search::default();
-        let mut waiting: Option<Waiting<'_>> = None;
+        let mut waiting: Option<ModuleWait<'_>> = None;
         let arrived = Instant::now();
         loop {
             // Taken before the target is read, so that no change is missed.
@@ -267,7 +282,7 @@ impl Call<'_> {
             }
             let waiting = match &mut waiting {
                 Some(waiting) => waiting,
-                None => waiting.insert(slot.wait(self.context)?),
+                None => waiting.insert(ModuleWait::begin(slot, self.context)?),
             };
             let pause = match self.arrival.hops {
                 _ if is_external => Some(RETRY_PAUSE),
@@ -285,7 +300,7 @@ impl Call<'_> {
             match self.address {
                 Some(Address::Key(hash) | Address::Any(hash)) => {
                     let slot = self.slot.shard_of(hash);
-                    let answer = Call { slot, ..*self }.find(request).await?;
+                    let answer = Dispatch { slot, ..*self }.find(request).await?;
                     Ok(Answer { shard: answer.shard.or_else(|| Some(Arc::clone(slot))), ..answer })
                 }
                 Some(Address::Each(range)) => Ok(Answer {
@@ -303,7 +318,7 @@ impl Call<'_> {
     async fn try_hosts(
         &self,
         hosts: &Hosts,
-        sending: &mut Sending,
+        sending: &mut PendingRequest,
         search: &mut Search,
     ) -> Result<Option<Answer>, Status> {
         loop {
@@ -337,7 +352,7 @@ impl Call<'_> {
                 },
                 unary: self.method.unary,
             };
-            self.went.elsewhere(self.slot);
+            self.location.elsewhere(self.slot.shard().place(Locality::Remote));
             probes::hops(self.slot.module(), &link.node, self.arrival.way(), attempt.way.way(), request.headers());
             match attempt.send(request).await {
                 Tried::Answered(mut response) => {
@@ -370,10 +385,15 @@ impl Call<'_> {
     }
 
     /// Lets the call into an instance here, once its budget has room. `None` if the gate is closed to the call.
-    async fn admit(&self, local: &Local, sending: &mut Sending) -> Result<Option<Pass>, CallError> {
+    async fn admit(&self, local: &Local, sending: &mut PendingRequest) -> Result<Option<Pass>, CallError> {
         let Some(bulkhead) = &local.bulkhead else { return Ok(local.pass(self.context.call_path, self.origin)) };
-        let call = Applicant { slot: self.slot, context: self.context, origin: self.origin, unary: self.method.unary };
-        bulkhead.admit(&local.gate, call, |cx| sending.remember().read_ahead(cx)).await
+        let call = AdmissionRequest {
+            shard: self.slot.shard(),
+            context: self.context,
+            origin: self.origin,
+            unary: self.method.unary,
+        };
+        bulkhead.admit(&local.gate, call, |cx| sending.remember().read_ahead(cx), self.slot.leaves(local)).await
     }
 
     fn nowhere(&self, why: String) -> CallError {
@@ -382,15 +402,19 @@ impl Call<'_> {
 
     /// Calls the module in this process. A call that the module has answered under the same id gets that answer.
     async fn deliver(&self, local: &Local, pass: Pass, mut request: Request) -> Result<Answer, Status> {
-        self.went.here();
-        if let Some(observation) = &self.went.observation {
+        self.location.here();
+        if let Some(observation) = &self.location.observation {
             let extensions = std::mem::take(request.extensions_mut());
-            *request.extensions_mut() =
-                observation.serve(self.slot, Locality::Local, self.context, request.headers_mut(), extensions)?;
+            *request.extensions_mut() = observation.serve(
+                self.slot.shard().place(Locality::Local),
+                self.context,
+                request.headers_mut(),
+                extensions,
+            )?;
         }
         match &local.kept {
             // The delivery is looked up again: a call that waited may have arrived before this node knew it.
-            Some(kept) if self.slot.deliveries.of(self.path).delivery == Delivery::Dedupe => {
+            Some(kept) if self.slot.service.deliveries.of(self.path).delivery == Delivery::Dedupe => {
                 Box::pin(self.deduplicate(kept, local, pass, request)).await
             }
             _ => self.run(local, pass, request, Pass::may_answer).await,
@@ -409,7 +433,7 @@ impl Call<'_> {
         let earlier = match headers::take_repeat(request.headers_mut()) {
             None => EarlierTries::None,
             // A take-over has begun with other answers than the ones that the earlier try has left.
-            Some(epoch) if epoch < self.slot.fence() => EarlierTries::Lost,
+            Some(epoch) if epoch < self.slot.shard().fence() => EarlierTries::Lost,
             Some(_) => EarlierTries::Remembered,
         };
         let (key, request) = kept.take_in(self.path, self.context.baggage, request).await?;
@@ -418,23 +442,31 @@ impl Call<'_> {
             let (slot, path, local, pass) =
                 (Arc::clone(self.slot), self.path.to_owned(), local.not_keeping(), pass.again());
             // The run may outlast its caller, so the run holds the client too.
-            let held = Held::again(self.context.baggage);
-            let context = self.context.begun_by(held.as_ref().map(Held::id));
+            let held = BaggageGuard::again(self.context.baggage);
+            let context = self.context.begun_by(held.as_ref().map(BaggageGuard::id));
             let (method, origin, arrival) = (self.method, self.origin, self.arrival);
             async move {
                 let _held = held;
-                // The caller's account counts the call.
-                let went = Went::default();
-                let call =
-                    Call { slot: &slot, path: &path, method, context, origin, arrival, went: &went, address: None };
+                // The caller's recorder counts the call.
+                let location = CallLocation::default();
+                let call = Dispatch {
+                    slot: &slot,
+                    path: &path,
+                    method,
+                    context,
+                    origin,
+                    arrival,
+                    location: &location,
+                    address: None,
+                };
                 match call.run(&local, pass, request, Pass::is_in_time).await {
-                    Ok(answer) => context.around(retry::dedupe::Ran::read(answer.response)).await,
+                    Ok(answer) => context.around(RunResult::read(answer.response)).await,
                     Err(status) => Reply::of(status).into(),
                 }
             }
         };
         let reply = kept.answer(key, earlier, run).await?;
-        may_answer(&pass, self.slot)?;
+        may_answer(&pass, self.slot.shard())?;
         Ok(Answer { response: reply.response(), pass: Some(pass), from: None, shard: None })
     }
 
@@ -446,12 +478,12 @@ impl Call<'_> {
         pass: &mut Pass,
         request: Request,
     ) -> Result<Result<Response, BoxError>, CallError> {
-        let (crossing, local) = (Crossing::new(self.slot, self.context, pass), local.not_keeping());
-        let answer = executor.respond(self.slot.facts().site.at(self.path), crossing.context, async move {
+        let (crossing, local) = (Crossing::new(self.slot.shard(), self.context, pass), local.not_keeping());
+        let answer = executor.respond(self.slot.facts().host.site.at(self.path), crossing.context, async move {
             crossing.arrive()?;
             Ok::<_, BoxError>((local.call(request).await?, crossing))
         });
-        let answer = run_inside(self.slot, self.path, self.context, pass, || Box::pin(answer)).await?;
+        let answer = run_inside(self.slot.shard(), self.path, self.context, pass, || Box::pin(answer)).await?;
         match answer.map_err(|error| error.downcast::<CallError>()) {
             Ok(response) => Ok(Ok(response)),
             Err(Ok(refused)) => Err(*refused),
@@ -468,7 +500,7 @@ impl Call<'_> {
         counts: fn(&Pass) -> Result<(), Refusal>,
     ) -> Result<Answer, Status> {
         let answer = match local.bulkhead.as_ref().and_then(|bulkhead| bulkhead.executor.as_ref()) {
-            None => run_inside(self.slot, self.path, self.context, &mut pass, || local.call(request)).await?,
+            None => run_inside(self.slot.shard(), self.path, self.context, &mut pass, || local.call(request)).await?,
             Some(executor) => Box::pin(self.cross(executor, local, &mut pass, request)).await?,
         };
         counts(&pass).map_err(|refusal| refusal.of(self.slot.module(), pass.epoch()))?;

@@ -8,20 +8,16 @@
 //!    └──────────── message ◀─ frame ◀═══════════════════════════════════════┘
 //! ```
 //! The fast path handles small unary calls to a module that is where this node expects it. All other calls fall back to
-//! the general path, [`IncomingCall::serve`](crate::call::IncomingCall::serve), as if nothing had been tried. A tonic
+//! the general path, [`IncomingCall::serve`](crate::call::incoming::IncomingCall::serve), as if nothing had been tried. A tonic
 //! client reads an answer that is more than a message.
 
-use std::{
-    mem,
-    pin::{Pin, pin},
-    sync::Arc,
-};
+use std::{mem, pin::pin, sync::Arc};
 
-use bytes::{Buf as _, Bytes, BytesMut};
+use bytes::Bytes;
 use http::{HeaderMap, HeaderName, uri::PathAndQuery};
 use http_body_util::Full;
 use outpost_proto::{
-    cluster::v1::{CarriedAnswer, CarriedCall, CarriedOwner, carried_answer::Trailers},
+    cluster::v1::{MuxAnswer, MuxCall, MuxOwner, mux_answer::Trailers},
     id::Epoch,
     options::MethodDelivery,
     shard::AsKey as _,
@@ -32,81 +28,50 @@ use tokio::time::{Duration, Instant};
 use tonic::{Code, Extensions, Request, Response, Status, body::Body, metadata::MetadataMap};
 
 use super::{
-    Account, Arrival, CallContext, CallError, CallFuture, CallPath, Carried, Choice, Held, Hosts, Link, Locality,
-    Lookup, Observed, Origin, Pass, Reply, Slot, Target, Told, Unanswered, Went, Written,
-    context::deadline,
-    direct_answer::{as_from_wire, without_reserved},
+    balance::{Choice, Hosts},
     dispatch::{
-        execution, remote_answer,
+        remote_answer::{self, Told},
         response::{answered_elsewhere, answered_here},
     },
-    link::{
-        frame::{self, PREFIX},
-        headers,
-    },
-    slot,
+    shard::key_field::Lookup,
+    slot::Slot,
+    target::Target,
 };
-use crate::machine::probes;
+use crate::{
+    context::{
+        CallContext,
+        arrival::Arrival,
+        call_path::CallPath,
+        caller::BaggageGuard,
+        deadline,
+        direct_answer::{as_from_wire, without_reserved},
+        error::CallError,
+        headers,
+        message::{self, PREFIX, Reply, message_of},
+        origin::Origin,
+    },
+    host::{encoded::EncodedService, execution, gate::Pass},
+    link::{
+        Link, MuxResponse, SendError,
+        frame::{self, EncodedCall},
+    },
+    machine::probes,
+    observe::{
+        figures::Locality,
+        observation::CallStart,
+        recorder::{CallLocation, CallRecorder},
+    },
+};
 
 // A name that is a constant is not parsed again for each call.
 const TIMEOUT: HeaderName = HeaderName::from_static(deadline::HEADER);
 const ENCODING: HeaderName = HeaderName::from_static("grpc-encoding");
 
-/// The future of an answer whose message is encoded.
-pub type CarriedFuture<'a> = Pin<Box<dyn Future<Output = Result<Response<Bytes>, Status>> + Send + 'a>>;
-
-/// A service whose methods take and return encoded messages. `outpost-build` generates the implementations.
-pub trait Carries: Send + Sync + 'static {
-    /// Calls a unary method, by its path.
-    fn carry<'a>(&'a self, path: &str, request: Request<Bytes>) -> CarriedFuture<'a>;
-}
-
-/// Calls a method with an encoded message.
-pub fn carry<'a, Req, Res>(
-    request: Request<Bytes>,
-    call: impl FnOnce(Request<Req>) -> CallFuture<'a, Res>,
-) -> CarriedFuture<'a>
-where
-    Req: Message + Default,
-    Res: Message + 'a,
-{
-    let (metadata, extensions, message) = request.into_parts();
-    match Req::decode(message) {
-        Ok(message) => {
-            let answer = call(Request::from_parts(metadata, extensions, message));
-            Box::pin(async move { Ok(answer.await?.map(|message| prefixed(&message))) })
-        }
-        // tonic's server gives the same status.
-        Err(error) => Box::pin(std::future::ready(Err(Status::internal(error.to_string())))),
-    }
-}
-
-/// Returns the answer for a path that names no unary method of the service.
-pub fn carry_nothing<'a>() -> CarriedFuture<'a> {
-    Box::pin(std::future::ready(Err(Status::unimplemented(""))))
-}
-
-/// Encodes a message, after its gRPC prefix.
-fn prefixed(message: &impl Message) -> Bytes {
-    let length = message.encoded_len();
-    let mut bytes = BytesMut::with_capacity(PREFIX + length);
-    frame::put_prefix(length, &mut bytes);
-    message.encode(&mut bytes).expect("there is room for the message");
-    bytes.freeze()
-}
-
-/// Returns the message in a body, if the body is exactly one message without compression.
-pub(crate) fn message_of(body: &Bytes) -> Option<Bytes> {
-    let (mut prefix, length) = (body.get(..PREFIX)?, body.len() - PREFIX);
-    let plain = prefix.get_u8() == 0 && prefix.get_u32() as usize == length;
-    plain.then(|| body.slice(PREFIX..))
-}
-
 /// The result of a call on the fast path.
 pub(crate) enum Tried<T> {
     Answered(Response<T>),
     /// The answer is more than a message.
-    Other(slot::Response),
+    Other(message::Response),
     /// The module did not run. The call falls back to the general path.
     NotRun,
 }
@@ -124,13 +89,13 @@ pub(crate) async fn call<Req: Message, Res: Message + Default>(
     hosts: &Hosts,
     request: &Request<Req>,
 ) -> Result<Tried<Res>, Status> {
-    let Some(link) = host(hosts, slot.deliveries.of(path)) else { return Ok(Tried::NotRun) };
+    let Some(link) = host(hosts, slot.service.deliveries.of(path)) else { return Ok(Tried::NotRun) };
     let fields = request.metadata().as_ref();
     if request.get_ref().encoded_len() > frame::MAX_SIZE - PREFIX || !frame::fits(fields) {
         return Ok(Tried::NotRun);
     }
     let head = head(slot, Bytes::from_static(path.as_bytes()), context, hosts, link, fields);
-    let call = Written::with(request.get_ref(), &head);
+    let call = EncodedCall::with(request.get_ref(), &head);
     Ok(match ask(slot, hosts, link, call).await? {
         Asked::Message(fields, body) => {
             // tonic's client gives the same status.
@@ -150,7 +115,7 @@ pub(crate) enum PassedOn {
     /// The answer is one message with code OK, and these header fields.
     Answered(HeaderMap, Bytes),
     /// Any other answer, and the host that gave it.
-    Other(Arc<Link>, Told, slot::Response),
+    Other(Arc<Link>, Told, message::Response),
     /// The module did not run. The request is whole, and falls back to the general path.
     NotRun,
 }
@@ -166,24 +131,24 @@ pub(crate) async fn pass_on(
     context: CallContext,
     hosts: &Hosts,
     method: MethodDelivery,
-    went: &Went,
-    request: &mut slot::Request,
+    location: &CallLocation,
+    request: &mut message::Request,
 ) -> Result<PassedOn, Status> {
     let Some(link) = host(hosts, method).filter(|_| frame::fits(request.headers())) else {
         return Ok(PassedOn::NotRun);
     };
     let body = match frame::small(mem::take(request.body_mut())).await? {
-        frame::Small::Whole(body) => body,
-        frame::Small::Larger(body) => {
+        frame::RequestBody::Whole(body) => body,
+        frame::RequestBody::Larger(body) => {
             *request.body_mut() = body;
             return Ok(PassedOn::NotRun);
         }
     };
-    went.elsewhere(slot);
+    location.elsewhere(slot.shard().place(Locality::Remote));
     let call = {
         let path = request.uri().path_and_query().map_or("/", PathAndQuery::as_str);
         let head = head(slot, Bytes::copy_from_slice(path.as_bytes()), context, hosts, link, request.headers());
-        Written::new(&CarriedCall { body: body.clone(), ..head })
+        EncodedCall::new(&MuxCall { body: body.clone(), ..head })
     };
     Ok(match ask(slot, hosts, link, call).await? {
         Asked::Message(fields, body) => PassedOn::Answered(fields, body),
@@ -197,54 +162,54 @@ pub(crate) async fn pass_on(
 
 /// Returns whether calls of a method are forwarded on the fast path, as far as that is known before they are made.
 pub(crate) fn passes_on(slot: &Slot, path: &str) -> bool {
-    let method = slot.deliveries.of(path);
-    matches!(&**slot.target(), Target::Hosts(hosts) if is_short(hosts, method))
+    let method = slot.service.deliveries.of(path);
+    matches!(&**slot.target(), Target::Hosts(hosts) if takes_fast_path(hosts, method))
 }
 
 /// Returns whether calls of a method may take the fast path. If one of the hosts is this node, the general path chooses
 /// the host: to choose twice would favour the others.
-fn is_short(hosts: &Hosts, method: MethodDelivery) -> bool {
+fn takes_fast_path(hosts: &Hosts, method: MethodDelivery) -> bool {
     hosts.here.is_none() && method.unary && method.delivery == Delivery::Once
 }
 
 /// Returns the host that the placement names, if calls of the method may take the fast path.
 fn host(hosts: &Hosts, method: MethodDelivery) -> Option<&Arc<Link>> {
-    match is_short(hosts, method).then(|| hosts.choose(&[])) {
+    match takes_fast_path(hosts, method).then(|| hosts.choose(&[])) {
         Some(Choice::There(link)) => Some(link),
         _ => None,
     }
 }
 
 /// Returns a call that begins at this node, without its body.
-fn head(slot: &Slot, path: Bytes, context: CallContext, hosts: &Hosts, link: &Link, fields: &HeaderMap) -> CarriedCall {
+fn head(slot: &Slot, path: Bytes, context: CallContext, hosts: &Hosts, link: &Link, fields: &HeaderMap) -> MuxCall {
     let way = Arrival::default().next(hosts.epoch, &context);
     probes::hops(slot.module(), &link.node, (0, 0), way.way(), fields);
     #[cfg(not(feature = "simulation"))]
     let _ = (slot, link);
     let left = context.deadline.map(|deadline| deadline.saturating_duration_since(Instant::now()));
-    CarriedCall { path, fields: frame::fields(fields), head: Some(frame::head(way, left)), ..CarriedCall::default() }
+    MuxCall { path, fields: frame::fields(fields), head: Some(frame::head(way, left)), ..MuxCall::default() }
 }
 
 /// The answer of a host.
 enum Asked {
     /// The answer is one message with code OK, and these header fields.
     Message(HeaderMap, Bytes),
-    Other(Told, slot::Response),
+    Other(Told, message::Response),
     NotRun,
 }
 
 /// Sends a call to a host, and waits for the answer.
-async fn ask(slot: &Slot, hosts: &Hosts, link: &Link, call: Written) -> Result<Asked, Status> {
+async fn ask(slot: &Slot, hosts: &Hosts, link: &Link, call: EncodedCall) -> Result<Asked, Status> {
     let broken = |error: String| {
         let (module, node) = (slot.module().clone(), link.node.clone());
         Status::from(CallError::Broken { module, node, epoch: Some(hosts.epoch), error })
     };
     let mut response = match link.call(&slot.facts().name, call).await {
-        Some(Ok(Carried::Answer(answer))) => {
+        Some(Ok(MuxResponse::Answer(answer))) => {
             if let (Some(Trailers::Ok(_)), Some(owner)) = (&answer.trailers, &answer.owner)
                 && message_of(&answer.body).is_some()
             {
-                slot.fence_off(Epoch(owner.fence));
+                slot.shard().fence_off(Epoch(owner.fence));
                 remote_answer::fenced(slot, link, Some(Epoch(owner.epoch)))?;
                 probes::passes(slot.module(), Epoch(owner.epoch), Some(&link.node), Some(&answer.body));
                 let fields = frame::headers(answer.headers).map_err(|malformed| broken(malformed.to_string()))?;
@@ -252,25 +217,25 @@ async fn ask(slot: &Slot, hosts: &Hosts, link: &Link, call: Written) -> Result<A
             }
             frame::response(answer).map_err(|malformed| broken(malformed.to_string()))?
         }
-        Some(Ok(Carried::Fetched(response))) => response,
-        None | Some(Err(Unanswered::NotSent(..) | Unanswered::NotRun(_))) => return Ok(Asked::NotRun),
-        Some(Err(Unanswered::Broken(error))) => return Err(broken(error)),
+        Some(Ok(MuxResponse::Fetched(response))) => response,
+        None | Some(Err(SendError::NotSent(..) | SendError::NotRun(_))) => return Ok(Asked::NotRun),
+        Some(Err(SendError::Broken(error))) => return Err(broken(error)),
     };
     let told = remote_answer::told(slot, link, hosts.epoch, 0, response.headers_mut())?;
     Ok(told.map_or(Asked::NotRun, |told| Asked::Other(told, response)))
 }
 
 /// The facts of a call that has come from another node.
-pub(crate) struct Arrived {
+pub(crate) struct MuxRequest {
     context: CallContext,
-    held: Option<Held>,
+    held: Option<BaggageGuard>,
     fields: HeaderMap,
     message: Bytes,
 }
 
-impl Arrived {
+impl MuxRequest {
     /// Reads a call. `None` if the call has to take the general path, which refuses a call that makes no sense.
-    pub(crate) fn of(call: &CarriedCall) -> Option<Self> {
+    pub(crate) fn of(call: &MuxCall) -> Option<Self> {
         let (head, message) = (call.head.as_ref()?, message_of(&call.body)?);
         let fields = frame::headers(call.fields.clone()).ok()?;
         // The module's server refuses an encoding that it does not know, even if this message is not compressed.
@@ -283,15 +248,15 @@ impl Arrived {
             head.timeout_us.and_then(|left| Instant::now().checked_add(Duration::from_micros(left))).or(timeout);
         let depth = u8::try_from(head.depth).unwrap_or(u8::MAX);
         let call_path = CallPath::from_bits(head.chain_low, head.chain_high);
-        let held = Held::decode(&head.client, &head.entities);
-        let context = CallContext::of_carried(depth, call_path, held.as_ref().map(Held::id), deadline).ok()?;
+        let held = BaggageGuard::decode(&head.client, &head.entities);
+        let context = CallContext::of_carried(depth, call_path, held.as_ref().map(BaggageGuard::id), deadline).ok()?;
         Some(Self { context, held, fields, message })
     }
 }
 
 /// Returns the slot of a call's shard, or `None` if only the general path can find it.
 #[inline]
-fn shard_of<'a>(slot: &'a Arc<Slot>, call: &CarriedCall) -> Option<&'a Arc<Slot>> {
+fn shard_of<'a>(slot: &'a Arc<Slot>, call: &MuxCall) -> Option<&'a Arc<Slot>> {
     let Some(router) = slot.router() else { return Some(slot) };
     let Lookup::Key(reader) = router.methods.get(str::from_utf8(&call.path).ok()?)? else { return None };
     // A compressed message gives no key or a wrong one, and takes the general path in both cases.
@@ -299,24 +264,24 @@ fn shard_of<'a>(slot: &'a Arc<Slot>, call: &CarriedCall) -> Option<&'a Arc<Slot>
 }
 
 /// A call from another node, inside the gate of its module.
-pub(crate) struct Inside {
+pub(crate) struct MuxExecution {
     slot: Arc<Slot>,
-    service: Arc<dyn Carries>,
+    service: Arc<dyn EncodedService>,
     pass: Pass,
     context: CallContext,
     /// The time at which the call was read, if it has a deadline.
     arrived: Option<Instant>,
-    _held: Option<Held>,
+    _held: Option<BaggageGuard>,
     id: u64,
     path: Bytes,
     fields: HeaderMap,
     message: Bytes,
 }
 
-impl Inside {
+impl MuxExecution {
     /// Admits a call. Gives the call back if it has to take the general path: the module is not here, say, or keeps its
     /// answers.
-    pub(crate) fn enter(slot: &Arc<Slot>, method: MethodDelivery, call: CarriedCall) -> Result<Self, CarriedCall> {
+    pub(crate) fn enter(slot: &Arc<Slot>, method: MethodDelivery, call: MuxCall) -> Result<Self, MuxCall> {
         if !method.unary || method.delivery == Delivery::Dedupe {
             return Err(call);
         }
@@ -325,13 +290,13 @@ impl Inside {
         // The node that sent the call has chosen among the hosts.
         let Some(local) = target.here() else { return Err(call) };
         let Some((service, most)) = local.carries() else { return Err(call) };
-        let Some(Arrived { context, held, fields, message }) = Arrived::of(&call) else { return Err(call) };
+        let Some(MuxRequest { context, held, fields, message }) = MuxRequest::of(&call) else { return Err(call) };
         // On the general path, the module's server itself refuses a message that is too large.
         if message.len() > *most {
             return Err(call);
         }
         let Some(pass) = local.pass(context.call_path, Origin::Node) else { return Err(call) };
-        let CarriedCall { id, path, .. } = call;
+        let MuxCall { id, path, .. } = call;
         let (slot, service) = (Arc::clone(slot), Arc::clone(service));
         let arrived = context.deadline.map(|_| Instant::now());
         Ok(Self { slot, service, pass, context, arrived, _held: held, id, path, fields, message })
@@ -341,69 +306,81 @@ impl Inside {
     ///
     /// # Cancel safety
     /// Dropping the future ends the call.
-    pub(crate) async fn run(&mut self) -> CarriedAnswer {
-        let mut account = Account::open(self.slot.facts(), Origin::Node, true, None);
-        account.went().here();
+    pub(crate) async fn run(&mut self) -> MuxAnswer {
+        let mut recorder = CallRecorder::open(&self.slot.facts().observer, Origin::Node, true, None);
+        recorder.location().here();
         let (slot, path) = (&self.slot, str::from_utf8(&self.path).unwrap_or_default());
-        account.own(
-            Observed { slot, path, origin: Origin::Node, baggage: self.context.baggage, headers: &mut self.fields }
-                .if_needed(),
+        recorder.own(
+            CallStart {
+                module: &slot.facts().observer,
+                path,
+                origin: Origin::Node,
+                baggage: self.context.baggage,
+                headers: &mut self.fields,
+            }
+            .if_needed(|| self.slot.target().callee()),
         );
         if let Some(arrived) = self.arrived
-            && let Err(overloaded) = self.slot.shed(arrived, account.began(), self.context.deadline)
+            && let Err(overloaded) =
+                self.slot.facts().host.shed(self.slot.module(), arrived, recorder.began(), self.context.deadline)
         {
-            return self.answer(Err(overloaded), &mut account);
+            return self.answer(Err(overloaded), &mut recorder);
         }
         let mut extensions = Extensions::default();
-        if let Some(observation) = &account.went().observation {
+        if let Some(observation) = &recorder.location().observation {
             self.context = observation.context(self.context);
-            extensions = match observation.serve(slot, Locality::Local, self.context, &mut self.fields, extensions) {
+            extensions = match observation.serve(
+                slot.shard().place(Locality::Local),
+                self.context,
+                &mut self.fields,
+                extensions,
+            ) {
                 Ok(extensions) => extensions,
-                Err(refused) => return self.answer(Ok(Err(refused)), &mut account),
+                Err(refused) => return self.answer(Ok(Err(refused)), &mut recorder),
             };
         }
         let (service, fields, message) = (&self.service, mem::take(&mut self.fields), mem::take(&mut self.message));
-        let running = execution::run_inside(&self.slot, path, self.context, &mut self.pass, || {
+        let running = execution::run_inside(self.slot.shard(), path, self.context, &mut self.pass, || {
             service.carry(path, Request::from_parts(MetadataMap::from_headers(fields), extensions, message))
         });
         let ended = deadline::within(self.context.deadline, pin!(running)).await;
-        let ended = ended.and_then(|answer| execution::may_answer(&self.pass, &self.slot).map(|()| answer));
-        self.answer(ended, &mut account)
+        let ended = ended.and_then(|answer| execution::may_answer(&self.pass, self.slot.shard()).map(|()| answer));
+        self.answer(ended, &mut recorder)
     }
 
     fn answer(
         &self,
         ended: Result<Result<Response<Bytes>, Status>, CallError>,
-        account: &mut Account,
-    ) -> CarriedAnswer {
-        let (id, owner) = (self.id, CarriedOwner { epoch: self.pass.epoch().0, fence: self.slot.fence().0 });
+        recorder: &mut CallRecorder,
+    ) -> MuxAnswer {
+        let (id, owner) = (self.id, MuxOwner { epoch: self.pass.epoch().0, fence: self.slot.shard().fence().0 });
         match ended {
             Ok(Ok(response)) => {
-                account.close(Code::Ok);
+                recorder.close(Code::Ok);
                 let (mut metadata, body, _) = response.into_parts();
                 probes::passes(self.slot.module(), self.pass.epoch(), None, Some(&body));
                 if !metadata.is_empty() {
                     without_reserved(&mut metadata, headers::strip);
                 }
                 let (headers, trailers) = (frame::fields(&metadata.into_headers()), Some(Trailers::Ok(true)));
-                CarriedAnswer { id, headers, body, trailers, owner: Some(owner), http_status: 0 }
+                MuxAnswer { id, headers, body, trailers, owner: Some(owner), http_status: 0 }
             }
             Ok(Err(status)) => {
                 let status = as_from_wire(status);
-                account.close(status.code());
-                CarriedAnswer { owner: Some(owner), ..frame::answer(id, Reply::of(status)) }
+                recorder.close(status.code());
+                MuxAnswer { owner: Some(owner), ..frame::answer(id, Reply::of(status)) }
             }
             // The framework's own error names no owner.
             Err(error) => {
                 let status = Status::from(error);
-                account.close(status.code());
+                recorder.close(status.code());
                 frame::answer(id, Reply::of(status))
             }
         }
     }
 
     /// Returns the response for an answer that is too large for the shared stream. The caller fetches it.
-    pub(crate) fn large(self, answer: CarriedAnswer) -> Box<slot::Response> {
+    pub(crate) fn large(self, answer: MuxAnswer) -> Box<message::Response> {
         let response = frame::response(answer);
         let response = response.unwrap_or_else(|malformed| Status::internal(malformed.to_string()).into_http());
         let path = str::from_utf8(&self.path).unwrap_or_default();
@@ -417,21 +394,20 @@ mod tests {
 
     use futures_util::{FutureExt as _, future::BoxFuture};
     use hyper::rt::Executor as _;
-    use outpost_proto::admin::v1::DrainRequest;
     use tokio::{sync::oneshot, task::yield_now, time::timeout};
 
     use super::*;
-    use crate::call::IncomingCall;
     use crate::{
         BoxError,
+        call::incoming::IncomingCall,
         machine::{ConnectionTask, StreamExecutor},
     };
 
     struct Here;
 
-    impl slot::GrpcService for Here {
-        fn call(&self, _: slot::Request) -> BoxFuture<'static, Result<slot::Response, BoxError>> {
-            yield_now().map(|()| Ok(slot::Response::default())).boxed()
+    impl crate::host::local::GrpcService for Here {
+        fn call(&self, _: message::Request) -> BoxFuture<'static, Result<message::Response, BoxError>> {
+            yield_now().map(|()| Ok(message::Response::default())).boxed()
         }
     }
 
@@ -439,39 +415,11 @@ mod tests {
     async fn call_to_local_module_leaves_its_connection_task() {
         let (slot, streams) = (Arc::new(Slot::built_in("a.B", Box::new(Here))), StreamExecutor::staying());
         let (stays, (answer, answered)) = (Some(streams.clone()), oneshot::channel());
-        let call = IncomingCall { streams: stays, ..IncomingCall::new(slot, slot::Request::default()) };
+        let call = IncomingCall { streams: stays, ..IncomingCall::new(slot, message::Request::default()) };
         streams.execute(call.serve().map(|response| drop(answer.send(response))));
         let mut together = ConnectionTask::new(pending::<()>(), streams);
         assert!((&mut together).now_or_never().is_none());
         let answered = timeout(Duration::from_secs(30), answered).await;
         assert!(answered.is_ok(), "it waits for its connection to be polled");
-    }
-
-    #[test]
-    fn fast_path_accepts_only_one_uncompressed_message() {
-        let message = DrainRequest { node: "a".repeat(300), ..DrainRequest::default() };
-        let body = prefixed(&message);
-        assert_eq!(DrainRequest::decode(message_of(&body).unwrap()).unwrap(), message);
-        assert_eq!(message_of(&prefixed(&DrainRequest::default())).unwrap(), "");
-        let changed = |at: usize, to: u8| {
-            let mut body = body.to_vec();
-            body[at] = to;
-            message_of(&body.into())
-        };
-        assert_eq!(changed(0, 1), None, "compressed");
-        assert_eq!(changed(4, 0), None, "of another length");
-        for short in [&b""[..], b"\0\0\0\0"] {
-            assert_eq!(message_of(&Bytes::copy_from_slice(short)), None);
-        }
-        assert_eq!(message_of(&[&body[..], b"x"].concat().into()), None, "more than one");
-    }
-
-    #[tokio::test]
-    async fn undecodable_request_is_refused_before_reaching_module() {
-        let request = Request::new(Bytes::from_static(b"\xff"));
-        let call = |_: Request<DrainRequest>| -> CallFuture<'_, DrainRequest> { panic!("the module was called") };
-        let status = carry(request, call).await.unwrap_err();
-        assert_eq!(status.code(), tonic::Code::Internal);
-        assert_eq!(carry_nothing().await.unwrap_err().code(), tonic::Code::Unimplemented);
     }
 }

@@ -15,20 +15,33 @@ use tokio::time::Instant;
 use tonic::{Code, Status, body::Body};
 
 use super::{
-    Account, Address, Answer, Arrival, Call, CallBody, CallContext, CallError, Held, InFlight, Lookup, Observation,
-    Observed, Origin, PassedOn, Request, Responder, Response, Slot, Source, Target, Went,
-    context::deadline,
-    counters::code_in,
-    fast_path,
-    link::{
-        frame,
-        headers::{self, CALL_ID},
-    },
-    retry::delivery,
-    shard::first_message,
+    dispatch::{Answer, Dispatch, remote_answer::Responder, response::CallBody},
+    ending::InFlight,
+    fast_path::{self, PassedOn},
+    shard::{Address, first_message, key_field::Lookup},
+    slot::Slot,
     stream::request_stream,
+    target::Target,
 };
-use crate::machine::StreamExecutor;
+use crate::{
+    context::{
+        CallContext,
+        arrival::Arrival,
+        caller::BaggageGuard,
+        deadline, delivery,
+        error::CallError,
+        headers::{self, CALL_ID},
+        message::{Request, Response, code_in},
+        origin::Origin,
+    },
+    link::frame,
+    machine::StreamExecutor,
+    observe::{
+        figures::Source,
+        observation::{CallStart, Observation},
+        recorder::{CallLocation, CallRecorder},
+    },
+};
 
 /// A call, with the facts that its listener knows.
 pub(crate) struct IncomingCall {
@@ -42,14 +55,14 @@ pub(crate) struct IncomingCall {
     /// The facts that the sending node reported about the call.
     pub(crate) arrival: Arrival,
     /// Keeps the client's identity for as long as the call lasts.
-    pub(crate) client: Option<Held>,
+    pub(crate) client: Option<BaggageGuard>,
     pub(crate) in_flight: Option<InFlight>,
     /// The streams of the call's connection, if the call runs in the connection's task.
     pub(crate) streams: Option<StreamExecutor>,
 }
 
 /// The facts that hold for an admitted call.
-struct Admitted {
+struct CallTerms {
     context: CallContext,
     /// The deadline to enforce; `None` if an outer call enforces it.
     deadline: Option<Instant>,
@@ -92,17 +105,17 @@ impl IncomingCall {
     /// stream of requests, wherever the module keeps that.
     pub(crate) fn serve(mut self) -> impl Future<Output = Response> + Send {
         let path = self.request.uri().path_and_query().cloned().unwrap_or_else(|| PathAndQuery::from_static("/"));
-        let method = self.slot.deliveries.of(path.path());
+        let method = self.slot.service.deliveries.of(path.path());
         let source = self.source.take().filter(|_| !self.slot.is_built_in());
-        let series = source.map(|source| self.slot.series(path.path(), source.as_str()));
-        // The account opens before the call has a task, so it tells how long the call has waited for a thread.
-        let mut account = Account::open(self.slot.facts(), self.origin, method.unary, series);
+        let series = source.map(|source| self.slot.service.series(path.path(), source.as_str()));
+        // The recorder opens before the call has a task, so it tells how long the call has waited for a thread.
+        let mut recorder = CallRecorder::open(&self.slot.facts().observer, self.origin, method.unary, series);
         async move {
-            let Admitted { context, deadline, call_id } = match self.admit(path.path(), method, &mut account) {
+            let CallTerms { context, deadline, call_id } = match self.admit(path.path(), method, &mut recorder) {
                 Ok(admitted) => admitted,
                 Err(error) => {
                     let status = Status::from(error);
-                    account.close(status.code());
+                    recorder.close(status.code());
                     return status.into_http();
                 }
             };
@@ -113,14 +126,14 @@ impl IncomingCall {
                     address = deadline::within(deadline, Box::pin(self.address(path.path())).as_mut()).await?;
                 }
                 match address {
-                    None | Some(Address::Key(_)) => self.forward(method, context, deadline, account.went()).await,
+                    None | Some(Address::Key(_)) => self.forward(method, context, deadline, recorder.location()).await,
                     // The fast path can't tell the next node a range.
                     Some(Address::Any(_) | Address::Each(_)) => Ok(Forwarded::NotRun),
                 }
             };
             let answer = match forwarded.await {
                 Ok(Forwarded::Message(fields, message)) => {
-                    account.close(Code::Ok);
+                    recorder.close(Code::Ok);
                     return frame::message(fields, message, self.in_flight);
                 }
                 Ok(Forwarded::Other(answer)) => Ok(answer),
@@ -131,15 +144,15 @@ impl IncomingCall {
                     }
                     let (goes_on, ended) = request_stream::ongoing();
                     ongoing = Some(goes_on);
-                    let request = self.request.map(|body| Body::new(request_stream::Resetting::new(body, ended)));
-                    let call = Call {
+                    let request = self.request.map(|body| Body::new(request_stream::ResettingBody::new(body, ended)));
+                    let call = Dispatch {
                         slot: &self.slot,
                         path: path.path(),
                         method,
                         context,
                         origin: self.origin,
                         arrival: self.arrival,
-                        went: account.went(),
+                        location: recorder.location(),
                         address,
                     };
                     deadline::within(deadline, pin!(call.answer(request))).await
@@ -149,7 +162,7 @@ impl IncomingCall {
             let Answer { mut response, pass, from, shard } = match answer {
                 Ok(answer) => answer,
                 Err(status) => {
-                    account.close(status.code());
+                    recorder.close(status.code());
                     return with_call_id(status.into_http(), call_id);
                 }
             };
@@ -157,13 +170,13 @@ impl IncomingCall {
             if let Some(pass) = &pass
                 && self.arrival.hops > 0
             {
-                headers::write_epoch(response.headers_mut(), pass.epoch(), slot.fence());
+                headers::write_epoch(response.headers_mut(), pass.epoch(), slot.shard().fence());
             }
             response.headers_mut().remove(header::CONTENT_LENGTH);
             let of_node = headers::is_of_a_node(response.headers());
             // An error without a body has its code in the headers. Other errors have it in the trailers.
             if let Some(code) = code_in(response.headers()) {
-                account.close_with(code, response.headers());
+                recorder.close_with(code, response.headers());
             }
             let response = response.map(|body| {
                 let mut body = CallBody::new(body, slot, path, context);
@@ -172,14 +185,19 @@ impl IncomingCall {
                 body.ongoing = ongoing;
                 body.in_flight = self.in_flight;
                 body.client = self.client;
-                body.account = Some(account);
+                body.recorder = Some(recorder);
                 Body::new(body)
             });
             if of_node { with_call_id(response, call_id) } else { response }
         }
     }
 
-    fn admit(&mut self, path: &str, method: MethodDelivery, account: &mut Account) -> Result<Admitted, CallError> {
+    fn admit(
+        &mut self,
+        path: &str,
+        method: MethodDelivery,
+        recorder: &mut CallRecorder,
+    ) -> Result<CallTerms, CallError> {
         let timeout = self.request.headers().get(deadline::HEADER).map(HeaderValue::as_bytes);
         // A module's call inherits the current call context. A call from another node, or of a known client, brings its
         // own.
@@ -190,22 +208,27 @@ impl IncomingCall {
                 outer.enter(|| CallContext::of_call(timeout))?
             }
         };
-        account.deadline = context.deadline;
+        recorder.deadline = context.deadline;
         if self.observation.is_some() || self.slot.is_built_in() {
-            account.share(self.observation.take());
+            recorder.share(self.observation.take());
         } else {
-            let (slot, headers) = (&self.slot, self.request.headers_mut());
-            account.own(Observed { slot, path, origin: self.origin, baggage: context.baggage, headers }.if_needed());
+            let module = &self.slot.facts().observer;
+            let headers = self.request.headers_mut();
+            recorder.own(
+                CallStart { module, path, origin: self.origin, baggage: context.baggage, headers }
+                    .if_needed(|| self.slot.target().callee()),
+            );
         }
-        let context = account.went().observation.as_ref().map_or(context, |observation| observation.context(context));
+        let context =
+            recorder.location().observation.as_ref().map_or(context, |observation| observation.context(context));
         // A call that begins here belongs to work that is half done, or to an operator.
         if self.origin != Origin::Here && context.deadline.is_some() {
-            self.slot.shed(account.began(), Instant::now(), context.deadline)?;
+            self.slot.facts().host.shed(self.slot.module(), recorder.began(), Instant::now(), context.deadline)?;
         }
         let kept = method.delivery == Delivery::Dedupe;
         delivery::identify(self.request.headers_mut(), kept)?;
         let call_id = kept.then(|| self.request.headers().get(CALL_ID).cloned()).flatten();
-        Ok(Admitted { context, deadline, call_id })
+        Ok(CallTerms { context, deadline, call_id })
     }
 
     /// Finds the shards that the call is for, and goes on to the slot of its shard. Returns `None` for an unknown method.
@@ -240,13 +263,13 @@ impl IncomingCall {
         method: MethodDelivery,
         context: CallContext,
         deadline: Option<Instant>,
-        went: &Went,
+        location: &CallLocation,
     ) -> Result<Forwarded, Status> {
         let hosts = match &**self.slot.target() {
             Target::Hosts(hosts) if self.arrival.hops == 0 => Arc::clone(hosts),
             _ => return Ok(Forwarded::NotRun),
         };
-        let passing = fast_path::pass_on(&self.slot, context, &hosts, method, went, &mut self.request);
+        let passing = fast_path::pass_on(&self.slot, context, &hosts, method, location, &mut self.request);
         Ok(match deadline::within(deadline, pin!(passing)).await? {
             PassedOn::Answered(fields, message) => Forwarded::Message(fields, message),
             PassedOn::Other(link, told, response) => Forwarded::Other(Answer {

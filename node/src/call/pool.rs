@@ -25,7 +25,12 @@ use tokio::{
 use tonic::Status;
 use tower::{service_fn, util::BoxCloneService};
 
-use super::{Arrival, Hosts, Link, Patience, Queue, retry};
+use super::balance::Hosts;
+use crate::{
+    context::arrival::Arrival,
+    host::queue::{Queue, QueueLimits},
+    link::{Link, backoff},
+};
 
 /// Hosts are asked in groups of this size, with a pause between two groups. So calls fill the first hosts, and the last
 /// ones can go.
@@ -36,7 +41,7 @@ const GROUP_PAUSE: Duration = Duration::from_millis(2);
 #[derive(Debug)]
 pub(crate) struct Pool {
     pub(crate) concurrency: usize,
-    pub(crate) patience: Patience,
+    pub(crate) limits: QueueLimits,
     /// The seats of the instance on this node.
     seats: Arc<Semaphore>,
     pub(super) queue: Queue,
@@ -65,11 +70,11 @@ pub(super) struct Seat {
 }
 
 impl Pool {
-    pub(crate) fn new(concurrency: usize, patience: Patience) -> Arc<Self> {
+    pub(crate) fn new(concurrency: usize, limits: QueueLimits) -> Arc<Self> {
         let now = Instant::now();
         let meter = Mutex::new(Meter { calls: 0, spent: Duration::ZERO, since: now, until: now });
         let seats = Arc::new(Semaphore::new(concurrency));
-        Arc::new(Self { concurrency, patience, seats, queue: Queue::default(), turn: Semaphore::new(1), meter })
+        Arc::new(Self { concurrency, limits, seats, queue: Queue::default(), turn: Semaphore::new(1), meter })
     }
 
     /// Returns how many calls of this node wait for a seat.
@@ -149,6 +154,6 @@ async fn seat_at(link: &Arc<Link>, module: &ModuleName) -> Box<dyn Any + Send + 
             Ok(stream) => return Box::new(stream),
             Err(_) => failures = failures.saturating_add(1),
         }
-        sleep(retry::pause(failures.min(3))).await;
+        sleep(backoff::pause(failures.min(3))).await;
     }
 }

@@ -4,11 +4,8 @@
 //! the rest: the answer was lost, or a node reports that it can't be trusted. Only the node where the call begins
 //! decides, since retries of several nodes along the way would multiply.
 
-pub(crate) mod dedupe;
-pub(crate) mod delivery;
 pub(crate) mod lost_hosts;
 pub(crate) mod replay;
-pub(crate) mod retryable;
 
 use std::{
     sync::atomic::{AtomicU32, Ordering},
@@ -22,19 +19,20 @@ use http_body_util::{BodyExt as _, BodyStream, StreamBody};
 use outpost_proto::{keys::metadata as keys, v1::Delivery};
 use tonic::{Code, Status, body::Body};
 
-use super::{Response, link::headers};
+use crate::{
+    context::{headers, message::Response},
+    link::backoff,
+};
 use replay::MAX_REMEMBERED;
 
 /// The most tries of a call that may have run each time.
 const MAX_TRIES: u32 = 5;
-const FIRST_PAUSE: Duration = Duration::from_millis(50);
-const MAX_PAUSE: Duration = Duration::from_secs(1);
 
 /// The retry budget of a service, as in gRPC's retry throttling (its proposal A6). An error costs one token, and an
 /// answer gives a tenth back. Retries need more than half of all tokens. So in the long run at most a tenth of the
 /// calls are retries, and a node that ends with many calls inside does not use up the budget.
 #[derive(Debug)]
-pub(crate) struct Budget {
+pub(crate) struct RetryBudget {
     /// Tenths of a token.
     tokens: AtomicU32,
 }
@@ -44,13 +42,13 @@ const FULL: u32 = 10_000;
 const ERROR: u32 = 10;
 const ANSWER: u32 = 1;
 
-impl Default for Budget {
+impl Default for RetryBudget {
     fn default() -> Self {
         Self { tokens: AtomicU32::new(FULL) }
     }
 }
 
-impl Budget {
+impl RetryBudget {
     pub(crate) fn answered(&self) {
         // The budget is full most of the time, and then nothing is written.
         if self.tokens.load(Ordering::Relaxed) < FULL {
@@ -79,7 +77,7 @@ impl Tries {
     ///
     /// `found` says that the call will find the answers that an instance has kept, wherever it goes next. That is not
     /// so if the module has several instances, or moves without its answers.
-    pub(crate) fn again(&mut self, delivery: Delivery, found: bool, budget: &Budget) -> Option<Duration> {
+    pub(crate) fn again(&mut self, delivery: Delivery, found: bool, budget: &RetryBudget) -> Option<Duration> {
         self.0 += 1;
         let harmless = match delivery {
             Delivery::Once => false,
@@ -87,20 +85,13 @@ impl Tries {
             Delivery::Dedupe => found,
         };
         // The budget counts the error even if this call may not be made again.
-        (budget.failed() && harmless && self.0 < MAX_TRIES).then(|| pause(self.0))
+        (budget.failed() && harmless && self.0 < MAX_TRIES).then(|| backoff::pause(self.0))
     }
-}
-
-/// Returns the pause after this many failures in a row, at least 1. The pause grows with them. It is also random, so
-/// that callers that lost their answers together do not return together.
-pub(crate) fn pause(failures: u32) -> Duration {
-    let pause = FIRST_PAUSE.saturating_mul(1 << failures.saturating_sub(1).min(16)).min(MAX_PAUSE);
-    pause.mul_f64(0.8 + rand::random::<f64>() * 0.4)
 }
 
 /// The end of a try, as far as it tells whether the module ran.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Ended {
+pub(crate) enum TryOutcome {
     /// The module has answered, or another try would end with the same error.
     Answered,
     NotRun,
@@ -108,7 +99,7 @@ pub(crate) enum Ended {
     MayHaveRun,
 }
 
-impl Ended {
+impl TryOutcome {
     pub(crate) fn of(ended: Result<&HeaderMap, &Status>) -> Self {
         let (not_run, may_have_run) = match ended {
             Ok(headers) => (headers::is_not_executed(headers), headers::may_have_run(headers)),
@@ -169,7 +160,7 @@ mod tests {
 
     #[test]
     fn call_is_tried_at_most_five_times_with_growing_pauses() {
-        let budget = Budget::default();
+        let budget = RetryBudget::default();
         let mut tries = Tries::default();
         let pauses: Vec<Duration> =
             std::iter::from_fn(|| tries.again(Delivery::Idempotent, true, &budget)).take(20).collect();
@@ -177,12 +168,11 @@ mod tests {
         for (pause, nominal) in pauses.iter().zip([50, 100, 200, 400].map(Duration::from_millis)) {
             assert!((nominal.mul_f64(0.79)..nominal.mul_f64(1.21)).contains(pause), "{pauses:?}");
         }
-        assert!(pause(u32::MAX) <= MAX_PAUSE.mul_f64(1.2));
     }
 
     #[test]
     fn only_safe_calls_are_retried() {
-        let again = |delivery, found| Tries::default().again(delivery, found, &Budget::default()).is_some();
+        let again = |delivery, found| Tries::default().again(delivery, found, &RetryBudget::default()).is_some();
         assert_eq!([again(Delivery::Once, false), again(Delivery::Once, true)], [false, false]);
         assert_eq!([again(Delivery::Idempotent, false), again(Delivery::Idempotent, true)], [true, true]);
         assert_eq!([again(Delivery::Dedupe, false), again(Delivery::Dedupe, true)], [false, true]);
@@ -190,7 +180,7 @@ mod tests {
 
     #[test]
     fn failures_exhaust_retry_budget_and_answers_refill_it() {
-        let budget = Budget::default();
+        let budget = RetryBudget::default();
         let allowed = (0..2000).filter(|_| budget.failed()).count();
         assert_eq!(allowed, 499);
         // No token is left. 5,020 answers bring back 502 of 1,000. The first failure leaves 501, which is more than

@@ -26,22 +26,39 @@ use tonic::{
 };
 
 use super::{
-    Account, CallContext, CallError, CutWaits, Direct, Ended, Gate, Interceptors, LocalStream, Observation, Origin,
-    Pass, Refusal, Remote, Slot, Source, Streaming, Target, Trace,
-    context::deadline,
-    context::panics,
-    direct_answer::{BoxStream, CallFuture, as_from_wire, without_reserved},
-    fast_path,
-    figures::sample,
-    gate::Inside,
-    incoming, key_field,
-    link::headers,
-    retry::delivery,
-    slot,
-    stream::request_stream,
-    trace::TRACEPARENT,
+    fast_path, incoming,
+    shard::key_field,
+    slot::Slot,
+    stream::{
+        LocalStream, Streaming,
+        request_stream::{self, CallEnd},
+    },
+    target::{RemoteTransport, Target},
 };
-use crate::{BoxError, machine::probes, security::CallingModule};
+use crate::{
+    BoxError,
+    context::{
+        CallContext, deadline, delivery,
+        direct_answer::{BoxStream, CallFuture, as_from_wire, without_reserved},
+        error::CallError,
+        headers, message,
+        origin::Origin,
+        trace::{TRACEPARENT, Trace},
+    },
+    host::{
+        gate::{CutWait, Gate, GateEntry, Pass, Refusal},
+        local::Direct,
+        panics,
+    },
+    machine::probes,
+    observe::{
+        figures::{Locality, Source, sample},
+        interceptor::Interceptors,
+        observation::Observation,
+        recorder::CallRecorder,
+    },
+    security::CallingModule,
+};
 
 /// A method of a service's local trait.
 pub(crate) type Method<L, Req, Res> = for<'a> fn(&'a L, Req) -> CallFuture<'a, Res>;
@@ -68,7 +85,7 @@ pub struct ShardSlot<'a>(&'a Arc<Slot>);
 
 impl Route {
     pub(crate) fn new(slot: Arc<Slot>) -> Self {
-        Self { is_intercepted: !slot.facts().layers.is_empty(), slot, from: None, interceptors: None }
+        Self { is_intercepted: !slot.facts().observer.layers.is_empty(), slot, from: None, interceptors: None }
     }
 
     /// Returns the route of a module's handle.
@@ -79,7 +96,7 @@ impl Route {
     /// Begins a call: checks that the module may make it, finds its deadline, removes what would not cross a wire, and
     /// looks up where the service is. Extensions are facts of one process, and never cross a call.
     ///
-    /// `L` is the trait that the caller asks [`Call::local`] for, or `()` if the call is never direct.
+    /// `L` is the trait that the caller asks [`HandleCall::local`] for, or `()` if the call is never direct.
     ///
     /// # Errors
     /// The module may not make the call, its id is not valid, its deadline has passed, or calls are nested too deep.
@@ -88,7 +105,7 @@ impl Route {
         &self,
         path: &'static str,
         request: &mut Request<T>,
-    ) -> Result<Call<'_>, Status> {
+    ) -> Result<HandleCall<'_>, Status> {
         self.begin_at::<L, T>(ShardSlot(&self.slot), path, request)
     }
 
@@ -124,7 +141,7 @@ impl Route {
         ShardSlot(slot): ShardSlot<'a>,
         path: &'static str,
         request: &mut Request<T>,
-    ) -> Result<Call<'a>, Status> {
+    ) -> Result<HandleCall<'a>, Status> {
         request.extensions_mut().clear();
         let metadata = request.metadata_mut();
         let is_bare = metadata.is_empty();
@@ -146,10 +163,11 @@ impl Route {
         slot: &'a Arc<Slot>,
         path: &'static str,
         metadata: Option<&mut MetadataMap>,
-    ) -> Result<Call<'a>, Status> {
-        let refused = |error| self.refused(path, error);
+    ) -> Result<HandleCall<'a>, Status> {
+        let refused = |error: CallError| self.refused(path, error);
         if let Some(from) = &self.from {
-            self.slot.admits_caller(from, path).map_err(refused)?;
+            let module = self.slot.facts();
+            module.callers.admits_caller(from, &module.name, path).map_err(|denied| refused(denied.into()))?;
         }
         let (context, deadline) = match metadata {
             None => CallContext::of_call(None).map_err(refused)?,
@@ -160,14 +178,14 @@ impl Route {
             Target::Local(local) => local.gate.enter(context.call_path, Origin::Here),
             _ => None,
         };
-        Ok(Call {
+        Ok(HandleCall {
             route: self,
             slot,
             path,
             context,
             deadline,
             target,
-            entered: Inside::new(entered),
+            entered: GateEntry::new(entered),
             observation: None,
         })
     }
@@ -175,7 +193,7 @@ impl Route {
     /// Makes a call with one request and a stream of responses.
     ///
     /// # Errors
-    /// The errors of [`Route::begin`] and [`Call::unary`].
+    /// The errors of [`Route::begin`] and [`HandleCall::unary`].
     /// # Cancel safety
     /// Dropping the future, or the stream that it returned, ends the call.
     pub async fn server_stream<L, Req, Res, C>(
@@ -210,7 +228,7 @@ impl Route {
     /// Makes a call with a stream of requests and one response.
     ///
     /// # Errors
-    /// The errors of [`Route::begin`] and [`Call::unary`].
+    /// The errors of [`Route::begin`] and [`HandleCall::unary`].
     /// # Cancel safety
     /// Dropping the future ends the call. Requests that the module has not read are not sent.
     pub async fn client_stream<L, S, Res, C>(
@@ -242,7 +260,7 @@ impl Route {
     /// Makes a call with a stream of requests and a stream of responses.
     ///
     /// # Errors
-    /// The errors of [`Route::begin`] and [`Call::unary`].
+    /// The errors of [`Route::begin`] and [`HandleCall::unary`].
     /// # Cancel safety
     /// Dropping the future, or the stream that it returned, ends the call.
     pub async fn bidi<L, S, Res, C>(
@@ -279,7 +297,7 @@ impl Route {
 
 /// A call that a handle makes.
 #[derive(Debug)]
-pub struct Call<'a> {
+pub struct HandleCall<'a> {
     route: &'a Route,
     slot: &'a Arc<Slot>,
     path: &'static str,
@@ -288,18 +306,18 @@ pub struct Call<'a> {
     deadline: Option<Instant>,
     target: Guard<Arc<Target>>,
     /// The call's place at the gate, if the call is inside.
-    entered: Inside,
+    entered: GateEntry,
     observation: Option<Arc<Observation>>,
 }
 
-impl Drop for Call<'_> {
+impl Drop for HandleCall<'_> {
     #[inline]
     fn drop(&mut self) {
         self.leave();
     }
 }
 
-impl Call<'_> {
+impl HandleCall<'_> {
     /// Returns the service's local trait, if the call can be made on that now.
     #[inline]
     #[must_use]
@@ -333,11 +351,11 @@ impl Call<'_> {
             _ => None,
         };
         DirectCall {
-            future: panics::catch(self.slot, self.path, make).ok(),
+            future: panics::catch(self.slot.shard(), self.path, make).ok(),
             timer,
             call: self,
             gate,
-            waits: CutWaits::default(),
+            waits: CutWait::default(),
         }
     }
 
@@ -359,11 +377,11 @@ impl Call<'_> {
         self.unary_by(self.way(), request, codec)
     }
 
-    /// Makes the call as [`Call::unary`] does, for messages of prost. A call to a module on another node takes the
+    /// Makes the call as [`HandleCall::unary`] does, for messages of prost. A call to a module on another node takes the
     /// [fast path](crate::call::fast_path) if it can. A call to a module here that has a budget is made on `method`.
     ///
     /// # Errors
-    /// The errors of [`Call::unary`].
+    /// The errors of [`HandleCall::unary`].
     pub fn message<'c, L, Req, Res, C>(
         &'c self,
         mut request: Request<Req>,
@@ -392,33 +410,33 @@ impl Call<'_> {
         }
         Box::pin(async move {
             let Target::Hosts(hosts) = &**self.target else { return self.unary(request, codec).await };
-            let mut account = self.send(request.metadata_mut());
+            let mut recorder = self.send(request.metadata_mut());
             let short = fast_path::call(self.slot, self.path, self.context, hosts, &request);
             let tried = deadline::within(self.deadline, pin!(short)).await;
             let answer = match tried {
                 Ok(fast_path::Tried::Answered(response)) => Ok(response),
                 Ok(fast_path::Tried::NotRun) => {
-                    account.forget();
+                    recorder.forget();
                     return self.unary(request, codec).await;
                 }
                 Ok(fast_path::Tried::Other(answer)) => self.unary_by(Way::Answered(Some(answer)), request, codec).await,
                 Err(status) => Err(status),
             };
             let code = answer.as_ref().map_or_else(Status::code, |_| Code::Ok);
-            account.close(code);
+            recorder.close(code);
             self.outcome(code);
             answer
         })
     }
 
-    /// Opens the account of a call that is about to take the fast path.
-    fn send(&self, metadata: &mut MetadataMap) -> Account {
+    /// Opens the recorder of a call that is about to take the fast path.
+    fn send(&self, metadata: &mut MetadataMap) -> CallRecorder {
         Trace::pass_on(self.context.baggage, metadata);
-        let series = self.slot.series(self.path, self.route.caller());
-        let mut account = Account::open(self.slot.facts(), Origin::Here, true, Some(series));
-        account.share(self.observation.clone());
-        account.went().elsewhere(self.slot);
-        account
+        let series = self.slot.service.series(self.path, self.route.caller());
+        let mut recorder = CallRecorder::open(&self.slot.facts().observer, Origin::Here, true, Some(series));
+        recorder.share(self.observation.clone());
+        recorder.location().elsewhere(self.slot.shard().place(Locality::Remote));
+        recorder
     }
 
     /// Makes a unary call through a tonic client. The future is boxed, so that direct calls do not carry its size.
@@ -437,7 +455,7 @@ impl Call<'_> {
     }
 
     fn stream<T>(&self, stream: BoxStream<T>) -> LocalStream<T> {
-        // The stream outlives this `Call`, so it takes over the place at the gate.
+        // The stream outlives this `HandleCall`, so it takes over the place at the gate.
         let pass = match (self.entered.take(), &**self.target) {
             (Some(entered), Target::Local(local)) => Some(Pass::of(&local.gate, entered)),
             _ => None,
@@ -449,7 +467,7 @@ impl Call<'_> {
     async fn over_wire<Req, T, F>(
         &self,
         request: Request<Req>,
-        ended: Option<Ended>,
+        ended: Option<CallEnd>,
         call: impl FnOnce(Grpc<Transport>, Request<Req>) -> F,
     ) -> Result<Response<T>, Status>
     where
@@ -469,7 +487,7 @@ impl Call<'_> {
         &self,
         way: Way,
         mut request: Request<Req>,
-        ended: Option<Ended>,
+        ended: Option<CallEnd>,
         call: impl FnOnce(Grpc<Transport>, Request<Req>) -> F,
     ) -> Result<Response<T>, Status>
     where
@@ -530,10 +548,10 @@ pub struct DirectCall<'a, T> {
     /// The method's future. `None` after its end, or if the method panicked before it returned one.
     future: Option<CallFuture<'a, T>>,
     timer: Option<Pin<Box<Sleep>>>,
-    call: &'a Call<'a>,
+    call: &'a HandleCall<'a>,
     /// The gate that the call is inside.
     gate: Option<&'a Gate>,
-    waits: CutWaits,
+    waits: CutWait,
 }
 
 impl<T> Drop for DirectCall<'_, T> {
@@ -558,7 +576,7 @@ impl<T> DirectCall<'_, T> {
 
     #[cold]
     fn end(&mut self, code: Code) {
-        panics::discard(self.call.slot, self.call.path, self.future.take());
+        panics::discard(self.call.slot.shard(), self.call.path, self.future.take());
         self.call.failed(code);
     }
 }
@@ -578,10 +596,11 @@ impl<T> Future for DirectCall<'_, T> {
         if let Some(gate) = this.gate.filter(|gate| gate.is_cut(false)) {
             return this.fail(Refusal::Cut.of(this.call.slot.module(), gate.epoch()));
         }
-        let mut polled = match panics::poll(this.call.slot, this.call.path, this.call.context, &mut this.future, cx) {
-            Ok(polled) => polled,
-            Err(panic) => return this.fail(panic),
-        };
+        let mut polled =
+            match panics::poll(this.call.slot.shard(), this.call.path, this.call.context, &mut this.future, cx) {
+                Ok(polled) => polled,
+                Err(panic) => return this.fail(panic),
+            };
         if polled.is_ready()
             && let Some(gate) = this.gate
             && let Err(refusal) = gate.may_answer()
@@ -648,20 +667,20 @@ fn late_not_cancelled(status: Status) -> Status {
 struct Transport {
     way: Way,
     /// The end of the call, if the call has a stream of requests.
-    ended: Option<Ended>,
+    ended: Option<CallEnd>,
 }
 
 enum Way {
     Local(Arc<Slot>, Source, Option<Arc<Observation>>),
-    Remote(Remote),
+    Remote(RemoteTransport),
     /// The answer has arrived, and the client only reads it.
-    Answered(Option<slot::Response>),
+    Answered(Option<message::Response>),
 }
 
-impl tower::Service<slot::Request> for Transport {
-    type Response = slot::Response;
+impl tower::Service<message::Request> for Transport {
+    type Response = message::Response;
     type Error = BoxError;
-    type Future = BoxFuture<'static, Result<slot::Response, BoxError>>;
+    type Future = BoxFuture<'static, Result<message::Response, BoxError>>;
 
     fn poll_ready(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), BoxError>> {
         match &mut self.way {
@@ -670,9 +689,9 @@ impl tower::Service<slot::Request> for Transport {
         }
     }
 
-    fn call(&mut self, request: slot::Request) -> Self::Future {
+    fn call(&mut self, request: message::Request) -> Self::Future {
         let request = match self.ended.take() {
-            Some(ended) => request.map(|body| Body::new(request_stream::Resetting::new(body, ended))),
+            Some(ended) => request.map(|body| Body::new(request_stream::ResettingBody::new(body, ended))),
             None => request,
         };
         match &mut self.way {

@@ -8,16 +8,7 @@ use std::{
 use outpost_proto::{graph::path, id::ModuleName};
 use tokio::sync::Notify;
 
-pub(crate) use super::CallError;
-
-/// The module whose factory is running, as the factory's calls carry it along. A small number, since the call context
-/// is copied with each poll.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Starting {
-    pub(crate) index: u32,
-    /// The node, by a number that no other node of this process has.
-    pub(crate) node: u32,
-}
+use crate::context::{StartingModule, error::CallError};
 
 /// The waits of factories for modules. A circle of waits would never end. So a call that would close one gets an error,
 /// and the start fails.
@@ -53,7 +44,11 @@ impl StartupWaits {
     }
 
     /// Notes that a factory waits for a module, until the guard is dropped.
-    pub(crate) fn wait(&self, starting: Option<Starting>, module: &ModuleName) -> Result<Option<Edge<'_>>, CallError> {
+    pub(crate) fn wait(
+        &self,
+        starting: Option<StartingModule>,
+        module: &ModuleName,
+    ) -> Result<Option<Edge<'_>>, CallError> {
         let Some(from) = starting.filter(|starting| starting.node == self.node) else { return Ok(None) };
         let edge = (self.names[from.index as usize].clone(), module.clone());
         let mut state = self.state();

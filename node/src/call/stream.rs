@@ -1,6 +1,5 @@
 //! The stream of responses that a handle's streaming methods return.
 
-pub(crate) mod received_body;
 pub(crate) mod request_stream;
 pub(crate) mod resume;
 
@@ -15,9 +14,18 @@ use std::{
 use tokio::time::{Instant, Sleep};
 use tonic::{Code, Status, codegen::tokio_stream::Stream};
 
-use super::{BoxStream, CallContext, CallError, Observation, Pass, Slot, context::panics, direct_answer::as_from_wire};
-use request_stream::Ongoing;
-use resume::{Again, Resume};
+use super::slot::Slot;
+use crate::{
+    context::{
+        CallContext,
+        direct_answer::{BoxStream, as_from_wire},
+        error::CallError,
+    },
+    host::{gate::Pass, panics},
+    observe::{figures, observation::Observation},
+};
+use request_stream::CallGuard;
+use resume::{RestFuture, Resume};
 
 /// The responses of a call, from a module in this process or on another node.
 ///
@@ -27,20 +35,20 @@ use resume::{Again, Resume};
 /// If the method has the option `(outpost.v1.resume)`, the stream continues after the last message when its module
 /// moves or its node fails.
 pub struct Streaming<T> {
-    source: Source<T>,
+    source: StreamSource<T>,
     timer: Option<Pin<Box<Sleep>>>,
     /// Ends the stream of requests with the call, if there is one.
-    ongoing: Option<Ongoing>,
+    ongoing: Option<CallGuard>,
     /// Gets the rest of the stream after the module has moved, if the method allows that.
     resume: Option<Box<dyn Resume<T>>>,
     observation: Option<Arc<Observation>>,
 }
 
-enum Source<T> {
+enum StreamSource<T> {
     Local(LocalStream<T>),
     Wire(Box<tonic::Streaming<T>>),
     /// The stream has ended, and its rest was asked for.
-    Again(Again<T>),
+    Again(RestFuture<T>),
     /// The end, or an error, was returned. The module's stream is gone.
     Ended,
 }
@@ -49,7 +57,7 @@ enum Source<T> {
 pub(crate) struct LocalStream<T> {
     slot: Arc<Slot>,
     path: &'static str,
-    from: super::Source,
+    from: figures::Source,
     context: CallContext,
     stream: Option<BoxStream<T>>,
     /// The call's place at the gate of its instance.
@@ -62,7 +70,7 @@ impl<T> LocalStream<T> {
     pub(crate) fn new(
         slot: Arc<Slot>,
         path: &'static str,
-        from: super::Source,
+        from: figures::Source,
         context: CallContext,
         stream: BoxStream<T>,
         pass: Option<Pass>,
@@ -85,18 +93,18 @@ impl<T> LocalStream<T> {
     /// Counts a stream that failed.
     fn end(&mut self, code: Code) {
         if !std::mem::replace(&mut self.ended, true) {
-            self.slot.failed(self.path, self.from.as_str(), code);
+            self.slot.service.failed(self.path, self.from.as_str(), code);
         }
     }
 
     fn poll_module(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<T, Status>>> {
         let Some(stream) = &mut self.stream else { return Poll::Ready(None) };
         let epoch = self.pass.as_ref().map(Pass::epoch).unwrap_or_default();
-        let moved = || self.slot.goes_on(epoch);
+        let moved = || self.slot.shard().goes_on(epoch);
         if self.pass.as_ref().is_some_and(Pass::is_cut) {
             return Poll::Ready(Some(Err(moved().into())));
         }
-        let next = match panics::run(&self.slot, self.path, self.context, || stream.as_mut().poll_next(cx)) {
+        let next = match panics::run(self.slot.shard(), self.path, self.context, || stream.as_mut().poll_next(cx)) {
             // An error of code OK ends the stream without an error, as it would on a wire.
             Ok(Poll::Ready(Some(Err(status)))) if status.code() == Code::Ok => Poll::Ready(None),
             Ok(next) => next.map_err(as_from_wire),
@@ -116,18 +124,24 @@ impl<T> LocalStream<T> {
 impl<T> Drop for LocalStream<T> {
     fn drop(&mut self) {
         self.end(Code::Cancelled);
-        panics::discard(&self.slot, self.path, self.stream.take());
+        panics::discard(self.slot.shard(), self.path, self.stream.take());
     }
 }
 
 impl<T> Streaming<T> {
-    pub(crate) fn local(stream: LocalStream<T>, deadline: Option<Instant>, ongoing: Option<Ongoing>) -> Self {
-        Self { source: Source::Local(stream), timer: deadline.map(timer), ongoing, resume: None, observation: None }
+    pub(crate) fn local(stream: LocalStream<T>, deadline: Option<Instant>, ongoing: Option<CallGuard>) -> Self {
+        Self {
+            source: StreamSource::Local(stream),
+            timer: deadline.map(timer),
+            ongoing,
+            resume: None,
+            observation: None,
+        }
     }
 
-    pub(crate) fn wire(stream: tonic::Streaming<T>, deadline: Option<Instant>, ongoing: Option<Ongoing>) -> Self {
+    pub(crate) fn wire(stream: tonic::Streaming<T>, deadline: Option<Instant>, ongoing: Option<CallGuard>) -> Self {
         Self {
-            source: Source::Wire(Box::new(stream)),
+            source: StreamSource::Wire(Box::new(stream)),
             timer: deadline.map(timer),
             ongoing,
             resume: None,
@@ -172,15 +186,15 @@ impl<T> Stream for Streaming<T> {
         let next = loop {
             let expired = timer.as_mut().is_some_and(|timer| timer.as_mut().poll(cx).is_ready());
             let next = match source {
-                Source::Ended => return Poll::Ready(None),
-                Source::Local(stream) if expired => {
+                StreamSource::Ended => return Poll::Ready(None),
+                StreamSource::Local(stream) if expired => {
                     stream.end(Code::DeadlineExceeded);
                     break Poll::Ready(Some(Err(CallError::DeadlineExceeded.into())));
                 }
                 _ if expired => break Poll::Ready(Some(Err(CallError::DeadlineExceeded.into()))),
-                Source::Local(stream) => stream.poll_next(cx),
-                Source::Wire(stream) => Pin::new(&mut **stream).poll_next(cx),
-                Source::Again(again) => match again.as_mut().poll(cx) {
+                StreamSource::Local(stream) => stream.poll_next(cx),
+                StreamSource::Wire(stream) => Pin::new(&mut **stream).poll_next(cx),
+                StreamSource::Again(again) => match again.as_mut().poll(cx) {
                     Poll::Pending => Poll::Pending,
                     Poll::Ready(Ok(rest)) => {
                         (*source, *observation) = (rest.source, rest.observation);
@@ -193,7 +207,7 @@ impl<T> Stream for Streaming<T> {
                 (Poll::Ready(Some(Ok(message))), Some(resume)) => resume.saw(message),
                 (Poll::Ready(Some(Err(status))), Some(resume)) => {
                     if let Some(again) = resume.again(status) {
-                        *source = Source::Again(again);
+                        *source = StreamSource::Again(again);
                         end(observation, status.code());
                         continue;
                     }
@@ -203,7 +217,7 @@ impl<T> Stream for Streaming<T> {
             break next;
         };
         if let Poll::Ready(None | Some(Err(_))) = next {
-            *source = Source::Ended;
+            *source = StreamSource::Ended;
             *timer = None;
             *ongoing = None;
             *resume = None;
@@ -216,10 +230,10 @@ impl<T> Stream for Streaming<T> {
 impl<T> fmt::Debug for Streaming<T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let source = match self.source {
-            Source::Local(..) => "local",
-            Source::Wire(_) => "wire",
-            Source::Again(_) => "again",
-            Source::Ended => "ended",
+            StreamSource::Local(..) => "local",
+            StreamSource::Wire(_) => "wire",
+            StreamSource::Again(_) => "again",
+            StreamSource::Ended => "ended",
         };
         f.debug_struct("Streaming").field("source", &source).finish_non_exhaustive()
     }

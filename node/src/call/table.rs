@@ -2,7 +2,8 @@
 
 use std::{collections::HashMap, sync::Arc};
 
-use super::{CallError, Slot};
+use super::slot::Slot;
+use crate::context::error::CallError;
 
 /// The services of a node. The table does not change while the node runs, but its slots do.
 #[derive(Debug, Default)]

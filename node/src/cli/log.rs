@@ -5,8 +5,8 @@ use std::io::{self, IsTerminal as _};
 use tracing_subscriber::{EnvFilter, Layer as _, layer::SubscriberExt as _, util::SubscriberInitExt as _};
 
 use crate::{
-    call::Trace,
     config::{LogFormat, LogSettings},
+    context::trace::Trace,
 };
 
 /// Log levels for crates whose details help only their own developers. `log.filter` can override them. While a node is

@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, process::ExitCode};
 
 use super::{App, Program, Settings, check, json, print};
 use crate::{
-    call::descriptors,
+    context::descriptors,
     json::{Api, openapi},
     server::reflection::given_for,
 };

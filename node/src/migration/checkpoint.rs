@@ -43,7 +43,7 @@ use url::Url;
 
 use crate::{
     BoxError,
-    call::Dedupe,
+    host::dedupe::Dedupe,
     machine::{clock, disk},
     module::{Held, StartError},
     placement::LastOwner,

@@ -39,13 +39,27 @@ use super::{
 };
 pub(crate) use crate::{
     call::{
-        Bounds, Channel, Declared, Dedupe, Durations, Externals, Gate, Links, Sealing, Shard, Slot, StartupWaits,
-        Table, Target, Upstream, panic_text,
+        channel::{Channel, DeclaredCalls},
+        slot::Slot,
+        startup::StartupWaits,
+        table::Table,
+        target::Target,
     },
     consensus::Log,
+    context::{call_path::SealingModules, panics::panic_text},
+    host::{
+        dedupe::{Dedupe, book::Bounds},
+        gate::Gate,
+        shard::Shard,
+    },
+    link::{
+        Links,
+        external::{Externals, Upstream},
+    },
     machine::{LeaseEnd, clock},
     membership::{Hosted, Inside, Instance as Stage, Lifecycle, Member, Members, Membership},
     module::{Built, Context, ErasedFactory, Held, Limits, Ownership, StartError, Supply, Throttles, start},
+    observe::counters::Durations,
     placement::{Claim, Command as LogCommand, State, StateClass},
     security::NodeTls,
     supervision::Supervisor,
@@ -87,7 +101,7 @@ pub(crate) struct Runnable {
     pub(crate) checkpoint_every: Duration,
     pub(crate) supervisor: Arc<Supervisor>,
     /// The modules that this module declares that it calls.
-    pub(crate) declared: Arc<Declared>,
+    pub(crate) declared: Arc<DeclaredCalls>,
     pub(crate) slots: Vec<Arc<Slot>>,
 }
 
@@ -165,7 +179,7 @@ pub(crate) struct Driver {
     /// The jobs of each instance: its start, its filling, its activation, its sealing.
     doing: HashMap<InstanceId, Vec<AbortHandle>>,
     /// The modules that are being sealed, on any node.
-    sealing: Arc<Sealing>,
+    sealing: Arc<SealingModules>,
     /// The events that jobs send before they end.
     events: (mpsc::Sender<Event>, mpsc::Receiver<Event>),
     /// The requests of targets that have the state, and ask for the release.
@@ -481,7 +495,7 @@ impl Driver {
 
     fn install(&mut self, module: ModuleName, id: InstanceId, tasks: Running, built: Vec<Built>) -> Event {
         for slot in self.slots(&module) {
-            if slot.deliveries.keep_answers() && !self.travels(&module) {
+            if slot.service.deliveries.keep_answers() && !self.travels(&module) {
                 tracing::warn!(
                     %module,
                     service = slot.service(),
@@ -493,7 +507,7 @@ impl Driver {
         let deps = &self.deps;
         let kept = Dedupe::new(module.clone(), deps.dedupe, deps.limits.max_message_bytes);
         if let Some(runnable) = self.modules.get(&module) {
-            runnable.supervisor.facts.counts.watch(&tasks.gate);
+            runnable.supervisor.facts.host.instances.watch(&tasks.gate);
         }
         tracing::debug!(%module, "module started");
         let hooks = tasks.ownership.has_hooks();

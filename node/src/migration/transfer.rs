@@ -55,7 +55,7 @@ use super::{
 };
 use crate::{
     BoxError,
-    call::Dedupe,
+    host::dedupe::Dedupe,
     module::{Held, Hooks, SnapshotReader, SnapshotWriter},
     security::{self, NodeTls, Peer},
 };
@@ -675,7 +675,7 @@ mod tests {
     use tonic::transport::Server;
 
     use super::*;
-    use crate::call::Bounds;
+    use crate::host::dedupe::book::Bounds;
 
     #[tokio::test]
     async fn ended_move_is_no_failure_of_its_target() {

@@ -25,7 +25,7 @@ use tokio_util::sync::WaitForCancellationFuture;
 use super::{Restart, Tasks, checkpoint_requests::CheckpointRequests, fence::Fence};
 use crate::{
     BoxError,
-    call::Channel,
+    call::channel::Channel,
     placement::{Claim, State},
     supervision::Supervisor,
 };
@@ -384,7 +384,7 @@ impl Ownership {
         for hook in hooks {
             let run = AssertUnwindSafe(async move { hook(epoch.0).await }).catch_unwind();
             run.await.unwrap_or_else(|panic| {
-                let text = crate::call::panic_text(&*panic);
+                let text = crate::context::panics::panic_text(&*panic);
                 Err(format!("what runs on its activation panicked: {text}").into())
             })?;
         }

@@ -11,7 +11,7 @@ use std::{
     sync::{PoisonError, RwLock},
 };
 
-use crate::call::Direct;
+use crate::host::local::Direct;
 
 /// The way from a generated server to the trait inside it. `outpost-build` implements this for each `FooServer<T>`.
 pub trait Reach: Sized + Send + Sync + 'static {

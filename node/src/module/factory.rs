@@ -17,8 +17,9 @@ use super::{
 };
 use crate::{
     BoxError,
-    call::{Handle, Local, Route, Table, Tonic},
+    call::{handle::Handle, route::Route, table::Table},
     config::ModuleConfig,
+    host::local::{Local, Tonic},
     machine::ClusterClock,
     placement::StateClass,
 };

@@ -10,7 +10,7 @@ use outpost_proto::{
     id::{BadModuleName, ModuleName},
 };
 
-pub(crate) use crate::call::Graph;
+pub(crate) use crate::call::startup::Graph;
 use crate::placement::{Budget, Count, Kind, StateClass};
 
 /// A dependency that a module declares.

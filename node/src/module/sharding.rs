@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use outpost_proto::{descriptors, routing::Routing, shard::MAX_SHARDS};
 
 use crate::{
-    call::{KeyReader, Lookup, Router},
+    call::shard::key_field::{KeyReader, Lookup, Router},
     placement::{KeyField, Keys, Sharding},
 };
 

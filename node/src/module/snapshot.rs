@@ -18,7 +18,7 @@ use outpost_proto::shard::HashRange;
 use serde::{Serialize, de::DeserializeOwned};
 use tokio::sync::mpsc;
 
-use crate::{BoxError, call::Census};
+use crate::{BoxError, host::census::Census};
 
 /// The state of a module, in a form that can move between nodes.
 ///
@@ -433,7 +433,7 @@ fn guarded<'a>(
 }
 
 fn panicked(hook: &'static str, panic: &(dyn Any + Send)) -> BoxError {
-    format!("the module's `{hook}` panicked: {}", crate::call::panic_text(panic)).into()
+    format!("the module's `{hook}` panicked: {}", crate::context::panics::panic_text(panic)).into()
 }
 
 impl<T: Snapshot> Hooks for T {

@@ -12,7 +12,10 @@ use outpost_proto::{id::ModuleName, text::with_causes};
 use tokio::task::JoinSet;
 
 pub(crate) use super::{Built, ErasedFactory, Limits, Supply, error::StartError};
-use crate::call::{CallContext, Starting, StartupWaits};
+use crate::{
+    call::startup::StartupWaits,
+    context::{CallContext, StartingModule},
+};
 
 /// Runs the factories, and gives `built` the services of each one as soon as it has finished. Each factory comes with the
 /// index of its module in the program. `built` gets the position in `factories`. The first failure ends the other factories.
@@ -29,7 +32,7 @@ pub(crate) async fn start(
     let mut running = JoinSet::new();
     let mut unfinished = HashMap::new();
     for (position, (index, factory, supply)) in factories.into_iter().enumerate() {
-        let context = CallContext::of_start(Starting { index: index as u32, node: waits.node });
+        let context = CallContext::of_start(StartingModule { index: index as u32, node: waits.node });
         let tasks = supply.context.tasks.clone();
         let mut factory = Box::pin(async move { factory.build(supply).await });
         let limited = poll_fn(move |cx| limits.enter(|| factory.as_mut().poll(cx)));
@@ -83,7 +86,7 @@ fn failed(waits: &StartupWaits, index: usize, error: String) -> StartError {
 
 fn panicked(module: &ModuleName, error: tokio::task::JoinError) -> StartError {
     let message = match error.try_into_panic() {
-        Ok(panic) => crate::call::panic_text(&*panic),
+        Ok(panic) => crate::context::panics::panic_text(&*panic),
         Err(_) => "it was cancelled".to_owned(),
     };
     StartError::FactoryPanicked { module: module.clone(), message }

@@ -35,7 +35,8 @@ use tokio_util::{
 };
 
 use crate::{
-    call::{CallContext, CallPath, Gate, Pass, panic_text},
+    context::{CallContext, call_path::CallPath, panics::panic_text},
+    host::gate::{Gate, Pass},
     supervision::{Incident, Problem, Supervisor, TaskState},
 };
 
@@ -282,7 +283,7 @@ impl Tasks {
             match this.0.end.run_until_cancelled(this.execute(name, context, inside)).await?? {
                 Ok(ended) => Some(ended),
                 Err(panic) => {
-                    this.0.supervisor.facts.panics.fetch_add(1, Ordering::Relaxed);
+                    this.0.supervisor.facts.observer.metrics.panics.fetch_add(1, Ordering::Relaxed);
                     tracing::error!(module = %this.0.shard, work = name, panic = panic_text(&*panic), "the module panicked");
                     None
                 }
@@ -375,7 +376,7 @@ impl Tasks {
         context: CallContext,
         work: impl Future<Output = T> + Send + 'static,
     ) -> T {
-        let (site, mut work) = (self.0.supervisor.facts.site.at(name), work.boxed());
+        let (site, mut work) = (self.0.supervisor.facts.host.site.at(name), work.boxed());
         loop {
             let mut terms = self.0.supervisor.terms();
             let executor = terms.borrow_and_update().executor.clone();

@@ -3,13 +3,13 @@
 use std::sync::{Arc, atomic::AtomicI64};
 
 use super::Node;
-use crate::{
-    call::{Interceptor, Interceptors},
-    machine::Switch,
-};
 pub(crate) use crate::{
     config::{Loaded, Sources},
     module::{Declared, Factory, Module, Program, StartError},
+};
+use crate::{
+    machine::Switch,
+    observe::interceptor::{Interceptor, Interceptors},
 };
 
 /// A program made of modules.

@@ -26,12 +26,16 @@ use tokio_util::{sync::CancellationToken, task::TaskTracker};
 use tonic::server::NamedService;
 
 pub(crate) use crate::{
-    call::{Slot, Table, Tonic},
+    call::{slot::Slot, table::Table},
     config::{IncompatibleVersions, Settings},
     consensus::{
-        Departure, Leader, Log, Lost, ProposeError, known_addresses, lease_renewal, log,
-        log::autopilot::{odd, usual_voters},
+        Departure, Leader, Log, Lost, ProposeError, known_addresses, lease_renewal,
+        log::{
+            self,
+            autopilot::{odd, usual_voters},
+        },
     },
+    host::local::Tonic,
     machine::{ClusterClock, LeaseEnd, Runtimes, TcpListener, clock, disk, hardware, watchdog},
     membership::{Identity, Lifecycle, Load, Member, Membership, Options, Seeds, identity, own_address},
     migration::{Offers, Source},

@@ -12,8 +12,9 @@ use tokio::{
 
 use super::stuck::{self, Evacuation};
 use crate::{
-    call::{Site, Table, context::marks},
+    call::table::Table,
     config::SupervisionSettings,
+    context::marks::{self, Site},
     machine::{Lag, Threads},
     membership::{Lifecycle, Membership, Trouble},
     module::{ACTIVATION, FACTORY},
@@ -50,7 +51,7 @@ impl Monitor {
     /// Watches until the future is dropped.
     pub(super) async fn run(self) {
         let modules: BTreeMap<Site, &Arc<Supervisor>> =
-            self.facts.supervisors().map(|it| (it.facts.site, it)).collect();
+            self.facts.supervisors().map(|it| (it.facts.host.site, it)).collect();
         let (mut stalls, mut jobs) = (Stalls::new(self.settings.stall.get()), JoinSet::new());
         let mut ticks = interval(SAMPLE_INTERVAL);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -98,7 +99,7 @@ impl Monitor {
             // A module that is alone on its node disturbs nobody.
             let ejects = self.settings.eject && self.facts.hosted_modules().len() > 1;
             for stall in stalls {
-                let starts = [FACTORY, ACTIVATION].iter().any(|name| supervisor.facts.site.at(name) == stall.site);
+                let starts = [FACTORY, ACTIVATION].iter().any(|name| supervisor.facts.host.site.at(name) == stall.site);
                 let eject_after = (ejects && !starts).then(|| self.settings.stall.get() * EJECT_AFTER);
                 supervisor.stalled(&self.name(supervisor, stall.site), *stall, eject_after);
             }
@@ -122,8 +123,9 @@ impl Monitor {
 
     /// Returns the name of the method or task at a site. The name comes from the program, and never from a caller.
     fn name(&self, supervisor: &Supervisor, site: Site) -> String {
-        let slots = self.table.slots().filter(|slot| slot.facts().site == site.module());
-        let known = slots.flat_map(|slot| slot.deliveries.paths()).chain([FACTORY, ACTIVATION].map(str::to_owned));
+        let slots = self.table.slots().filter(|slot| slot.facts().host.site == site.module());
+        let known =
+            slots.flat_map(|slot| slot.service.deliveries.paths()).chain([FACTORY, ACTIVATION].map(str::to_owned));
         let mut names: Vec<String> = known.filter(|name| site.module().at(name) == site).collect();
         names.extend(supervisor.task_at(site).map(|task| format!("task `{task}`")));
         names.sort();

@@ -59,7 +59,12 @@ pub(super) async fn scale(
             hook.ask(machines, leads);
             loads.insert(
                 module.clone(),
-                PoolLoad { demand, wanted, busy: supervisor.facts.counts.admitted().1 > 0, problem: hook.problem() },
+                PoolLoad {
+                    demand,
+                    wanted,
+                    busy: supervisor.facts.host.instances.admitted().1 > 0,
+                    problem: hook.problem(),
+                },
             );
         }
         // A pool that has ended gives all its machines back.

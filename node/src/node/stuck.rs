@@ -37,13 +37,14 @@ impl Evacuation {
     /// Fences a stuck module and begins to empty the node, if another node can host the module. Returns whether the
     /// module is fenced.
     pub(super) fn begin(&self, supervisor: &Supervisor, jobs: &mut JoinSet<()>) -> bool {
-        let (module, counts) = (supervisor.module(), &supervisor.facts.counts);
+        let module = supervisor.module();
+        let instances = &supervisor.facts.host.instances;
         let has_leader = self.view.log.leadership().borrow().leader.is_some();
-        if !counts.is_fenced() && has_leader && !self.successors(&self.state(), module).is_empty() {
-            counts.fence();
+        if !instances.is_fenced() && has_leader && !self.successors(&self.state(), module).is_empty() {
+            instances.fence();
             jobs.spawn(self.clone().run(module.clone()).boxed());
         }
-        counts.is_fenced()
+        instances.is_fenced()
     }
 
     fn state(&self) -> Arc<State> {

@@ -36,8 +36,8 @@ use super::{
     view::{Facts, View},
 };
 use crate::{
-    call::Externals,
     consensus::{LeaseView, ProposeError, view},
+    link::external::Externals,
     placement::{
         Asked, Assignment, AssignmentChange, Claim, Command, CommandRejected, Count, Declarations, Declared, Document,
         Format, Hosting, KindName, Move, MoveCause, Notice, Pin, Proposal, Spec, State, StateClass, document,

@@ -44,10 +44,13 @@ use super::{
     view::{Facts, View},
 };
 use crate::{
-    call::{Codes, Connections, Counts, Durations, Endings, Link, Links, ModuleFacts, Usage},
+    call::module::ModuleFacts,
     consensus::Role,
+    host::shard::Usage,
+    link::{Connections, Link, Links},
     machine::{LeaseEnd, TcpListener},
     membership::Hosted,
+    observe::counters::{Codes, Durations, Endings},
     security::{Acceptor, CallPolicy, Datagrams, Follows, GossipKeys, NodeTls, Shown},
 };
 use page::{About, Page};
@@ -188,7 +191,8 @@ impl Telemetry {
 
     fn calls(&self, page: &mut Page<'_>) -> fmt::Result {
         let modules: Vec<&ModuleFacts> = self.facts.modules().collect();
-        let admitted: Vec<_> = modules.iter().map(|module| (module.name.as_str(), module.counts.admitted())).collect();
+        let admitted: Vec<_> =
+            modules.iter().map(|module| (module.name.as_str(), module.host.instances.admitted())).collect();
         page.counter(
             About("module_calls", "Calls that instances on this node have admitted, and that have ended."),
             admitted.iter().flat_map(|(module, (ended, _))| {
@@ -198,7 +202,7 @@ impl Telemetry {
         )?;
         page.counter(
             About("module_call_errors", "Of those calls, the ones that did not end with OK."),
-            modules.iter().flat_map(|module| errors(&module.name, &module.counts)),
+            modules.iter().flat_map(|module| errors(module)),
         )?;
         page.gauge(
             About("module_calls_in_flight", "Calls that are inside an instance on this node."),
@@ -206,7 +210,7 @@ impl Telemetry {
         )?;
         page.counter(
             About("module_panics", "Calls that panicked in an instance on this node."),
-            modules.iter().map(|module| (of(&module.name), module.panics.load(Ordering::Relaxed))),
+            modules.iter().map(|module| (of(&module.name), module.observer.metrics.panics.load(Ordering::Relaxed))),
         )?;
         page.gauge(
             About("module_calls_waiting", "Calls that wait on this node for the module to be somewhere."),
@@ -214,7 +218,7 @@ impl Telemetry {
         )?;
         page.counter(
             About("module_calls_waited", "Calls that have waited on this node for the module to be somewhere."),
-            modules.iter().map(|module| (of(&module.name), module.counts.waited.load(Ordering::Relaxed))),
+            modules.iter().map(|module| (of(&module.name), module.observer.metrics.waited.load(Ordering::Relaxed))),
         )?;
         fn endings<'a>(
             page: &mut Page<'_>,
@@ -234,7 +238,7 @@ impl Telemetry {
                 About("ingress_calls", "Calls of clients that have ended, wherever the module is."),
                 About("ingress_call_duration", "How long unary calls of clients took."),
             ),
-            |module| &module.counts.ingress,
+            |module| &module.observer.metrics.ingress,
         )?;
         endings(
             page,
@@ -243,7 +247,7 @@ impl Telemetry {
                 About("remote_calls", "Calls that this node made at, or passed on to, other nodes."),
                 About("remote_call_duration", "How long unary calls took that other nodes answered."),
             ),
-            |module| &module.counts.remote,
+            |module| &module.observer.metrics.remote,
         )
     }
 
@@ -442,9 +446,10 @@ const FAULTS: [&str; 5] = ["UNKNOWN", "DEADLINE_EXCEEDED", "INTERNAL", "UNAVAILA
 
 /// Returns the error codes that were counted. For a module that has or had an instance here, the codes of [`FAULTS`]
 /// are reported from 0 on. Otherwise nobody could see the rate of the first errors.
-fn errors<'a>(module: &'a ModuleName, counts: &Counts) -> impl Iterator<Item = (page::Labels<'a, 2>, u64)> + use<'a> {
-    let any = counts.any();
-    let codes = NAMES.into_iter().zip(counts.errors.counts());
+fn errors<'a>(facts: &'a ModuleFacts) -> impl Iterator<Item = (page::Labels<'a, 2>, u64)> + use<'a> {
+    let module = &facts.name;
+    let any = facts.host.instances.any();
+    let codes = NAMES.into_iter().zip(facts.observer.metrics.errors.counts());
     let told = codes.filter(move |(code, count)| *count > 0 || any && FAULTS.contains(code));
     told.map(|(code, count)| ([("module", module.as_str()), ("code", code)], count))
 }

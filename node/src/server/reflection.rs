@@ -4,10 +4,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use outpost_proto::options::deliveries;
 
-pub(crate) use crate::{
-    call::{Slot, Tonic, descriptors},
-    security::CallPolicy,
-};
+pub(crate) use crate::{call::slot::Slot, context::descriptors, host::local::Tonic, security::CallPolicy};
 
 /// The names of the two versions of the reflection service. Clients use one or the other.
 pub(crate) const SERVICES: [&str; 2] =
@@ -38,7 +35,7 @@ impl Reflection {
         for slot in &services {
             let service = slot.service();
             if let Some(set) = given_for(service, &given) {
-                slot.deliveries.learn(service, set);
+                slot.service.deliveries.learn(service, set);
                 known.insert(service.to_owned(), set);
             } else if let Some(set) = descriptors::of(service) {
                 known.insert(service.to_owned(), set);
@@ -62,7 +59,7 @@ impl Reflection {
     /// # Errors
     /// Descriptors that contradict each other.
     pub(crate) fn for_clients(&self) -> Result<[Arc<Slot>; 2], tonic_reflection::server::Error> {
-        self.slots(|slot| self.callers.exposes(slot.module(), slot.exposed()))
+        self.slots(|slot| self.callers.exposes(slot.module(), slot.facts().exposed))
     }
 
     /// Returns the slots of the two reflection services for operators. They show every service.

@@ -30,8 +30,13 @@ use tonic::{Request, Response, Status, transport::Channel};
 
 use super::view::{Facts, View};
 use crate::{
-    call::{BOUNDS_US, CallError, Durations, Selection, Shard, Unpark, UnparkOrder},
+    context::error::CallError,
+    host::{
+        census::{Selection, Unpark, UnparkOrder},
+        shard::Shard,
+    },
     machine::clock,
+    observe::counters::{BOUNDS_US, Durations},
 };
 
 /// How long a node may take to answer.
@@ -157,8 +162,11 @@ fn own_traffic(facts: &Facts) -> NodeTraffic {
                 ..MethodTraffic::default()
             }
         };
-        served.extend((module.counts.any() && !module.counts.served.is_empty()).then(|| timed(&module.counts.served)));
-        for series in module.figures.all() {
+        served.extend(
+            (module.host.instances.any() && !module.observer.metrics.served.is_empty())
+                .then(|| timed(&module.observer.metrics.served)),
+        );
+        for series in module.observer.methods.all() {
             calls.extend(series.tallies().map(|(locality, tally)| {
                 let slow = tally.exemplars().into_values().rfind(|exemplar| exemplar.at.0 > recent);
                 MethodTraffic {

@@ -18,7 +18,7 @@ use tokio_util::task::TaskTracker;
 
 use super::ingress::Server;
 use crate::{
-    call::ModuleFacts,
+    call::module::ModuleFacts,
     consensus::{LeaseView, Log, leader},
     machine::clock,
     membership::{Hosted, Instance, Members},
@@ -144,7 +144,7 @@ impl Facts {
     /// Logs how many calls of each module end now without an answer.
     pub(crate) fn tell_cut(&self) {
         for module in self.modules() {
-            let calls = module.counts.under_way();
+            let calls = module.host.under_way();
             if calls > 0 {
                 tracing::warn!(module = %module.name, calls, "calls were cut off, since the node stops");
             }
@@ -190,7 +190,7 @@ impl Facts {
                 state: state(module).to_owned(),
                 services: module.services.clone(),
                 dependencies: module.calls.clone(),
-                panics: module.supervisor.facts.panics.load(Ordering::Relaxed),
+                panics: module.supervisor.facts.observer.metrics.panics.load(Ordering::Relaxed),
             })
             .collect();
         modules.sort_by(|a, b| a.name.cmp(&b.name));

@@ -4,7 +4,7 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use crate::call::{Hold, Site};
+use crate::context::marks::{Hold, Site};
 
 pub(crate) const SAMPLE_INTERVAL: Duration = Duration::from_millis(50);
 /// The samples for which a poll is remembered without being seen. Its calls of other modules hide it.

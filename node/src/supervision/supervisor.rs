@@ -24,7 +24,13 @@ use super::{
     problems::Problems,
 };
 use crate::{
-    call::{Executor, Limiter, ModuleFacts, Patience, Pool, Shard, Site},
+    call::{module::ModuleFacts, pool::Pool},
+    context::marks::Site,
+    host::{
+        bulkhead::{executor::Executor, limiter::Limiter},
+        queue::QueueLimits,
+        shard::Shard,
+    },
     machine::{Threads, clock},
     membership::{Hosted, Trouble},
     placement::{Budget, Notice, RestartLimit, Spec, StateClass},
@@ -166,21 +172,21 @@ impl Supervisor {
             return false;
         }
         let size = |number: u64| usize::try_from(number).unwrap_or(usize::MAX);
-        let usual = self.facts.patience;
-        let patience = Patience {
+        let usual = self.facts.queue_limits;
+        let limits = QueueLimits {
             wait: budget.queue_timeout.unwrap_or(QUEUE_TIMEOUT),
             most: budget.queue.map_or(usual.most, size),
             most_bytes: budget.queue_bytes.map_or(usual.most_bytes, size),
         };
         let pool = budget.concurrency.filter(|_| is_pool).map(size).map(|concurrency| {
-            let same = before.pool.filter(|pool| (pool.concurrency, pool.patience) == (concurrency, patience));
-            same.unwrap_or_else(|| Pool::new(concurrency, patience))
+            let same = before.pool.filter(|pool| (pool.concurrency, pool.limits) == (concurrency, limits));
+            same.unwrap_or_else(|| Pool::new(concurrency, limits))
         });
         // A pool's queue is at its callers. A call with a seat waits here only for a cancelled one that still computes.
-        let patience = if is_pool { Patience { wait: patience.wait, ..usual } } else { patience };
+        let limits = if is_pool { QueueLimits { wait: limits.wait, ..usual } } else { limits };
         let limiter = budget.concurrency.map(size).map(|concurrency| {
-            let same = before.limiter.filter(|limiter| limiter.limits() == (concurrency, patience));
-            same.unwrap_or_else(|| Limiter::new(concurrency, patience))
+            let same = before.limiter.filter(|limiter| limiter.limits() == (concurrency, limits));
+            same.unwrap_or_else(|| Limiter::new(concurrency, limits))
         });
         let executor = match budget.threads.map(size) {
             None | Some(0) => None,
@@ -428,7 +434,7 @@ impl Supervisor {
 
     /// Returns the task of this module that has this site.
     pub(crate) fn task_at(&self, site: Site) -> Option<&'static str> {
-        self.record().0.history.tasks.keys().copied().find(|name| self.facts.site.at(name) == site)
+        self.record().0.history.tasks.keys().copied().find(|name| self.facts.host.site.at(name) == site)
     }
 
     /// Counts a stall of a shared thread `by` a method or task. If the stalls of one minute add up to `eject_after`, asks
@@ -496,7 +502,7 @@ impl Supervisor {
 
     /// Returns whether the module has had an incident on this node, or has turned calls away.
     pub(crate) fn has_history(&self) -> bool {
-        let counts = &self.facts.counts;
+        let counts = &self.facts.observer.metrics;
         counts.over_budget.load(Ordering::Relaxed) + counts.shed.load(Ordering::Relaxed) > 0
             || self.record.lock().unwrap_or_else(PoisonError::into_inner).history.has_incidents()
     }
@@ -526,13 +532,13 @@ impl Supervisor {
                 .map(|it| it.escalation.failures(now, limit))
                 .max()
                 .unwrap_or_default(),
-            panics: self.facts.panics.load(Ordering::Relaxed),
+            panics: self.facts.observer.metrics.panics.load(Ordering::Relaxed),
             budget: terms.budget.values().into_iter().map(|(key, value)| format!("{key} = {value}")).collect(),
-            queued_us: self.facts.counts.queued_us.load(Ordering::Relaxed),
+            queued_us: self.facts.observer.metrics.queued_us.load(Ordering::Relaxed),
             queued: terms.limiter.map_or(0, |limiter| limiter.waiting() as u64)
                 + terms.pool.map_or(0, |pool| pool.waiting() as u64),
-            refused: self.facts.counts.over_budget.load(Ordering::Relaxed),
-            shed: self.facts.counts.shed.load(Ordering::Relaxed),
+            refused: self.facts.observer.metrics.over_budget.load(Ordering::Relaxed),
+            shed: self.facts.observer.metrics.shed.load(Ordering::Relaxed),
             parked_reminders,
             problems: record.problems.report(self.class.is_some()),
             ..record.history.report()

@@ -379,12 +379,12 @@ fn carries(names: &Names, methods: &[Method]) -> Item {
     });
     parse_quote! {
         #[allow(deprecated)]
-        impl<T: #service_trait> ::outpost::codegen::Carries for OutpostLocal<T> {
+        impl<T: #service_trait> ::outpost::codegen::EncodedService for OutpostLocal<T> {
             fn carry<'a>(
                 &'a self,
                 path: &str,
                 request: ::tonic::Request<::outpost::codegen::Bytes>,
-            ) -> ::outpost::codegen::CarriedFuture<'a> {
+            ) -> ::outpost::codegen::EncodedFuture<'a> {
                 match path {
                     #(#arms,)*
                     _ => ::outpost::codegen::carry_nothing(),
@@ -446,7 +446,7 @@ fn handle_module(names: &Names, methods: &[Method], docs: &[Attribute], codec: O
             }
 
             ::outpost::codegen::inventory::submit! {
-                ::outpost::codegen::Described { service: #service, descriptors: include_bytes!(#descriptors) }
+                ::outpost::codegen::ServiceDescriptors { service: #service, descriptors: include_bytes!(#descriptors) }
             }
 
             impl #handle {

@@ -5,7 +5,14 @@ use std::{sync::Arc, task::Context};
 use http::{HeaderValue, header};
 use outpost_proto::id::ModuleName;
 
-use crate::call::{Arrival, Link, Replay, Request, Response, Unanswered};
+use crate::{
+    call::retry::replay::Replay,
+    context::{
+        arrival::Arrival,
+        message::{Request, Response},
+    },
+    link::{Link, SendError},
+};
 
 /// The next try of a call, at one host.
 pub(crate) struct Attempt<'a> {
@@ -31,12 +38,12 @@ pub(crate) enum Tried {
 
 /// A request on its way to other nodes.
 #[derive(Debug)]
-pub(crate) struct Outgoing {
+pub(crate) struct RememberedRequest {
     parts: http::request::Parts,
     body: Replay,
 }
 
-impl Outgoing {
+impl RememberedRequest {
     pub(crate) fn new(request: Request) -> Self {
         let (parts, body) = request.into_parts();
         Self { parts, body: Replay::new(body) }
@@ -62,21 +69,21 @@ impl Outgoing {
 }
 
 /// A request that is remembered only when it may have to be sent again.
-pub(crate) struct Sending {
+pub(crate) struct PendingRequest {
     /// The whole request, before it is sent.
     next: Option<Request>,
-    outgoing: Option<Outgoing>,
+    outgoing: Option<RememberedRequest>,
 }
 
-impl Sending {
+impl PendingRequest {
     pub(crate) fn new(request: Request) -> Self {
         Self { next: Some(request), outgoing: None }
     }
 
     /// Remembers what is sent from now on.
-    pub(crate) fn remember(&mut self) -> &Outgoing {
+    pub(crate) fn remember(&mut self) -> &RememberedRequest {
         let next = &mut self.next;
-        self.outgoing.get_or_insert_with(|| Outgoing::new(next.take().unwrap_or_default()))
+        self.outgoing.get_or_insert_with(|| RememberedRequest::new(next.take().unwrap_or_default()))
     }
 
     /// Returns the whole request; `None` if part of it was sent and not remembered.
@@ -95,9 +102,9 @@ impl Attempt<'_> {
     pub(crate) async fn send(&self, request: Request) -> Tried {
         match self.link.send(self.module, prepared(request), self.way, self.unary).await {
             Ok(response) => Tried::Answered(response),
-            Err(Unanswered::NotSent(request, why)) => Tried::NotRun { again: Some(*request), why },
-            Err(Unanswered::NotRun(why)) => Tried::NotRun { again: None, why },
-            Err(Unanswered::Broken(why)) => Tried::Broken(why),
+            Err(SendError::NotSent(request, why)) => Tried::NotRun { again: Some(*request), why },
+            Err(SendError::NotRun(why)) => Tried::NotRun { again: None, why },
+            Err(SendError::Broken(why)) => Tried::Broken(why),
         }
     }
 }

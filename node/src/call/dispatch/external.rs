@@ -1,27 +1,23 @@
 //! Sends a call to a server of an external module.
 
-use std::sync::Arc;
-
 use http::{StatusCode, header::VIA};
 use tokio::time::Instant;
 use tonic::{Code, Status};
 
-use super::{Answer, Call, Responder, Search, attempt::Sending};
-use crate::call::{CallError, Limiter, Locality, Response, Unanswered, Upstream, context::deadline, link::headers};
+use super::{Answer, Dispatch, Search, attempt::PendingRequest, remote_answer::Responder};
+use crate::{
+    call::target::External,
+    context::{deadline, error::CallError, headers, message::Response},
+    link::SendError,
+    observe::{figures::Locality, observation::Place},
+};
 
-/// An external module, with this node's budget for it.
-#[derive(Debug)]
-pub(crate) struct External {
-    pub(crate) upstream: Arc<Upstream>,
-    pub(crate) limiter: Option<Arc<Limiter>>,
-}
-
-impl Call<'_> {
+impl Dispatch<'_> {
     /// Tries each server that is up once. `None` when no server ran the call.
     pub(super) async fn try_external(
         &self,
         external: &External,
-        sending: &mut Sending,
+        sending: &mut PendingRequest,
         search: &mut Search,
     ) -> Result<Option<Answer>, Status> {
         let (External { upstream, limiter }, outgoing) = (external, sending.remember());
@@ -29,8 +25,10 @@ impl Call<'_> {
         if let Some(limiter) = limiter {
             let since = Instant::now();
             let acquired = limiter.acquire(self.context.deadline, |cx| outgoing.read_ahead(cx)).await;
-            self.slot.facts().counts.queued(since);
-            permit = Some(acquired.map_err(|exceeded| self.slot.over_budget(exceeded))?.used(self.method.unary));
+            self.slot.facts().observer.metrics.queued(since);
+            permit = Some(
+                acquired.map_err(|exceeded| self.slot.facts().host.over_budget(exceeded))?.used(self.method.unary),
+            );
         }
         let mut tried = Vec::new();
         while let Some(connection) = upstream.choose(&tried) {
@@ -41,11 +39,12 @@ impl Call<'_> {
                 );
             }
             request.headers_mut().append(VIA, upstream.via.clone());
-            self.went.elsewhere(self.slot);
+            let place = Place { is_external: true, ..self.slot.shard().place(Locality::Remote) };
+            self.location.elsewhere(place);
             // The application's layers guard a module wherever it is.
-            if let Some(observation) = &self.went.observation {
+            if let Some(observation) = &self.location.observation {
                 let extensions = std::mem::take(request.extensions_mut());
-                observation.serve(self.slot, Locality::Remote, self.context, request.headers_mut(), extensions)?;
+                observation.serve(place, self.context, request.headers_mut(), extensions)?;
             }
             if let Some(deadline) = self.context.deadline {
                 deadline::write(deadline, request.headers_mut());
@@ -57,7 +56,7 @@ impl Call<'_> {
                         Answer { response: self.as_module(response)?, pass: None, from: Some(from), shard: None };
                     return Ok(Some(answer.holding((connection, permit))));
                 }
-                Err(Unanswered::Broken(error)) => return Err(from.broken(self.slot, error).into()),
+                Err(SendError::Broken(error)) => return Err(from.broken(self.slot, error).into()),
                 // A request that was not sent has the token by now. The next try begins with the original.
                 Err(not_run) => {
                     search.why = format!("{} did not take the call: {}", connection.server, not_run.reason())

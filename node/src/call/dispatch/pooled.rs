@@ -5,33 +5,31 @@ use std::{future::poll_fn, sync::Arc, task::Poll};
 use tokio::time::{Instant, sleep, sleep_until};
 use tonic::Status;
 
-use super::{Answer, Call, RETRY_PAUSE, Search, attempt::Sending};
-use crate::call::{CallError, Exceeded, Hosts, Patience, Pool, Target, pool::Seat};
+use super::{Answer, Dispatch, RETRY_PAUSE, Search, attempt::PendingRequest};
+use crate::{
+    call::{
+        pool::{Pool, Seat},
+        target::{PoolHosts, Target},
+    },
+    context::error::{BudgetLimit, CallError},
+    host::queue::QueueLimits,
+};
 
-/// A pool, and the hosts that serve it now. There may be none.
-#[derive(Debug)]
-pub(crate) struct Pooled {
-    pub(crate) pool: Arc<Pool>,
-    pub(crate) hosts: Hosts,
-}
-
-impl Pooled {
-    fn count(&self) -> usize {
-        self.hosts.links.len() + usize::from(self.hosts.here.is_some())
-    }
-}
-
-impl Call<'_> {
+impl Dispatch<'_> {
     /// Has the call served by the pool. `None` if the slot leads elsewhere by now.
-    pub(super) async fn try_pool(&self, pool: &Arc<Pool>, sending: &mut Sending) -> Result<Option<Answer>, Status> {
-        let (Patience { wait, most, most_bytes }, (demand, calls)) = (pool.patience, pool.enter());
+    pub(super) async fn try_pool(
+        &self,
+        pool: &Arc<Pool>,
+        sending: &mut PendingRequest,
+    ) -> Result<Option<Answer>, Status> {
+        let (QueueLimits { wait, most, most_bytes }, (demand, calls)) = (pool.limits, pool.enter());
         let hosts = || self.pooled(pool).map_or(0, |pooled| pooled.count());
         let refuse = |exceeded| {
-            self.slot.facts().counts.over_budget.fetch_add(1, std::sync::atomic::Ordering::Relaxed);
+            self.slot.facts().observer.metrics.over_budget.fetch_add(1, std::sync::atomic::Ordering::Relaxed);
             Status::from(CallError::PoolFull { module: self.slot.module().clone(), hosts: hosts(), exceeded })
         };
         if calls > most + hosts() * pool.concurrency {
-            return Err(refuse(Exceeded::Queue(most)));
+            return Err(refuse(BudgetLimit::Queue(most)));
         }
         let until = Instant::now() + wait;
         loop {
@@ -44,11 +42,11 @@ impl Call<'_> {
                 );
             let seat = tokio::select! {
                 biased;
-                () = sleep_until(until) => return Err(refuse(Exceeded::Timeout(wait))),
+                () = sleep_until(until) => return Err(refuse(BudgetLimit::Timeout(wait))),
                 seat = self.seat(pool) => seat,
-                () = too_large => return Err(refuse(Exceeded::Bytes(most_bytes))),
+                () = too_large => return Err(refuse(BudgetLimit::Bytes(most_bytes))),
             };
-            self.slot.facts().counts.queued(since);
+            self.slot.facts().observer.metrics.queued(since);
             let Some(seat) = seat else { return Ok(None) };
             let mut search = Search { why: "its host left while the request was sent".to_owned(), ..Search::default() };
             if let Some(answer) = self.try_hosts(&seat.host, sending, &mut search).await? {
@@ -59,7 +57,7 @@ impl Call<'_> {
         }
     }
 
-    fn pooled(&self, pool: &Arc<Pool>) -> Option<Arc<Pooled>> {
+    fn pooled(&self, pool: &Arc<Pool>) -> Option<Arc<PoolHosts>> {
         match &**self.slot.target() {
             Target::Pool(pooled) if Arc::ptr_eq(&pooled.pool, pool) => Some(Arc::clone(pooled)),
             _ => None,

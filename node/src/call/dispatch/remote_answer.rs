@@ -5,7 +5,11 @@ use std::{net::SocketAddr, sync::Arc};
 use http::HeaderMap;
 use outpost_proto::id::Epoch;
 
-use crate::call::{CallError, Link, Slot, link::headers};
+use crate::{
+    call::slot::Slot,
+    context::{error::CallError, headers},
+    link::Link,
+};
 
 /// The other process that answers a call.
 pub(crate) enum Responder {
@@ -50,7 +54,7 @@ pub(crate) fn told(
     let epoch = headers::epoch_of(headers);
     // An owner that was replaced may still answer other calls.
     if let Some(fence) = headers::fence_of(headers) {
-        slot.fence_off(fence);
+        slot.shard().fence_off(fence);
     }
     fenced(slot, link, epoch)?;
     if hops == 0 && !headers::is_of_a_node(headers) {
@@ -74,7 +78,7 @@ pub(crate) fn told(
 /// replaced, and still answer.
 pub(crate) fn fenced(slot: &Slot, from: &Link, epoch: Option<Epoch>) -> Result<(), CallError> {
     match epoch {
-        Some(epoch) if slot.is_fenced_off(epoch) => {
+        Some(epoch) if slot.shard().is_fenced_off(epoch) => {
             Err(CallError::Fenced { module: slot.module().clone(), node: from.node.clone(), epoch })
         }
         _ => Ok(()),

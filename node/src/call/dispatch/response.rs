@@ -12,13 +12,20 @@ use http_body::Frame;
 use tokio::time::{Instant, Sleep};
 use tonic::{Code, Status, body::Body};
 
-use super::{execution::may_answer, remote_answer::fenced};
+use super::remote_answer::{Responder, Told, fenced};
 use crate::{
-    call::{
-        Account, CallContext, CallError, Held, InFlight, Link, Ongoing, Pass, Responder, Response, Slot, Told,
-        context::panics, counters::code_in, link::headers,
+    call::{ending::InFlight, slot::Slot, stream::request_stream::CallGuard},
+    context::{
+        CallContext,
+        caller::BaggageGuard,
+        error::CallError,
+        headers,
+        message::{Response, code_in},
     },
+    host::{execution::may_answer, gate::Pass, panics},
+    link::Link,
     machine::probes,
+    observe::recorder::CallRecorder,
 };
 
 /// The body of a response, with the facts that hold for the whole call. Does not announce its length: it may be cut
@@ -32,13 +39,13 @@ pub(crate) struct CallBody {
     pub(crate) from: Option<Responder>,
     timer: Option<Pin<Box<Sleep>>>,
     begun: bool,
-    pub(crate) ongoing: Option<Ongoing>,
+    pub(crate) ongoing: Option<CallGuard>,
     pub(crate) pass: Option<Pass>,
     pub(crate) in_flight: Option<InFlight>,
     /// Keeps the client's identity for as long as the call lasts.
-    pub(crate) client: Option<Held>,
-    /// The account of the call, which is closed with the trailers.
-    pub(crate) account: Option<Account>,
+    pub(crate) client: Option<BaggageGuard>,
+    /// The recorder of the call, which is closed with the trailers.
+    pub(crate) recorder: Option<CallRecorder>,
 }
 
 impl CallBody {
@@ -56,7 +63,7 @@ impl CallBody {
             pass: None,
             in_flight: None,
             client: None,
-            account: None,
+            recorder: None,
         }
     }
 
@@ -80,13 +87,13 @@ impl CallBody {
         let stream = self.pass.as_ref().is_some_and(Pass::is_stream);
         let epoch = self.pass.as_ref().map(Pass::epoch).unwrap_or_default();
         let cut = || CallError::Cut { module: self.slot.module().clone(), epoch };
-        let error = if stream { self.slot.goes_on(epoch) } else { cut() };
+        let error = if stream { self.slot.shard().goes_on(epoch) } else { cut() };
         self.cut(error)
     }
 
     /// Ends a stream in the middle, with a status in its trailers.
     fn cut(&mut self, error: CallError) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
-        panics::discard(&self.slot, self.path.path(), self.body.take());
+        panics::discard(self.slot.shard(), self.path.path(), self.body.take());
         let mut trailers = HeaderMap::new();
         let written = Status::from(error).add_header(&mut trailers);
         Poll::Ready(Some(written.map(|()| Frame::trailers(trailers))))
@@ -114,8 +121,9 @@ impl CallBody {
         if self.in_flight.as_ref().is_some_and(InFlight::is_cut) {
             return self.cut(node_stops(&self.slot));
         }
-        let frame =
-            panics::run(&self.slot, self.path.path(), self.context, || http_body::Body::poll_frame(Pin::new(body), cx));
+        let frame = panics::run(self.slot.shard(), self.path.path(), self.context, || {
+            http_body::Body::poll_frame(Pin::new(body), cx)
+        });
         match frame {
             Ok(Poll::Pending) if self.expired(cx) => self.cut(CallError::DeadlineExceeded),
             Ok(Poll::Pending) if self.in_flight.as_mut().is_some_and(|call| call.poll_cut(cx).is_ready()) => {
@@ -137,7 +145,7 @@ impl CallBody {
             },
             Ok(Poll::Ready(Some(Ok(mut frame)))) => {
                 let counts = match (&self.pass, &self.from) {
-                    (Some(pass), _) => may_answer(pass, &self.slot),
+                    (Some(pass), _) => may_answer(pass, self.slot.shard()),
                     (None, Some(Responder::Node(link, epoch))) => fenced(&self.slot, link, *epoch),
                     (None, _) => Ok(()),
                 };
@@ -164,13 +172,13 @@ impl http_body::Body for CallBody {
 
     fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
         let frame = self.poll_module(cx);
-        if let (Poll::Ready(frame), Some(account)) = (&frame, &mut self.account) {
+        if let (Poll::Ready(frame), Some(recorder)) = (&frame, &mut self.recorder) {
             match frame {
-                None => account.close(Code::Unknown),
-                Some(Err(status)) => account.close(status.code()),
+                None => recorder.close(Code::Unknown),
+                Some(Err(status)) => recorder.close(status.code()),
                 Some(Ok(frame)) => {
                     frame.trailers_ref().into_iter().for_each(|trailers| {
-                        account.close_with(code_in(trailers).unwrap_or(Code::Unknown), trailers);
+                        recorder.close_with(code_in(trailers).unwrap_or(Code::Unknown), trailers);
                     });
                 }
             }
@@ -185,12 +193,12 @@ impl http_body::Body for CallBody {
 
 impl Drop for CallBody {
     fn drop(&mut self) {
-        panics::discard(&self.slot, self.path.path(), self.body.take());
+        panics::discard(self.slot.shard(), self.path.path(), self.body.take());
     }
 }
 
 /// Returns the answer of another node to a call of the fast path, as
-/// [`IncomingCall::serve`](crate::call::IncomingCall::serve) would return it.
+/// [`IncomingCall::serve`](crate::call::incoming::IncomingCall::serve) would return it.
 pub(crate) fn answered_elsewhere(
     slot: &Arc<Slot>,
     path: PathAndQuery,

@@ -5,7 +5,7 @@ use std::sync::{Mutex, PoisonError};
 use http::{HeaderMap, HeaderValue};
 use outpost_proto::keys::metadata as keys;
 
-use crate::call::{CallError, Slot};
+use crate::{call::slot::Slot, context::error::CallError};
 
 /// The host that was lost while one call was under way there.
 #[derive(Debug, Default)]

@@ -18,7 +18,7 @@ use bytes::Bytes;
 use http_body::{Frame, SizeHint};
 use tonic::{Status, body::Body};
 
-use crate::call::{CallError, stream::request_stream::broken_off};
+use crate::context::{error::CallError, message::broken_off};
 
 /// The most bytes of a request that are remembered. Larger requests and long streams can't be sent again once they have
 /// begun.
@@ -54,7 +54,7 @@ impl Replay {
             return None;
         }
         inner.sending += 1;
-        let sending = Sending { replay: self.clone(), sending: inner.sending, next: 0 };
+        let sending = ReplayBody { replay: self.clone(), sending: inner.sending, next: 0 };
         // `Body::new` asks whether the body is at its end, which takes the lock.
         drop(inner);
         Some(Body::new(sending))
@@ -98,21 +98,21 @@ impl Inner {
     fn poll_rest(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
         let polled = catch_unwind(AssertUnwindSafe(|| http_body::Body::poll_frame(Pin::new(&mut self.rest), cx)));
         polled.unwrap_or_else(|panic| {
-            tracing::error!(panic = crate::call::panic_text(&*panic), "a stream of requests panicked");
+            tracing::error!(panic = crate::context::panics::panic_text(&*panic), "a stream of requests panicked");
             self.rest = Body::empty();
             Poll::Ready(Some(Err(CallError::Panicked.into())))
         })
     }
 }
 
-struct Sending {
+struct ReplayBody {
     replay: Replay,
     sending: u32,
     /// The index of the next remembered frame.
     next: usize,
 }
 
-impl http_body::Body for Sending {
+impl http_body::Body for ReplayBody {
     type Data = Bytes;
     type Error = Status;
 

@@ -7,8 +7,15 @@ use std::any::Any;
 use futures_util::future::BoxFuture;
 use tonic::{Extensions, Response, Status};
 
-use super::{Call, CallFuture};
-use crate::call::{Applicant, Bulkhead, Crossing, Local, Origin, Pass};
+use super::HandleCall;
+use crate::{
+    context::{direct_answer::CallFuture, origin::Origin},
+    host::{
+        bulkhead::{AdmissionRequest, Bulkhead, Crossing},
+        gate::Pass,
+        local::Local,
+    },
+};
 
 type Erased = Box<dyn Any + Send>;
 
@@ -21,7 +28,7 @@ pub(super) fn restore<T: 'static>(message: Erased) -> T {
 }
 
 /// Counts a call that is dropped in the queue.
-struct Waiting<'c>(&'c Call<'c>);
+struct Waiting<'c>(&'c HandleCall<'c>);
 
 impl Drop for Waiting<'_> {
     fn drop(&mut self) {
@@ -29,7 +36,7 @@ impl Drop for Waiting<'_> {
     }
 }
 
-impl Call<'_> {
+impl HandleCall<'_> {
     /// Waits for the turn of a request of `size` bytes: see [`Bulkhead::admit`].
     pub(super) fn admit<'c>(
         &'c self,
@@ -38,10 +45,11 @@ impl Call<'_> {
         size: usize,
     ) -> BoxFuture<'c, Result<Option<Pass>, Status>> {
         self.step_out();
-        let call = Applicant { slot: self.slot, context: self.context, origin: Origin::Here, unary: true };
+        let call =
+            AdmissionRequest { shard: self.slot.shard(), context: self.context, origin: Origin::Here, unary: true };
         Box::pin(async move {
             let waiting = Waiting(self);
-            let admitted = bulkhead.admit(&local.gate, call, move |_| size).await;
+            let admitted = bulkhead.admit(&local.gate, call, move |_| size, self.slot.leaves(local)).await;
             std::mem::forget(waiting);
             admitted
                 .map_err(|error| self.route.refused(self.path, error))
@@ -58,8 +66,8 @@ impl Call<'_> {
     ) -> CallFuture<'c, Erased> {
         Box::pin(async move {
             let Some(executor) = &bulkhead.executor else { return self.direct(|| work).await };
-            let crossing = Crossing::new(self.slot, self.context, &pass);
-            let crossed = executor.run(self.slot.facts().site.at(self.path), crossing.context, async move {
+            let crossing = Crossing::new(self.slot.shard(), self.context, &pass);
+            let crossed = executor.run(self.slot.facts().host.site.at(self.path), crossing.context, async move {
                 // A refusal travels as a response: a status would count as the module's own, and lose its outcome.
                 match crossing.arrive() {
                     Ok(()) => Ok(work.await?.map(Ok)),

@@ -1,4 +1,4 @@
-//! Begins and ends the call of a handle that has an [`Observation`](crate::call::Observation). This code is compiled once, and
+//! Begins and ends the call of a handle that has an [`Observation`](crate::observe::observation::Observation). This code is compiled once, and
 //! not for each method.
 
 use std::sync::Arc;
@@ -6,8 +6,16 @@ use std::sync::Arc;
 use outpost_proto::graph::PROGRAM;
 use tonic::{Code, Extensions, Status, metadata::MetadataMap};
 
-use super::{Call, Route};
-use crate::call::{CallContext, Interceptor, Locality, Observed, Origin, Slot, Source, figures::sample};
+use super::{HandleCall, Route};
+use crate::{
+    call::slot::Slot,
+    context::{CallContext, origin::Origin},
+    observe::{
+        figures::{Locality, Source, sample},
+        interceptor::Interceptor,
+        observation::{CallStart, Sample},
+    },
+};
 
 impl Route {
     /// Returns this route with one more interceptor, which runs after the others.
@@ -29,7 +37,7 @@ impl Route {
     #[cold]
     pub(super) fn refused(&self, path: &str, error: impl Into<Status>) -> Status {
         let status = error.into();
-        self.slot.series(path, self.caller()).at(Locality::Direct).codes.count(status.code());
+        self.slot.service.series(path, self.caller()).at(Locality::Direct).codes.count(status.code());
         status
     }
 
@@ -41,12 +49,20 @@ impl Route {
         slot: &'a Arc<Slot>,
         path: &'static str,
         metadata: &mut MetadataMap,
-        is_direct: fn(&Call<'_>) -> bool,
-    ) -> Result<(Call<'a>, Extensions), Status> {
-        let (weight, outer) = (sample::take(), CallContext::current());
-        let observed =
-            Observed { slot, path, origin: Origin::Here, baggage: outer.baggage, headers: metadata.as_mut() };
-        let observation = observed.of_handle(slot.series(path, self.caller()), weight);
+        is_direct: fn(&HandleCall<'_>) -> bool,
+    ) -> Result<(HandleCall<'a>, Extensions), Status> {
+        let weight = sample::take();
+        let outer = CallContext::current();
+        let observed = CallStart {
+            module: &slot.facts().observer,
+            path,
+            origin: Origin::Here,
+            baggage: outer.baggage,
+            headers: metadata.as_mut(),
+        };
+        let unary = slot.service.deliveries.of(path).unary;
+        let sample = Sample { series: slot.service.series(path, self.caller()), weight, unary };
+        let observation = observed.of_handle(sample, || slot.target().callee());
         let begun = observation.context(outer).enter(|| {
             if let Some(interceptors) = &self.interceptors {
                 observation
@@ -62,26 +78,32 @@ impl Route {
     }
 }
 
-impl Call<'_> {
+impl HandleCall<'_> {
     /// Runs the layers for a direct call that the gate has admitted.
     pub(super) fn serve_directly(&self, metadata: &mut MetadataMap) -> Result<Extensions, Status> {
         let Some(observation) = &self.observation else { return Ok(Extensions::default()) };
         // A direct call reports only its failure.
         observation.outcome(Code::Ok);
-        let served =
-            observation.serve(self.slot, Locality::Direct, self.context, metadata.as_mut(), Extensions::default());
+        let served = observation.serve(
+            self.slot.shard().place(Locality::Direct),
+            self.context,
+            metadata.as_mut(),
+            Extensions::default(),
+        );
         served.inspect_err(|status| self.failed(status.code()))
     }
 
     /// Notes the code that the call has if it ends now.
     pub(super) fn outcome(&self, code: Code) {
-        self.observation.iter().for_each(|observation| observation.outcome(code));
+        if let Some(observation) = &self.observation {
+            observation.outcome(code);
+        }
     }
 
     /// Counts a direct call that has failed.
     #[cold]
     pub(super) fn failed(&self, code: Code) {
         self.outcome(code);
-        self.slot.failed(self.path, self.route.caller(), code);
+        self.slot.service.failed(self.path, self.route.caller(), code);
     }
 }

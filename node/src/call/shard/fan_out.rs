@@ -13,11 +13,19 @@ use outpost_proto::shard::HashRange;
 use tonic::{Code, Status, body::Body};
 
 use super::first_message::{self, framed_size};
-use crate::call::{Arrival, Call, IncomingCall, Origin, Request, Response, link::frame};
+use crate::{
+    call::{dispatch::Dispatch, incoming::IncomingCall},
+    context::{
+        arrival::Arrival,
+        message::{self, Request, Response},
+        origin::Origin,
+    },
+    observe::figures::Locality,
+};
 
 /// Sends a call to each shard in `range`. Dropping the response ends all of these calls.
 pub(crate) fn each<'a>(
-    call: &'a Call<'a>,
+    call: &'a Dispatch<'a>,
     range: HashRange,
     mut request: Request,
 ) -> BoxFuture<'a, Result<Response, Status>> {
@@ -25,7 +33,7 @@ pub(crate) fn each<'a>(
         let most = call.slot.router().map_or(0, |router| router.max_message);
         let mut body = BytesMut::new();
         if let Some(message) = first_message::peek(&mut request, most).await? {
-            frame::put_prefix(message.len(), &mut body);
+            message::put_prefix(message.len(), &mut body);
             body.extend_from_slice(&message);
         }
         let (body, (mut parts, _)) = (body.freeze(), request.into_parts());
@@ -35,7 +43,7 @@ pub(crate) fn each<'a>(
         let mut answers = stream::SelectAll::new();
         for slot in call.slot.shards_in(range) {
             if slot.target().here().is_none() {
-                call.went.elsewhere(call.slot);
+                call.location.elsewhere(call.slot.shard().place(Locality::Remote));
             }
             let part = IncomingCall {
                 request: Request::from_parts(parts.clone(), Body::new(Full::new(body.clone()))),

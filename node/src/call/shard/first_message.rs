@@ -8,7 +8,11 @@ use http_body::{Body as _, Frame};
 use http_body_util::{BodyExt as _, BodyStream, Full, StreamBody};
 use tonic::{Status, body::Body};
 
-use crate::call::{CallError, Request, decompress, link::frame::PREFIX};
+use crate::context::{
+    compression::decompress,
+    error::CallError,
+    message::{PREFIX, Request},
+};
 
 /// Returns the size of the first message in `bytes` with its prefix, once the prefix is there.
 pub(super) fn framed_size(bytes: &[u8]) -> Option<usize> {

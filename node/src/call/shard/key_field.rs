@@ -9,7 +9,7 @@ use outpost_proto::shard::{Key, MAX_KEY};
 use prost::encoding::{DecodeContext, WireType, decode_key, decode_varint, skip_field};
 use prost_reflect::{FieldDescriptor, Kind};
 
-use crate::call::CallError;
+use crate::context::error::CallError;
 
 /// The way in which the calls of a sharded module find their shard.
 #[derive(Debug, Default)]

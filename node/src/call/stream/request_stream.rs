@@ -21,27 +21,29 @@ use tonic::{
     codegen::tokio_stream::Stream,
 };
 
+use crate::context::message::broken_off;
+
 /// The gRPC prefix of an empty message that is not compressed.
 const EMPTY_MESSAGE: &[u8] = &[0; 5];
 
-type Place<M> = Arc<Mutex<Option<M>>>;
+type Handoff<M> = Arc<Mutex<Option<M>>>;
 
 /// A guard that is held for as long as a call goes on.
 #[derive(Debug)]
-pub(crate) struct Ongoing {
+pub(crate) struct CallGuard {
     _ends: oneshot::Sender<std::convert::Infallible>,
 }
 
-/// The end of a call: ready when the call's [`Ongoing`] was dropped.
+/// The end of a call: ready when the call's [`CallGuard`] was dropped.
 #[derive(Debug)]
-pub(crate) struct Ended(oneshot::Receiver<std::convert::Infallible>);
+pub(crate) struct CallEnd(oneshot::Receiver<std::convert::Infallible>);
 
-pub(crate) fn ongoing() -> (Ongoing, Ended) {
+pub(crate) fn ongoing() -> (CallGuard, CallEnd) {
     let (ends, ended) = oneshot::channel();
-    (Ongoing { _ends: ends }, Ended(ended))
+    (CallGuard { _ends: ends }, CallEnd(ended))
 }
 
-impl Ended {
+impl CallEnd {
     /// Returns whether the call has ended. Registers no waker.
     fn has(&mut self) -> bool {
         matches!(self.0.try_recv(), Err(oneshot::error::TryRecvError::Closed))
@@ -58,38 +60,27 @@ fn cancelled() -> Status {
     broken_off("the caller has cancelled the call, or has its answer: the request is not whole")
 }
 
-/// Returns the error of a body that will never be whole.
-///
-/// Its code is not CANCELLED: a tonic server takes an error of that code for the clean end of the stream, and the module would
-/// take what had come for the whole request.
-pub(crate) fn broken_off(reason: &'static str) -> Status {
-    let mut status = Status::aborted(reason);
-    // If the request goes on to another node, hyper resets it with this reason, which gRPC calls CANCELLED.
-    status.set_source(Arc::new(h2::Error::from(h2::Reason::CANCEL)));
-    status
-}
-
 /// Turns messages into the `Streaming` that a module reads. When the call ends, since the caller has gone or has its
 /// answer, the module reads an error, wherever it keeps the stream.
-pub(crate) fn streaming<S>(messages: S, ended: Ended) -> Streaming<S::Item>
+pub(crate) fn streaming<S>(messages: S, ended: CallEnd) -> Streaming<S::Item>
 where
     S: Stream<Item: Send + 'static> + Send + 'static,
 {
-    let place = Place::default();
-    let body = Passing { messages, place: Arc::clone(&place), ended };
-    Streaming::new_request(Taking { place }, body, None, None)
+    let place = Handoff::default();
+    let body = PassingBody { messages, place: Arc::clone(&place), ended };
+    Streaming::new_request(TakingDecoder { place }, body, None, None)
 }
 
 pin_project! {
-    struct Passing<S: Stream> {
+    struct PassingBody<S: Stream> {
         #[pin]
         messages: S,
-        place: Place<S::Item>,
-        ended: Ended,
+        place: Handoff<S::Item>,
+        ended: CallEnd,
     }
 }
 
-impl<S: Stream> Body for Passing<S> {
+impl<S: Stream> Body for PassingBody<S> {
     type Data = Bytes;
     type Error = Status;
 
@@ -106,11 +97,11 @@ impl<S: Stream> Body for Passing<S> {
     }
 }
 
-struct Taking<M> {
-    place: Place<M>,
+struct TakingDecoder<M> {
+    place: Handoff<M>,
 }
 
-impl<M: Send + 'static> Decoder for Taking<M> {
+impl<M: Send + 'static> Decoder for TakingDecoder<M> {
     type Item = M;
     type Error = Status;
 
@@ -128,20 +119,20 @@ pin_project! {
     /// The body of a request that is reset, not ended, when its call ends. Otherwise a call with an open stream of
     /// requests would go on: hyper sends while there is a body to send, and receives while a task that the module left
     /// behind still reads.
-    pub(crate) struct Resetting {
+    pub(crate) struct ResettingBody {
         #[pin]
         body: tonic::body::Body,
-        ended: Ended,
+        ended: CallEnd,
     }
 }
 
-impl Resetting {
-    pub(crate) fn new(body: tonic::body::Body, ended: Ended) -> Self {
+impl ResettingBody {
+    pub(crate) fn new(body: tonic::body::Body, ended: CallEnd) -> Self {
         Self { body, ended }
     }
 }
 
-impl Body for Resetting {
+impl Body for ResettingBody {
     type Data = Bytes;
     type Error = Status;
 

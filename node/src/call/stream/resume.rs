@@ -6,11 +6,15 @@ use futures_util::future::BoxFuture;
 use tokio::time::{Instant, sleep};
 use tonic::{Request, Response, Status, codec::Codec};
 
-use crate::call::{
-    BoxStream, CallContext, Method, Route, Slot, Streaming,
-    context::deadline,
-    retry::{self, lost_hosts::LostHosts},
-    route::write_deadline,
+use super::Streaming;
+use crate::{
+    call::{
+        retry::{self, lost_hosts::LostHosts},
+        route::{Method, Route, write_deadline},
+        slot::Slot,
+    },
+    context::{CallContext, deadline, direct_answer::BoxStream},
+    link::backoff,
 };
 
 /// The most tries in a row that bring no message.
@@ -22,18 +26,18 @@ pub(crate) trait Resume<T>: Send {
     fn saw(&mut self, message: &T);
 
     /// Returns the rest of a stream that has ended with this status, if the rest can be had.
-    fn again(&mut self, status: &Status) -> Option<Again<T>>;
+    fn again(&mut self, status: &Status) -> Option<RestFuture<T>>;
 }
 
 /// The stream that replaces one that ended.
-pub(crate) type Again<T> = BoxFuture<'static, Result<Streaming<T>, Status>>;
+pub(crate) type RestFuture<T> = BoxFuture<'static, Result<Streaming<T>, Status>>;
 
 /// The function that makes the call.
-type Make<Req, Res> =
+type CallMaker<Req, Res> =
     Arc<dyn Fn(Request<Req>) -> BoxFuture<'static, Result<Response<Streaming<Res>>, Status>> + Send + Sync>;
 
-struct Resumable<Req, Res> {
-    make: Make<Req, Res>,
+struct ResumableCall<Req, Res> {
+    make: CallMaker<Req, Res>,
     metadata: tonic::metadata::MetadataMap,
     message: Req,
     go_on: fn(&mut Req, &Res),
@@ -71,7 +75,7 @@ impl Route {
         C: Codec<Encode = Req, Decode = Res> + Send + 'static,
     {
         let route = self.clone();
-        let make: Make<Req, Res> = Arc::new(move |request| {
+        let make: CallMaker<Req, Res> = Arc::new(move |request| {
             let route = route.clone();
             Box::pin(async move { route.server_stream::<L, _, _, _>(path, request, codec(), direct).await })
         });
@@ -79,7 +83,7 @@ impl Route {
         let (metadata, _, message) = request.into_parts();
         let timeout = metadata.get(deadline::HEADER).map(|timeout| timeout.as_encoded_bytes());
         let deadline = deadline::of(timeout, context.deadline);
-        let mut resumable = Resumable {
+        let mut resumable = ResumableCall {
             make,
             metadata,
             message,
@@ -102,7 +106,7 @@ impl Route {
     }
 }
 
-impl<Req, Res> Resumable<Req, Res>
+impl<Req, Res> ResumableCall<Req, Res>
 where
     Req: Clone + Send + 'static,
     Res: 'static,
@@ -124,14 +128,14 @@ where
     fn after(&mut self, status: &Status) -> Result<Option<tokio::time::Sleep>, Status> {
         self.lost_hosts.note(status.metadata().as_ref(), &self.slot, self.path)?;
         self.failures += 1;
-        let pause = retry::pause(self.failures);
+        let pause = backoff::pause(self.failures);
         let in_time = self.deadline.is_none_or(|deadline| Instant::now() + pause < deadline);
         let again = in_time && self.failures < MAX_TRIES && retry::ended_on_the_way(status);
         Ok(again.then(|| sleep(pause)))
     }
 }
 
-impl<Req, Res> Resume<Res> for Resumable<Req, Res>
+impl<Req, Res> Resume<Res> for ResumableCall<Req, Res>
 where
     Req: Clone + Send + Sync + 'static,
     Res: Send + Sync + 'static,
@@ -142,7 +146,7 @@ where
         (self.go_on)(&mut self.message, message);
     }
 
-    fn again(&mut self, status: &Status) -> Option<Again<Res>> {
+    fn again(&mut self, status: &Status) -> Option<RestFuture<Res>> {
         let pause = match self.after(status) {
             Ok(pause) => pause?,
             Err(last) => return Some(Box::pin(async { Err(last) })),

@@ -5,7 +5,7 @@ use outpost_proto::id::{Incarnation, NodeId};
 
 use super::*;
 use crate::{
-    call::Bounds,
+    host::dedupe::book::Bounds,
     module::{Json, Ownership, Snapshot, SnapshotReader, SnapshotWriter},
     supervision::Supervisor,
 };

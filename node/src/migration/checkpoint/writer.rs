@@ -17,7 +17,7 @@ use tokio::{
 use super::{Checkpoints, KEPT, MAGIC, Name};
 use crate::{
     BoxError,
-    call::Dedupe,
+    host::dedupe::Dedupe,
     machine::disk,
     module::{Held, Ownership, SnapshotReader, SnapshotWriter},
     supervision::{Problem, Supervisor},

@@ -17,7 +17,8 @@ use tokio::{
 
 use super::{CUT_OFF, Closed, Driver, Opened};
 use crate::{
-    call::{CallPath, Cut},
+    context::call_path::CallPath,
+    host::gate::Cut,
     machine::probes::{self, Rule},
     migration::{
         core::{Event, InstanceId, Released},

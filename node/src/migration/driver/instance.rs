@@ -18,7 +18,13 @@ use tokio_util::{sync::DropGuard, task::AbortOnDropHandle};
 use super::{CUT_OFF, restart::Down, split::Heir};
 use crate::{
     BoxError,
-    call::{CallContext, Census, Cut, Dedupe, Gate, Local},
+    context::CallContext,
+    host::{
+        census::Census,
+        dedupe::Dedupe,
+        gate::{Cut, Gate},
+        local::Local,
+    },
     migration::checkpoint::Writer,
     module::{ACTIVATION, Built, Held, Ownership, Tasks},
     supervision::Supervisor,

@@ -121,7 +121,7 @@ impl Driver {
             Some(Err(_)) => return,
             Some(Ok(Err(error))) => *down = Down::after(supervisor.module_failed(module, &error)),
             Some(Ok(Ok((running, built)))) => {
-                supervisor.facts.counts.watch(&running.gate);
+                supervisor.facts.host.instances.watch(&running.gate);
                 let old = instance.replace(running, built);
                 // The module's destructors may block or panic.
                 self.retiring.spawn(async move {

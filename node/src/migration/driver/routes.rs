@@ -10,7 +10,12 @@ use outpost_proto::id::{ModuleName, NodeId};
 
 use super::Driver;
 use crate::{
-    call::{External, Health, Hosts, Pooled, Slot, Target},
+    call::{
+        balance::Hosts,
+        slot::Slot,
+        target::{External, PoolHosts, Target},
+    },
+    link::external::Health,
     machine::Opaque,
     membership::{Members, Reach},
     migration::{
@@ -69,7 +74,7 @@ impl Driver {
         }
         let assignment = state.assignments.get(module);
         if let Some(assignment) = assignment {
-            runnable.shard.is_at(assignment.epoch);
+            runnable.shard.set_epoch(assignment.epoch);
             runnable.shard.fence_off(assignment.fence);
         }
         let is_pool = state.spec().1.pool(module).is_some()
@@ -125,7 +130,7 @@ impl Driver {
                 };
                 let hosts =
                     Hosts::new(slot.epoch().unwrap_or_default(), true, (links, 0), local().filter(|_| is_here), 0);
-                Target::Pool(Arc::new(Pooled { pool, hosts }))
+                Target::Pool(Arc::new(PoolHosts { pool, hosts }))
             }
             Destination::Here => local().map_or(Target::Starting, Target::Local),
             Destination::Starting => Target::Starting,

@@ -16,7 +16,7 @@ use outpost_proto::{id::ModuleName, shard::HashRange, text::with_causes};
 use super::{Done, Driver, Runnable, Running};
 use crate::{
     BoxError,
-    call::Slot,
+    call::slot::Slot,
     machine::probes::{self, Rule},
     migration::core::{Event, InstanceId},
     module::{Built, Held},

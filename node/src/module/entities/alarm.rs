@@ -25,7 +25,8 @@ use tower::ServiceExt as _;
 use super::{Entities, EntityState, reminder::Kept, schedule::Alarm};
 use crate::{
     BoxError,
-    call::{CallError, Reply, link::frame},
+    context::message,
+    context::{error::CallError, message::Reply},
     module::Context,
     placement::StateClass,
 };
@@ -220,7 +221,7 @@ fn find<'a>(reminders: &'a mut [Kept], wanted: &Kept) -> Option<&'a mut Kept> {
 async fn call(context: &Context, alarm: &Alarm) -> Result<Status, BoxError> {
     let Kept { method, request, .. } = &alarm.reminder;
     let mut body = BytesMut::new();
-    frame::put_prefix(request.len(), &mut body);
+    message::put_prefix(request.len(), &mut body);
     body.extend_from_slice(request);
     let request = http::Request::post(method)
         .version(http::Version::HTTP_2)

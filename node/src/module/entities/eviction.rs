@@ -21,7 +21,7 @@ use super::{
     snapshot::encode,
     table::{Cell, Cells},
 };
-use crate::{BoxError, call::CallError};
+use crate::{BoxError, context::error::CallError};
 
 /// The longest time between two sweeps.
 const INTERVAL: Duration = Duration::from_secs(1);

@@ -4,7 +4,7 @@ use std::sync::{Mutex, PoisonError};
 
 use tokio::sync::Notify;
 
-use crate::call::UnparkOrder;
+use crate::host::census::UnparkOrder;
 
 /// The orders of operators that wait for the shard's task. The admin API may not run a module's code itself.
 #[derive(Debug, Default)]

@@ -8,7 +8,7 @@ use tokio::time::timeout;
 
 use super::{Entities, EntityState, eviction::AT_ONCE, reminder::Kept};
 use crate::{
-    call::{Selection, Unpark, UnparkOrder},
+    host::census::{Selection, Unpark, UnparkOrder},
     supervision::Problem,
 };
 

@@ -6,7 +6,7 @@ use outpost_proto::shard::{AsKey, Key};
 use prost::Message;
 use tonic::Status;
 
-use crate::call::Selection;
+use crate::host::census::Selection;
 
 /// The start of the call ids of reminders.
 const ID_PREFIX: &str = "outpost-reminder-";

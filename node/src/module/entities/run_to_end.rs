@@ -20,7 +20,8 @@ use tokio::{runtime::Handle, time::timeout};
 
 use super::Keyed;
 use crate::{
-    call::{CallContext, Held, Pass},
+    context::{CallContext, caller::BaggageGuard},
+    host::gate::Pass,
     machine::probes::{self, Rule},
     module::Tasks,
 };
@@ -55,7 +56,7 @@ pub struct RunToEnd<'a, F: Future + Send + 'static> {
 struct Inside {
     pass: Pass,
     context: CallContext,
-    baggage: Option<Held>,
+    baggage: Option<BaggageGuard>,
 }
 
 impl<S, T> Keyed<S, T> {
@@ -94,8 +95,8 @@ impl Inside {
     #[cold]
     fn current(tasks: &Tasks) -> Box<Self> {
         let context = CallContext::current();
-        let baggage = Held::again(context.baggage);
-        let context = context.begun_by(baggage.as_ref().map(Held::id));
+        let baggage = BaggageGuard::again(context.baggage);
+        let context = context.begun_by(baggage.as_ref().map(BaggageGuard::id));
         Box::new(Self { pass: tasks.gate().part(), context, baggage })
     }
 }

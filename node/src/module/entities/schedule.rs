@@ -12,7 +12,7 @@ use outpost_proto::{admin::v1 as admin, shard::Key};
 use tokio::sync::Notify;
 
 use super::reminder::Kept;
-use crate::call::Selection;
+use crate::host::census::Selection;
 
 /// The pause after the first try of an alarm, in milliseconds. It doubles up to seven minutes.
 const FIRST_PAUSE_MS: u64 = 100;

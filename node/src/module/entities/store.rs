@@ -22,7 +22,7 @@ use super::{
 };
 use crate::{
     BoxError,
-    call::{CallError, panic_text},
+    context::{error::CallError, panics::panic_text},
     placement::StateClass,
 };
 

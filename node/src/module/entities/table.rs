@@ -20,7 +20,7 @@ use tokio::sync::RwLock;
 
 use super::{Entity, EntityState, orders::Orders, schedule::Schedule};
 use crate::{
-    call::{Census, Selection, UnparkOrder},
+    host::census::{Census, Selection, UnparkOrder},
     machine::probes::{self, Rule},
 };
 

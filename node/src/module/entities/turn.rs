@@ -35,7 +35,8 @@ use super::{
     table::Cell,
 };
 use crate::{
-    call::{BaggageId, CallContext, CallError, Frame, key_field},
+    call::shard::key_field,
+    context::{CallContext, caller::BaggageId, chain::Frame, error::CallError},
     supervision::Incident,
 };
 

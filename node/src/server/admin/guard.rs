@@ -15,7 +15,18 @@ use tonic::{
 use super::error::AdminError;
 use crate::{
     BoxError,
-    call::{CallContext, CutOff, Executor, GrpcService, InFlight, IncomingCall, Request, Response, Site, Slot, Table},
+    call::{
+        ending::{CutOff, InFlight},
+        incoming::IncomingCall,
+        slot::Slot,
+        table::Table,
+    },
+    context::{
+        CallContext,
+        marks::Site,
+        message::{Request, Response},
+    },
+    host::{bulkhead::executor::Executor, local::GrpcService},
     machine::Threads,
     security::{
         Forbidden, Operator, OperatorAdmission, Peer,

@@ -11,13 +11,18 @@ use tokio::sync::watch;
 use tokio_util::task::TaskTracker;
 use tonic::{Status, body::Body};
 
-use super::mux_server::Parcels;
+use super::mux_server::LargeResponses;
 use crate::{
     call::{
-        Arrival, CallError, CutOff, Held, InFlight, IncomingCall, Origin, Signal, Slot, Source, Table, fast_path,
-        link::headers,
+        ending::{CutOff, InFlight, Signal},
+        fast_path,
+        incoming::IncomingCall,
+        slot::Slot,
+        table::Table,
     },
+    context::{arrival::Arrival, caller::BaggageGuard, error::CallError, headers, origin::Origin},
     machine::StreamExecutor,
+    observe::figures::Source,
     security::{CallPolicy, Certified, Client},
 };
 
@@ -35,7 +40,7 @@ pub(super) struct Calls {
     /// Maximum size of the headers of a client's call.
     pub(super) max_headers: usize,
     pub(super) refusing: Arc<Signal>,
-    pub(super) parcels: Parcels,
+    pub(super) parcels: LargeResponses,
     /// The id of this node's cluster, if calls for other clusters are to be refused.
     pub(super) cluster: Option<watch::Receiver<String>>,
 }
@@ -49,7 +54,7 @@ pub(super) struct Admitted {
 impl Admitted {
     /// Counts a client's call that does not begin after all.
     pub(super) fn refuse(&self, request: &Request<Body>, status: Status) -> Status {
-        self.slot.refused_client(request.uri().path(), status.code());
+        self.slot.service.refused_client(request.uri().path(), status.code());
         status
     }
 }
@@ -79,7 +84,7 @@ impl tower::Service<Request<Body>> for Calls {
 
 impl Calls {
     pub(super) fn of(table: Arc<Table>, callers: Callers) -> Self {
-        let (in_flight, refusing, parcels) = (TaskTracker::new(), Arc::default(), Parcels::default());
+        let (in_flight, refusing, parcels) = (TaskTracker::new(), Arc::default(), LargeResponses::default());
         let (policy, max_headers) = (CallPolicy::default(), usize::MAX);
         Self { table, in_flight, callers, policy, max_headers, refusing, parcels, cluster: None }
     }
@@ -96,7 +101,7 @@ impl Calls {
             return Ok(None);
         }
         let (extensions, path) = (request.extensions(), request.uri().path());
-        let module = (slot.module(), slot.exposed());
+        let module = (slot.module(), slot.facts().exposed);
         Ok(self.policy.admit(module, path, request.headers(), extensions.get::<Certified>())?)
     }
 
@@ -149,8 +154,8 @@ impl Calls {
                 // A call that is only forwarded costs less in the connection's task.
                 stays = streams.filter(|_| fast_path::passes_on(&slot, request.uri().path())).cloned();
                 stays.iter().for_each(StreamExecutor::next_stays);
-                let held = client.map(Held::of);
-                (Origin::Client, (Arrival { baggage: held.as_ref().map(Held::id), ..Arrival::default() }, held))
+                let held = client.map(BaggageGuard::of);
+                (Origin::Client, (Arrival { baggage: held.as_ref().map(BaggageGuard::id), ..Arrival::default() }, held))
             }
         };
         let module = slot.module().clone();

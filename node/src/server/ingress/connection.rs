@@ -29,8 +29,9 @@ use super::{
     idle_stream::Watched,
 };
 use crate::{
-    call::{CONNECTION_WINDOW, CutOff, MAX_FORGOTTEN, MAX_HEADERS, MAX_IN_A_FRAME, STREAM_WINDOW},
+    call::ending::CutOff,
     config::IngressSettings,
+    link::{CONNECTION_WINDOW, MAX_FORGOTTEN, MAX_HEADERS, MAX_IN_A_FRAME, STREAM_WINDOW},
     machine::{
         CoalescedWrites, ConnectionTask, MovableStream, PollLoop, Relocation, Runtimes, StreamExecutor, TcpStream,
         YieldOnce,

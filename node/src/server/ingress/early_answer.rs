@@ -24,7 +24,7 @@ use http_body_util::BodyExt as _;
 use tokio::{runtime::Handle, sync::Notify};
 use tonic::{Status, body::Body};
 
-use crate::call::ReceivedBody;
+use crate::link::received_body::ReceivedBody;
 
 /// Time for which the rest of a request is discarded after its answer.
 const DISCARD_TIME: Duration = Duration::from_millis(200);

@@ -7,7 +7,7 @@ use futures_util::future::{BoxFuture, FutureExt as _, TryFutureExt as _};
 use http::{HeaderValue, Method, Request, Response, StatusCode, Version, header};
 use hyper::body::Incoming;
 use outpost_proto::{
-    cluster::v1::{CarriedCall, consensus_server, placement_server, supervision_server},
+    cluster::v1::{MuxCall, consensus_server, placement_server, supervision_server},
     keys::metadata as keys,
 };
 use tokio::sync::watch;
@@ -21,11 +21,17 @@ use super::{
     calls::{Callers, Calls},
     early_answer,
     json::JsonIngress,
-    mux_server::Parcels,
+    mux_server::LargeResponses,
 };
 use crate::{
-    call::{CARRY, CallError, CutOff, InFlight, Inside, ReceivedBody, Signal, Table, link::cluster_check},
+    call::{
+        ending::{CutOff, InFlight, Signal},
+        fast_path::MuxExecution,
+        table::Table,
+    },
     config::IngressSettings,
+    context::error::CallError,
+    link::{CARRY, cluster_check, received_body::ReceivedBody},
     machine::{StreamExecutor, YieldOnce},
     security::{Accepted, CallPolicy},
 };
@@ -139,13 +145,13 @@ impl Front {
         response
     }
 
-    /// Admits a call that another node has sent in the shared stream, or returns it: see [`Inside::enter`].
-    pub(crate) fn enter(&self, call: CarriedCall) -> Result<(Inside, InFlight), CarriedCall> {
+    /// Admits a call that another node has sent in the shared stream, or returns it: see [`MuxExecution::enter`].
+    pub(crate) fn enter(&self, call: MuxCall) -> Result<(MuxExecution, InFlight), MuxCall> {
         let path = str::from_utf8(&call.path).unwrap_or_default();
         let entered = match self.calls.table.find(path) {
             Ok(slot) if !slot.is_built_in() && !self.calls.refusing.is_given() => {
-                let method = slot.deliveries.of(path);
-                Inside::enter(slot, method, call)?
+                let method = slot.service.deliveries.of(path);
+                MuxExecution::enter(slot, method, call)?
             }
             _ => return Err(call),
         };
@@ -153,7 +159,7 @@ impl Front {
     }
 
     /// Returns the answers that other nodes may fetch.
-    pub(crate) fn parcels(&self) -> &Parcels {
+    pub(crate) fn parcels(&self) -> &LargeResponses {
         &self.calls.parcels
     }
 

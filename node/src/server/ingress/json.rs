@@ -19,8 +19,12 @@ use http::{HeaderValue, header};
 
 use super::calls::Calls;
 use crate::{
-    call::{CallError, CutOff, Request, Response},
+    call::ending::CutOff,
     config::IngressSettings,
+    context::{
+        error::CallError,
+        message::{Request, Response},
+    },
     json::{Api, HttpRule, Method},
 };
 use request::Translation;

@@ -1,4 +1,4 @@
-//! Serves the shared stream, in which another node sends many calls. `call::link::mux_client` is the calling end.
+//! Serves the shared stream, in which another node sends many calls. `link::mux_client` is the calling end.
 //!
 //! Each call is served as if it had come on a stream of its own. An answer that is too large waits as a parcel, which
 //! the other node fetches on a separate stream.
@@ -20,9 +20,7 @@ use bytes::Bytes;
 use futures_util::{FutureExt as _, future::BoxFuture};
 use http::{HeaderValue, StatusCode, header};
 use http_body::Frame;
-use outpost_proto::cluster::v1::{
-    CarriedCall, CarriedParcel, CarryRequest, carry_request, carry_response, link_server,
-};
+use outpost_proto::cluster::v1::{CarryRequest, MuxCall, MuxParcel, carry_request, carry_response, link_server};
 use tokio::{
     sync::oneshot,
     time::{Instant, timeout},
@@ -34,7 +32,10 @@ use tonic_prost::ProstDecoder;
 use super::front::{Ending, Front};
 use crate::{
     BoxError,
-    call::{CARRY, CallError, GrpcService, Outbox, PARCELS, Slot, link::frame},
+    call::slot::Slot,
+    context::error::CallError,
+    host::local::GrpcService,
+    link::{CARRY, PARCELS, frame, send_queue::Outbox},
     machine::{PollLoop, requeue},
 };
 
@@ -64,12 +65,12 @@ const PARCEL_TTL: Duration = Duration::from_secs(10);
 
 /// Answers that wait to be fetched. Cheap to clone.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Parcels(Arc<Mutex<HashMap<u64, Kept>>>);
+pub(crate) struct LargeResponses(Arc<Mutex<HashMap<u64, Kept>>>);
 
 /// An answer, and the signal to its keeper that the answer was fetched.
 type Kept = (http::Response<Body>, oneshot::Sender<()>);
 
-impl Parcels {
+impl LargeResponses {
     /// Returns the answer to a request for this path, if the path is that of a parcel.
     pub(crate) fn fetch(&self, path: &str) -> Option<http::Response<Body>> {
         let token = path.strip_prefix(PARCELS)?;
@@ -104,7 +105,7 @@ impl Parcels {
 
 /// A guard that removes its parcel when it is dropped.
 struct Parcel<'a> {
-    parcels: &'a Parcels,
+    parcels: &'a LargeResponses,
     token: u64,
 }
 
@@ -448,7 +449,7 @@ fn method(path: &[u8]) -> &[u8] {
 }
 
 /// Runs a call.
-fn run(call: CarriedCall, front: Arc<Front>, to: Outgoing) -> BoxFuture<'static, ()> {
+fn run(call: MuxCall, front: Arc<Front>, to: Outgoing) -> BoxFuture<'static, ()> {
     let id = call.id;
     match front.enter(call) {
         // The call counts as in flight until its answer is on its way.
@@ -466,7 +467,7 @@ fn run(call: CarriedCall, front: Arc<Front>, to: Outgoing) -> BoxFuture<'static,
 }
 
 /// Runs a call that can't take the fast path.
-fn run_long(call: CarriedCall, front: Arc<Front>, to: Outgoing) -> BoxFuture<'static, ()> {
+fn run_long(call: MuxCall, front: Arc<Front>, to: Outgoing) -> BoxFuture<'static, ()> {
     Box::pin(async move {
         let id = call.id;
         let response = match frame::request(call) {
@@ -486,7 +487,7 @@ fn run_long(call: CarriedCall, front: Arc<Front>, to: Outgoing) -> BoxFuture<'st
 /// Keeps an answer that is too large for the shared stream, and sends the parcel's token.
 fn keep<'a>(id: u64, answer: Box<http::Response<Body>>, front: &'a Front, to: &'a Outgoing) -> BoxFuture<'a, ()> {
     Box::pin(async move {
-        let tell = |token| to.put(carry_response::Frame::Parcel(CarriedParcel { id, token }));
+        let tell = |token| to.put(carry_response::Frame::Parcel(MuxParcel { id, token }));
         front.parcels().keep(*answer, tell).await;
     })
 }
@@ -507,8 +508,11 @@ mod tests {
     use super::*;
     use crate::{
         BoxError,
-        call::{Arrival, GrpcService, Link, Links, Slot, Table, link::Unanswered},
+        call::{slot::Slot, table::Table},
         config::Settings,
+        context::arrival::Arrival,
+        host::local::GrpcService,
+        link::{Link, Links, SendError},
         machine::{TcpListener, connection_task::tests},
         security::{
             Acceptor, NodeTls,
@@ -594,7 +598,7 @@ mod tests {
         Peer { server, front, held, links, link }
     }
 
-    async fn call(link: &Link, method: &str, body: Bytes) -> Result<(http::HeaderMap, Bytes, bool), Unanswered> {
+    async fn call(link: &Link, method: &str, body: Bytes) -> Result<(http::HeaderMap, Bytes, bool), SendError> {
         let uri = format!("http://peer/test.Service/{method}");
         let request = http::Request::post(uri).version(http::Version::HTTP_2);
         let request = request.header("content-type", "application/grpc").body(Body::new(Full::new(body))).unwrap();
@@ -633,7 +637,7 @@ mod tests {
             assert!(Instant::now() < end, "{:?} connections", peer.server.connections);
             match call(&peer.link, "Echo", Bytes::from_static(b"x")).await {
                 Ok((_, answer, ok)) => assert!(answer == b"x"[..] && ok),
-                Err(Unanswered::NotRun(_) | Unanswered::NotSent(..)) => {}
+                Err(SendError::NotRun(_) | SendError::NotSent(..)) => {}
                 Err(error) => panic!("{error:?}"),
             }
             tokio::time::sleep(Duration::from_millis(1)).await;
@@ -704,7 +708,7 @@ mod tests {
             call(&peer.link, "Echo", Bytes::new()).await.unwrap();
             let end = Instant::now() + PATIENCE;
             // A connection with an expired certificate may look usable until the other node has checked it.
-            while !matches!(call(&peer.link, "Echo", Bytes::new()).await, Err(Unanswered::NotSent(..))) {
+            while !matches!(call(&peer.link, "Echo", Bytes::new()).await, Err(SendError::NotSent(..))) {
                 assert!(Instant::now() < end, "{expires}: its calls are answered still");
                 tokio::time::sleep(Duration::from_millis(5)).await;
             }
@@ -733,7 +737,7 @@ mod tests {
         test_ca::follow(&theirs);
         follow(&next.pem);
         let end = Instant::now() + PATIENCE;
-        while !matches!(call(&peer.link, "Echo", Bytes::new()).await, Err(Unanswered::NotSent(..))) {
+        while !matches!(call(&peer.link, "Echo", Bytes::new()).await, Err(SendError::NotSent(..))) {
             assert!(Instant::now() < end, "its calls are answered still");
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
@@ -751,7 +755,7 @@ mod tests {
             realm.revoke(&[revoked], A_DAY);
             test_ca::follow(&other);
             let end = Instant::now() + PATIENCE;
-            while !matches!(call(&peer.link, "Echo", Bytes::new()).await, Err(Unanswered::NotSent(..))) {
+            while !matches!(call(&peer.link, "Echo", Bytes::new()).await, Err(SendError::NotSent(..))) {
                 assert!(Instant::now() < end, "{revoked}: its calls are answered still");
                 tokio::time::sleep(Duration::from_millis(5)).await;
             }
@@ -781,7 +785,7 @@ mod tests {
         }
         drop(peer.links);
         let ended = calling.await;
-        assert!(matches!(ended, Err(Unanswered::Broken(_))), "{ended:?}");
+        assert!(matches!(ended, Err(SendError::Broken(_))), "{ended:?}");
         peer.held.wait_for(|held| *held == 0).await.unwrap();
     }
 
@@ -795,7 +799,7 @@ mod tests {
         }
         drop(peer.server);
         let ended = calling.await;
-        assert!(matches!(ended, Err(Unanswered::Broken(_))), "{ended:?}");
+        assert!(matches!(ended, Err(SendError::Broken(_))), "{ended:?}");
     }
 
     #[tokio::test]
@@ -807,7 +811,7 @@ mod tests {
         assert_eq!(peer.server.stop(began + Duration::from_secs(30)).await, 0);
         assert!(began.elapsed() < Duration::from_secs(10), "it waited for the link: {:?}", began.elapsed());
         let ended = call(&peer.link, "Echo", Bytes::new()).await;
-        assert!(matches!(ended, Err(Unanswered::NotSent(..) | Unanswered::NotRun(_))), "{ended:?}");
+        assert!(matches!(ended, Err(SendError::NotSent(..) | SendError::NotRun(_))), "{ended:?}");
     }
 
     #[tokio::test]

@@ -6,15 +6,18 @@ use outpost_proto::codes;
 
 use super::page::{About, Labels, Page};
 use crate::{
-    call::{BOUNDS_US, Exemplar, Locality, Tally},
+    observe::{
+        counters::BOUNDS_US,
+        figures::{Exemplar, Locality, Stats},
+    },
     server::Facts,
 };
 
 const DURATION: &str = "outpost_method_call_duration_seconds";
 
 /// Runs `write` on each tally, with its labels.
-fn with_tallies<T>(facts: &Facts, write: impl FnOnce(&[(Labels<'_, 4>, bool, &Tally)]) -> T) -> T {
-    let modules: Vec<_> = facts.modules().map(|module| (module.name.as_str(), module.figures.all())).collect();
+fn with_tallies<T>(facts: &Facts, write: impl FnOnce(&[(Labels<'_, 4>, bool, &Stats)]) -> T) -> T {
+    let modules: Vec<_> = facts.modules().map(|module| (module.name.as_str(), module.observer.methods.all())).collect();
     let mut tallies = Vec::new();
     for (module, series) in modules.iter().flat_map(|(module, all)| all.iter().map(move |series| (*module, series))) {
         tallies.extend(series.tallies().map(|(locality, tally)| {

@@ -8,7 +8,7 @@ use prometheus_client::{
     registry::Unit,
 };
 
-use crate::call::{BOUNDS_US, Durations};
+use crate::observe::counters::{BOUNDS_US, Durations};
 
 /// Names and values of labels. The names are ours. The values are ours too, or names of the program or of a node.
 pub(crate) type Labels<'a, const N: usize> = [(&'static str, &'a str); N];

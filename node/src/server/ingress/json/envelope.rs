@@ -5,7 +5,7 @@ use http::HeaderMap;
 use http_body_util::BodyExt as _;
 use tonic::{Status, body::Body};
 
-use crate::call::{CallError, link::frame::PREFIX};
+use crate::context::{error::CallError, message::PREFIX};
 
 pub(super) const COMPRESSED: u8 = 1;
 /// The flag of the last envelope of a Connect stream.

@@ -7,7 +7,7 @@ use prost::Message as _;
 use serde_json::{Value, json};
 use tonic::{Code, Status, body::Body};
 
-use crate::{call::Response, json::code_name};
+use crate::{context::message::Response, json::code_name};
 
 pub(super) fn to_json(status: &Status) -> Value {
     let mut error = json!({"code": code_name(status.code() as usize), "message": status.message()});

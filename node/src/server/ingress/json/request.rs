@@ -16,7 +16,13 @@ use super::{
     error::no_call,
 };
 use crate::{
-    call::{CallError, Request, Response, Table, context::deadline, decompress},
+    call::table::Table,
+    context::{
+        compression::decompress,
+        deadline,
+        error::CallError,
+        message::{Request, Response},
+    },
     json::{Api, HttpRule, from_base64},
 };
 

@@ -16,7 +16,7 @@ use super::{
     envelope::{self, END, Envelopes},
     error,
 };
-use crate::call::{CallError, Response};
+use crate::context::{error::CallError, message::Response};
 
 /// The size from which a response is worth compressing.
 const COMPRESS_FROM: usize = 1 << 10;

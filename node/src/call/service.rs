@@ -1,0 +1,52 @@
+//! The facts that the shards of one service share.
+
+use std::sync::Arc;
+
+use tonic::Code;
+
+use super::retry::RetryBudget;
+use crate::{
+    context::delivery::Deliveries,
+    observe::{
+        figures::{Locality, Series, Source},
+        module::ModuleObserver,
+    },
+};
+
+/// The methods of a service: how they are delivered, and where their calls are counted.
+#[derive(Debug)]
+pub(crate) struct ServiceFacts {
+    /// The full name: `shop.v1.Cart`.
+    pub(crate) name: String,
+    /// The delivery of each method, which says what happens to a call whose answer was lost.
+    pub(crate) deliveries: Deliveries,
+    pub(crate) retries: RetryBudget,
+    observer: Arc<ModuleObserver>,
+}
+
+impl ServiceFacts {
+    pub(crate) fn new(name: String, observer: Arc<ModuleObserver>) -> Arc<Self> {
+        Arc::new(Self { deliveries: Deliveries::known(&name), name, retries: RetryBudget::default(), observer })
+    }
+
+    /// Counts a direct call that an instance here has admitted, and that has failed.
+    #[cold]
+    pub(crate) fn failed(&self, path: &str, from: &str, code: Code) {
+        self.observer.metrics.errors.count(code);
+        self.series(path, from).at(Locality::Direct).codes.count(code);
+    }
+
+    /// Counts a client's call that was refused before it began.
+    pub(crate) fn refused_client(&self, path: &str, code: Code) {
+        self.observer.metrics.refused(code);
+        self.series(path, Source::Clients.as_str()).at(Locality::Local).codes.count(code);
+    }
+
+    /// Returns the series of a method and a caller. Unknown methods share one, so callers can't add series.
+    pub(crate) fn series(&self, path: &str, from: &str) -> Arc<Series> {
+        let methods = &self.observer.methods;
+        methods
+            .find(path, from)
+            .unwrap_or_else(|| methods.open(if self.deliveries.knows(path) { path } else { &self.name }, from))
+    }
+}

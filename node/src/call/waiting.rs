@@ -1,0 +1,104 @@
+//! Lets a call wait for a module that is on no node now, within the limits of the module's queue.
+
+use std::{
+    future::{pending, poll_fn},
+    sync::atomic::Ordering,
+    task::Poll,
+    time::Duration,
+};
+
+use tokio::{sync::futures::Notified, time::Instant};
+
+use super::{dispatch::attempt::RememberedRequest, slot::Slot, startup::Edge};
+use crate::{
+    context::{CallContext, error::CallError},
+    host::queue::{QueueLimits, QueuePlace},
+    machine::probes::{self, Rule},
+};
+
+/// A call that waits for a module.
+pub(crate) struct ModuleWait<'a> {
+    slot: &'a Slot,
+    /// The call may wait until then. A call from within a factory may wait for as long as the factory runs.
+    until: Option<Instant>,
+    #[cfg(feature = "simulation")]
+    since: Instant,
+    counted: QueuePlace<'a>,
+    edge: Option<Edge<'a>>,
+}
+
+impl<'a> ModuleWait<'a> {
+    /// Begins the wait of a call for a module that is not there.
+    ///
+    /// # Errors
+    /// Too many calls wait. Or a factory makes the call, and factories would wait for each other in a circle.
+    #[cold]
+    pub(crate) fn begin(slot: &'a Slot, context: CallContext) -> Result<Self, CallError> {
+        // A wait within a factory is an edge between two modules. A circle of edges would never end.
+        let edge = slot.startup.wait(context.starting, &slot.facts().name)?;
+        slot.facts().observer.metrics.waited.fetch_add(1, Ordering::Relaxed);
+        // The start of a node has a limit of its own.
+        let QueueLimits { wait, most, .. } = slot.facts().queue_limits;
+        let is_limited = edge.is_none() && !probes::is_broken(Rule::WaitingEnds);
+        let until = is_limited.then(|| Instant::now() + wait);
+        let most = if probes::is_broken(Rule::WaitingAreFew) { usize::MAX } else { most };
+        let (counted, waiting) = slot.facts().waiting.join();
+        if edge.is_none() && waiting > most {
+            return Err(CallError::TooManyWaiting { module: slot.module().clone(), most });
+        }
+        Ok(Self {
+            slot,
+            until,
+            #[cfg(feature = "simulation")]
+            since: Instant::now(),
+            counted,
+            edge,
+        })
+    }
+
+    /// Waits for a change, but no longer than `pause`. Reads the request meanwhile, as far as it can be remembered.
+    ///
+    /// `starts` says that the module starts on this node. Such a wait has no limit, since the start has one.
+    ///
+    /// # Errors
+    /// The wait has taken too long, for the reason that `why` returns. Or the waiting requests have too many bytes.
+    pub(crate) async fn wait(
+        &mut self,
+        changed: Notified<'_>,
+        pause: Option<Duration>,
+        starts: bool,
+        request: &RememberedRequest,
+        why: impl FnOnce() -> String,
+    ) -> Result<(), CallError> {
+        let now = Instant::now();
+        let until = self.until.filter(|_| !starts);
+        if until.is_some_and(|until| until <= now) {
+            return Err(CallError::Nowhere {
+                module: self.slot.module().clone(),
+                epoch: self.slot.epoch(),
+                why: why(),
+            });
+        }
+        #[cfg(feature = "simulation")]
+        let _noted = self.slot.facts().waits.note(self.since, starts);
+        let Self { slot, counted, edge, .. } = self;
+        let most = if edge.is_none() { slot.facts().queue_limits.most_bytes } else { usize::MAX };
+        let too_much =
+            poll_fn(|cx| if counted.holds(request.read_ahead(cx), most) { Poll::Pending } else { Poll::Ready(()) });
+        let pause = pause.map(|pause| now + pause);
+        let until = until.into_iter().chain(pause).min();
+        let over = async {
+            match until {
+                Some(until) => tokio::time::sleep_until(until).await,
+                None => pending().await,
+            }
+        };
+        tokio::select! {
+            biased;
+            () = too_much => Err(CallError::TooMuchWaiting { module: slot.module().clone(), most }),
+            () = changed => Ok(()),
+            // The caller looks again. If the wait was too long, the next wait fails.
+            () = over => Ok(()),
+        }
+    }
+}

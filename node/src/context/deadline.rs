@@ -1,0 +1,110 @@
+//! Deadlines: `grpc-timeout` on the wire, an instant in the process.
+
+use std::{pin::Pin, time::Duration};
+
+use http::{HeaderMap, HeaderValue};
+use tokio::time::Instant;
+
+use super::{CallContext, error::CallError};
+
+pub(crate) const HEADER: &str = "grpc-timeout";
+
+/// Returns how long the call that is being served may still take, or `None` if it has no deadline.
+///
+/// Handles pass the deadline on: a call that a module makes ends, at the latest, with the call that the module serves.
+/// Returns zero once the deadline has passed. A task that the module spawned serves no call, and so has no deadline.
+#[must_use]
+pub fn remaining() -> Option<Duration> {
+    CallContext::current().deadline.map(|deadline| deadline.saturating_duration_since(Instant::now()))
+}
+
+/// Returns the earlier of the outer call's deadline and the one that the request asks for.
+#[inline]
+pub(crate) fn of(timeout: Option<&[u8]>, inherited: Option<Instant>) -> Option<Instant> {
+    // tonic's servers ignore a timeout that does not parse, and so must every path.
+    let Some(timeout) = timeout.and_then(parse) else { return inherited };
+    let own = Instant::now() + timeout;
+    Some(inherited.map_or(own, |inherited| inherited.min(own)))
+}
+
+/// Writes the time until a deadline into the headers of a request that leaves this process or enters a tonic server.
+pub(crate) fn write(deadline: Instant, headers: &mut HeaderMap) {
+    let left = deadline.saturating_duration_since(Instant::now());
+    headers.insert(HEADER, format(left));
+}
+
+/// Runs a future until a deadline. Does not start it if the deadline has passed.
+pub(crate) async fn enforce<F: Future>(deadline: Instant, future: F) -> Result<F::Output, CallError> {
+    if deadline <= Instant::now() {
+        return Err(CallError::DeadlineExceeded);
+    }
+    tokio::time::timeout_at(deadline, future).await.map_err(|_| CallError::DeadlineExceeded)
+}
+
+/// Waits for an answer until the deadline, if there is one. Takes the future by reference, since it is too large to
+/// move.
+pub(crate) async fn within<T, E: From<CallError>>(
+    deadline: Option<Instant>,
+    answer: Pin<&mut impl Future<Output = Result<T, E>>>,
+) -> Result<T, E> {
+    match deadline {
+        None => answer.await,
+        Some(deadline) => Box::pin(enforce(deadline, answer)).await?,
+    }
+}
+
+/// Parses the `TimeoutValue TimeoutUnit` of the [gRPC over HTTP/2 specification][1]: at most eight digits and a unit.
+///
+/// [1]: https://github.com/grpc/grpc/blob/master/doc/PROTOCOL-HTTP2.md#requests
+fn parse(text: &[u8]) -> Option<Duration> {
+    let (unit, digits) = text.split_last()?;
+    if digits.is_empty() || digits.len() > 8 || !digits.iter().all(u8::is_ascii_digit) {
+        return None;
+    }
+    let value = digits.iter().fold(0, |value, digit| value * 10 + u64::from(digit - b'0'));
+    match unit {
+        b'H' => Some(Duration::from_secs(value * 3600)),
+        b'M' => Some(Duration::from_secs(value * 60)),
+        b'S' => Some(Duration::from_secs(value)),
+        b'm' => Some(Duration::from_millis(value)),
+        b'u' => Some(Duration::from_micros(value)),
+        b'n' => Some(Duration::from_nanos(value)),
+        _ => None,
+    }
+}
+
+/// Formats a timeout in the finest unit that fits in eight digits. Rounds down, so that a deadline never grows on its
+/// way.
+pub(crate) fn format(left: Duration) -> HeaderValue {
+    const MAX_VALUE: u128 = 99_999_999;
+    let units = [(left.as_nanos(), 'n'), (left.as_micros(), 'u'), (left.as_millis(), 'm')];
+    let seconds = (u128::from(left.as_secs()).min(MAX_VALUE), 'S');
+    let (value, unit) = units.into_iter().find(|(value, _)| *value <= MAX_VALUE).unwrap_or(seconds);
+    HeaderValue::try_from(format!("{value}{unit}")).expect("digits and a letter are a header value")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn grpc_timeouts_are_parsed_as_specified() {
+        assert_eq!(parse(b"1H"), Some(Duration::from_secs(3600)));
+        assert_eq!(parse(b"99999999S"), Some(Duration::from_secs(99_999_999)));
+        assert_eq!(parse(b"0n"), Some(Duration::ZERO));
+        for bad in [&b""[..], b"S", b"1", b"123456789S", b"1s", b"-1S", b"1.5S", b" 1S"] {
+            assert_eq!(parse(bad), None, "{}", String::from_utf8_lossy(bad));
+        }
+    }
+
+    #[test]
+    fn forwarded_deadline_never_grows() {
+        for left in [0, 1, 99_999_999, 100_000_000, 123_456_789_012, 99_999_999_999_999, 3_000_000_500_000_000] {
+            let left = Duration::from_nanos(left);
+            let read = parse(format(left).as_bytes()).unwrap();
+            assert!(read <= left, "{left:?} became {read:?}");
+            // The value has at least six digits after a change of unit.
+            assert!(left - read <= left / 100_000, "{left:?} became {read:?}");
+        }
+    }
+}

@@ -1,0 +1,359 @@
+//! The errors with which the framework ends calls, and the one table that turns them into gRPC codes.
+
+use std::{error::Error as _, sync::Arc, time::Duration};
+
+use outpost_proto::{
+    id::{Epoch, ModuleName, NodeId},
+    keys::metadata as keys,
+    text::chain,
+};
+use tonic::{Code, Status, metadata::MetadataValue};
+
+use super::{headers, message::Response};
+use crate::security::CallDenied;
+
+/// The reason why the framework, not a module, ended a call.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum CallError {
+    #[error("the call's deadline has passed")]
+    DeadlineExceeded,
+    #[error("the call ended in an internal error")]
+    Panicked,
+    #[error("no module serves `{0}`")]
+    UnknownService(String),
+    #[error("`{0}` is not the path of a gRPC method; a path reads /package.Service/Method")]
+    NotAMethod(String),
+    #[error("{0}")]
+    Denied(#[from] CallDenied),
+    #[error("module `{module}` has stopped")]
+    Stopped { module: ModuleName, epoch: Option<Epoch> },
+    #[error(
+        "this node closes the connection, and the call to module `{module}` did not finish within `node.stop_timeout`, or \
+         `ingress.max_connection_age_grace`"
+    )]
+    NodeStops { module: ModuleName },
+    #[error("factories wait for each other: {}", chain(.0))]
+    WaitCycle(Vec<ModuleName>),
+    #[error("calls are nested more than {0} deep: modules call each other without an end")]
+    TooDeep(u8),
+    #[error("the module answered with an error of code OK")]
+    ErrorWithoutCode,
+    #[error("a service of module `{module}` failed: {error}")]
+    Service { module: ModuleName, error: String },
+    #[error("module `{module}` is on no node now: {why}")]
+    Nowhere { module: ModuleName, epoch: Option<Epoch>, why: String },
+    #[error("module `{module}` is unavailable and its queue is full ({most} calls, `cluster.max_waiting_calls`)")]
+    TooManyWaiting { module: ModuleName, most: usize },
+    #[error("module `{module}` is unavailable and its queue is full ({most} bytes, `cluster.max_waiting_bytes`)")]
+    TooMuchWaiting { module: ModuleName, most: usize },
+    #[error(
+        "module `{module}` is over its budget: {exceeded}; change the budget in [module.{module}] of the placement, or \
+         where the module is registered"
+    )]
+    OverBudget { module: ModuleName, exceeded: BudgetLimit },
+    #[error(
+        "the threads for module `{module}` are overloaded, and would not answer within the deadline: the call has waited \
+         for {waited:.0?} (`supervision.shed`)"
+    )]
+    Overloaded { module: ModuleName, waited: Duration },
+    #[error("module `{module}` is not on this node")]
+    NotHere { module: ModuleName, epoch: Option<Epoch> },
+    #[error("the call is for another cluster than this node's")]
+    OtherCluster,
+    #[error("module `{module}` moves or restarts, and the call had not ended in time")]
+    Cut { module: ModuleName, epoch: Epoch },
+    #[error("module `{module}` moves or restarts; the stream can be opened again")]
+    Moved { module: ModuleName, epoch: Epoch },
+    #[error("this node has lost its lease, and another node may own module `{module}` by now")]
+    LeaseLost { module: ModuleName, epoch: Epoch },
+    #[error("node `{node}` answered for module `{module}`, but another node owns the module now")]
+    Fenced { module: ModuleName, node: NodeId, epoch: Epoch },
+    #[error("lost the connection to node `{node}`, which serves module `{module}`, before the call finished: {error}")]
+    Broken { module: ModuleName, node: NodeId, epoch: Option<Epoch>, error: String },
+    #[error("lost the connection to {server}, which serves module `{module}`, before the call finished: {error}")]
+    ExternalBroken { module: ModuleName, server: std::net::SocketAddr, error: String },
+    #[error(
+        "a call of {method} was under way at two hosts of module `{module}` when they were lost, {} and {}, and is not sent \
+         to a third: it may have ended their processes; see their logs",
+        .hosts[0], .hosts[1]
+    )]
+    HostsLost { module: ModuleName, method: String, hosts: [String; 2] },
+    #[error("module `{module}` is external at {address}, which leads back to this cluster; give it another address")]
+    Loop { module: ModuleName, address: String },
+    #[error("pool `{module}` has no free host (hosts: {hosts}), and {exceeded}; see `outpost why {module}`")]
+    PoolFull { module: ModuleName, hosts: usize, exceeded: BudgetLimit },
+    #[error("`outpost-call-id` is not one value of 1 to {most} printable ASCII characters")]
+    BadCallId { most: usize },
+    #[error("the call's headers have {size} bytes; this node takes {most} (`ingress.max_header_list_size`)")]
+    HeadersTooLarge { size: usize, most: usize },
+    #[error(
+        "the request is larger than {most} bytes, the limit for JSON, `DEDUPE` and keys (`ingress.max_message_size`)"
+    )]
+    TooLarge { most: usize },
+    #[error(
+        "module `{module}` already runs {most} calls of methods with `DEDUPE`, the limit (`cluster.dedupe_entries`)"
+    )]
+    TooManyKept { module: ModuleName, most: usize },
+    #[error("module `{module}` has run this call, and its answer was too large to keep (`cluster.dedupe_bytes`)")]
+    AnswerNotKept { module: ModuleName },
+    #[error("another node sent a call that this one can't read: {0}")]
+    Malformed(String),
+    #[error(
+        "module `{module}` was restored from a checkpoint that was written while this call ran: the state may contain \
+         the call's effect"
+    )]
+    Interrupted { module: ModuleName },
+    #[error("the call did not finish within {} after its last caller had gone", humantime::format_duration(*.0))]
+    Abandoned(Duration),
+    #[error("the request's key `{field}` {problem}")]
+    BadKey { field: String, problem: &'static str },
+    #[error("the request can't be decompressed: {0}")]
+    BadCompression(String),
+    #[error("the request is compressed with `{0}`, which this node can't read; use gzip or zstd")]
+    UnknownEncoding(String),
+    #[error("the request can't be read: {0}")]
+    BadRequest(String),
+    #[error("the module's response can't be translated: {0}")]
+    BadResponse(String),
+    #[error("module `{module}` may have lost the answer of an earlier try of this call, and does not run it again")]
+    Forgotten { module: ModuleName },
+    #[error("{0}")]
+    EntityBusy(String),
+    #[error("{0}")]
+    EntitiesFull(String),
+    #[error("entities call each other in a circle: {0}; let a reminder make one of the calls")]
+    EntityCircle(String),
+    #[error("the store of `{module}` has failed to load the entity; `outpost status` has its error")]
+    NotLoaded { module: ModuleName },
+    #[error("the store of `{module}` has failed to save the entity; `outpost status` has its error")]
+    NotSaved { module: ModuleName },
+    #[error("module `{module}` has run this call, and its entity has not kept the answer")]
+    EntityAnswerNotKept { module: ModuleName },
+    #[error("the reminder has fired already, or was cancelled")]
+    NoFiring,
+}
+
+/// The part of a budget that has no room for a call.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum BudgetLimit {
+    #[error("its queue is full (`queue = {0}`)")]
+    Queue(usize),
+    #[error("the requests in its queue are too large (`queue_bytes = {0}`)")]
+    Bytes(usize),
+    #[error("the call's turn did not come in time (`queue_timeout = \"{}\"`)", humantime::format_duration(*.0))]
+    Timeout(Duration),
+    #[error("the call's turn would come too late for its deadline (`concurrency = {0}`)")]
+    Deadline(usize),
+}
+
+impl CallError {
+    /// Returns the status for an error that the framework finds inside a module's server, such as a busy entity.
+    ///
+    /// The status has the error as its source. A source never crosses a call. So it tells this status from one that the
+    /// module hands on from a call of its own, which loses its outcome and its reason.
+    pub(crate) fn into_inside_status(self) -> Status {
+        let mut status = self.status();
+        status.set_source(Arc::new(self));
+        status
+    }
+
+    /// Returns the error behind a status of [`CallError::into_inside_status`].
+    pub(crate) fn behind(status: &Status) -> Option<&Self> {
+        status.source()?.downcast_ref()
+    }
+
+    /// Returns the error behind a server's response, if it has a status of [`CallError::into_inside_status`].
+    pub(crate) fn inside(response: &Response) -> Option<&Self> {
+        Self::behind(response.extensions().get()?)
+    }
+
+    fn status(&self) -> Status {
+        let (code, outcome, reason) = self.row();
+        let mut status = Status::new(code, self.to_string());
+        let metadata = status.metadata_mut();
+        metadata.insert(keys::OUTCOME, MetadataValue::from_static(outcome));
+        metadata.insert(keys::REASON, MetadataValue::from_static(reason));
+        if let Some(epoch) = self.epoch() {
+            metadata.insert(keys::EPOCH, epoch.0.into());
+        }
+        if let Some(host) = self.lost_host().and_then(|host| host.parse().ok()) {
+            metadata.insert(keys::LOST_HOST, host);
+        }
+        status
+    }
+
+    /// Returns what callers get: the gRPC code, whether the module may have run, and a reason for programs. The reason
+    /// never changes, even if the text does. docs/errors.md has the same table.
+    fn row(&self) -> (Code, &'static str, &'static str) {
+        use headers::{NOT_EXECUTED as NO, UNKNOWN as MAYBE};
+        // No `_` arm, so a new variant must choose here.
+        match self {
+            Self::DeadlineExceeded => (Code::DeadlineExceeded, MAYBE, "deadline"),
+            Self::Panicked => (Code::Internal, MAYBE, "panicked"),
+            Self::ErrorWithoutCode => (Code::Internal, MAYBE, "error-without-code"),
+            Self::Service { .. } => (Code::Internal, MAYBE, "service-failed"),
+            Self::UnknownService(_) => (Code::Unimplemented, NO, "unknown-service"),
+            Self::NotAMethod(_) => (Code::Unimplemented, NO, "not-a-method"),
+            Self::Denied(CallDenied::Token(_)) => (Code::Unauthenticated, NO, "bad-token"),
+            Self::Denied(CallDenied::Expired) => (Code::Unauthenticated, NO, "expired-certificate"),
+            Self::Denied(CallDenied::Nameless(_)) => (Code::Unauthenticated, NO, "unauthenticated"),
+            Self::Denied(CallDenied::Client { .. }) => (Code::PermissionDenied, NO, "not-for-clients"),
+            Self::Denied(CallDenied::Module { .. }) => (Code::PermissionDenied, NO, "not-for-module"),
+            // The module may run on another node, or here again soon.
+            Self::Stopped { .. } => (Code::Unavailable, NO, "stopped"),
+            Self::Nowhere { .. } => (Code::Unavailable, NO, "nowhere"),
+            Self::NotHere { .. } | Self::OtherCluster => (Code::Unavailable, NO, "not-here"),
+            Self::NodeStops { .. } => (Code::Unavailable, MAYBE, "node-stops"),
+            Self::Loop { .. } => (Code::FailedPrecondition, NO, "loop"),
+            Self::PoolFull { .. } => (Code::ResourceExhausted, NO, "pool-full"),
+            Self::Broken { .. } | Self::ExternalBroken { .. } => (Code::Unavailable, MAYBE, "broken"),
+            // Clients and proxies repeat a call that is UNAVAILABLE.
+            Self::HostsLost { .. } => (Code::Internal, MAYBE, "hosts-lost"),
+            Self::Cut { .. } | Self::Moved { .. } => (Code::Unavailable, MAYBE, "moved"),
+            Self::LeaseLost { .. } => (Code::Unavailable, MAYBE, "lease-lost"),
+            Self::Fenced { .. } => (Code::Unavailable, MAYBE, "fenced"),
+            Self::Interrupted { .. } => (Code::Unavailable, MAYBE, "interrupted"),
+            Self::TooManyWaiting { .. } | Self::TooMuchWaiting { .. } => {
+                (Code::ResourceExhausted, NO, "too-many-waiting")
+            }
+            Self::OverBudget { .. } => (Code::ResourceExhausted, NO, "over-budget"),
+            Self::Overloaded { .. } => (Code::ResourceExhausted, NO, "overloaded"),
+            Self::TooManyKept { .. } => (Code::ResourceExhausted, NO, "too-many-kept"),
+            Self::HeadersTooLarge { .. } => (Code::ResourceExhausted, NO, "headers-too-large"),
+            Self::TooDeep(_) => (Code::ResourceExhausted, NO, "too-deep"),
+            Self::WaitCycle(_) => (Code::FailedPrecondition, NO, "wait-cycle"),
+            Self::AnswerNotKept { .. } | Self::EntityAnswerNotKept { .. } => {
+                (Code::FailedPrecondition, MAYBE, "answer-not-kept")
+            }
+            // The node that repeats a call gives its caller the error of the earlier try.
+            Self::Forgotten { .. } => (Code::FailedPrecondition, NO, "forgotten"),
+            Self::EntityBusy(_) => (Code::Aborted, NO, "entity-busy"),
+            Self::EntitiesFull(_) => (Code::ResourceExhausted, NO, "entities-full"),
+            Self::EntityCircle(_) => (Code::FailedPrecondition, NO, "entity-circle"),
+            Self::NotLoaded { .. } => (Code::Unavailable, NO, headers::NOT_LOADED),
+            Self::NotSaved { .. } => (Code::Unavailable, MAYBE, headers::NOT_SAVED),
+            Self::NoFiring => (Code::Aborted, NO, "no-firing"),
+            Self::Malformed(_) => (Code::InvalidArgument, NO, "malformed"),
+            Self::BadRequest(_) | Self::BadCompression(_) => (Code::InvalidArgument, NO, "bad-request"),
+            Self::BadResponse(_) => (Code::Internal, MAYBE, "bad-response"),
+            Self::BadKey { .. } => (Code::InvalidArgument, NO, "bad-key"),
+            Self::UnknownEncoding(_) => (Code::Unimplemented, NO, "unknown-encoding"),
+            Self::BadCallId { .. } => (Code::InvalidArgument, NO, "bad-call-id"),
+            // tonic's servers use the same code.
+            Self::TooLarge { .. } => (Code::OutOfRange, NO, "too-large"),
+            Self::Abandoned(_) => (Code::Cancelled, MAYBE, "abandoned"),
+        }
+    }
+
+    /// Returns the epoch of the assignment that the call met. For a stream that ended because its module moves, returns
+    /// the epoch at which the stream can go on.
+    fn epoch(&self) -> Option<Epoch> {
+        match self {
+            Self::Broken { epoch, .. }
+            | Self::Stopped { epoch, .. }
+            | Self::Nowhere { epoch, .. }
+            | Self::NotHere { epoch, .. } => *epoch,
+            Self::Cut { epoch, .. }
+            | Self::Moved { epoch, .. }
+            | Self::LeaseLost { epoch, .. }
+            | Self::Fenced { epoch, .. } => Some(*epoch),
+            _ => None,
+        }
+    }
+
+    /// Returns the node or the server whose connection has broken.
+    fn lost_host(&self) -> Option<String> {
+        match self {
+            Self::Broken { node, .. } => Some(node.to_string()),
+            Self::ExternalBroken { server, .. } => Some(server.to_string()),
+            _ => None,
+        }
+    }
+}
+
+impl From<CallError> for Status {
+    fn from(error: CallError) -> Self {
+        error.status()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::security::tokens::BadToken;
+
+    /// Returns errors that callers may see, each of another variant.
+    fn all() -> Vec<CallError> {
+        let module = || ModuleName::parse("cart").unwrap();
+        let epoch = Epoch(3);
+        vec![
+            CallError::DeadlineExceeded,
+            CallError::Panicked,
+            CallError::UnknownService("shop.v1.Cart".to_owned()),
+            CallError::NotAMethod("/".to_owned()),
+            CallDenied::Token(BadToken::Expired).into(),
+            CallDenied::Expired.into(),
+            CallDenied::Nameless(module()).into(),
+            CallDenied::Client { module: module(), why: "it is internal" }.into(),
+            CallDenied::Module { from: module(), module: module(), why: "".into() }.into(),
+            CallError::Stopped { module: module(), epoch: Some(epoch) },
+            CallError::NodeStops { module: module() },
+            CallError::OtherCluster,
+            CallError::WaitCycle(vec![module()]),
+            CallError::OverBudget { module: module(), exceeded: BudgetLimit::Queue(1) },
+            CallError::Overloaded { module: module(), waited: Duration::ZERO },
+            CallError::TooDeep(64),
+            CallError::ErrorWithoutCode,
+            CallError::Service { module: module(), error: String::new() },
+            CallError::Nowhere { module: module(), epoch: Some(epoch), why: String::new() },
+            CallError::TooManyWaiting { module: module(), most: 1 },
+            CallError::TooMuchWaiting { module: module(), most: 1 },
+            CallError::NotHere { module: module(), epoch: None },
+            CallError::Broken {
+                module: module(),
+                node: NodeId::parse("n1").unwrap(),
+                epoch: Some(epoch),
+                error: String::new(),
+            },
+            CallError::HostsLost { module: module(), method: String::new(), hosts: Default::default() },
+            CallError::Cut { module: module(), epoch },
+            CallError::Moved { module: module(), epoch },
+            CallError::LeaseLost { module: module(), epoch },
+            CallError::Fenced { module: module(), node: NodeId::parse("n1").unwrap(), epoch },
+            CallError::BadCallId { most: 64 },
+            CallError::HeadersTooLarge { size: 2, most: 1 },
+            CallError::TooLarge { most: 1 },
+            CallError::TooManyKept { module: module(), most: 1 },
+            CallError::AnswerNotKept { module: module() },
+            CallError::Interrupted { module: module() },
+            CallError::Malformed("it has no path".to_owned()),
+            CallError::Abandoned(Duration::from_secs(30)),
+            CallError::EntityBusy(String::new()),
+            CallError::EntitiesFull(String::new()),
+            CallError::EntityCircle(String::new()),
+            CallError::NotLoaded { module: module() },
+            CallError::NotSaved { module: module() },
+            CallError::NoFiring,
+        ]
+    }
+
+    #[test]
+    fn every_call_error_is_documented_in_errors_md() {
+        let page = include_str!("../../../docs/errors.md");
+        for error in all() {
+            let ((_, _, reason), epoch) = (error.row(), error.epoch());
+            let status = Status::from(error);
+            let told = |key| status.metadata().get(key).map(|value| value.to_str().unwrap().to_owned());
+            let code = format!("{:?}", status.code());
+            // Pages write RESOURCE_EXHAUSTED for `ResourceExhausted`.
+            let words = code.chars().enumerate().map(|(at, letter)| {
+                if letter.is_uppercase() && at > 0 { format!("_{letter}") } else { letter.to_string() }
+            });
+            let code = words.collect::<String>().to_uppercase();
+            let row = format!("| `{reason}` | {code} | `{}` |", told(keys::OUTCOME).unwrap());
+            assert!(page.contains(&row), "docs/errors.md has no row that begins {row}");
+            assert_eq!(told(keys::REASON).as_deref(), Some(reason));
+            assert_eq!(told(keys::EPOCH), epoch.map(|epoch| epoch.to_string()));
+        }
+    }
+}

@@ -1,0 +1,93 @@
+//! The requests and responses of gRPC, as nodes pass them on.
+
+use std::sync::Arc;
+
+use bytes::{Buf as _, BufMut, Bytes};
+use http::{HeaderMap, StatusCode};
+use http_body_util::{BodyExt as _, Full};
+use tonic::{Code, Status, body::Body};
+
+/// A gRPC request whose messages are encoded.
+pub(crate) type Request = http::Request<Body>;
+
+/// A gRPC response whose messages are encoded.
+pub(crate) type Response = http::Response<Body>;
+
+/// The whole answer of a unary call: a message, or a status.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Reply {
+    pub(crate) status: StatusCode,
+    pub(crate) headers: HeaderMap,
+    pub(crate) body: Bytes,
+    /// The trailers. Without them, the gRPC status is among the headers.
+    pub(crate) trailers: Option<HeaderMap>,
+}
+
+impl Reply {
+    /// Returns the answer that consists of a status.
+    pub(crate) fn of(status: Status) -> Self {
+        let (parts, _) = status.into_http::<Body>().into_parts();
+        Self { status: parts.status, headers: parts.headers, body: Bytes::new(), trailers: None }
+    }
+
+    /// Reads a response to its end.
+    pub(crate) async fn read(response: Response) -> Self {
+        let (parts, body) = response.into_parts();
+        match body.collect().await {
+            Ok(collected) => {
+                let trailers = collected.trailers().cloned();
+                Self { status: parts.status, headers: parts.headers, body: collected.to_bytes(), trailers }
+            }
+            Err(status) => Self::of(status),
+        }
+    }
+
+    pub(crate) fn response(&self) -> Response {
+        self.clone().into_response()
+    }
+
+    pub(crate) fn into_response(self) -> Response {
+        let body = Full::new(self.body.clone());
+        let body = match (self.trailers, self.body.is_empty()) {
+            (None, true) => Body::empty(),
+            (None, false) => Body::new(body),
+            (Some(trailers), _) => Body::new(body.with_trailers(std::future::ready(Some(Ok(trailers))))),
+        };
+        let mut response = Response::new(body);
+        *response.status_mut() = self.status;
+        *response.headers_mut() = self.headers;
+        response
+    }
+}
+
+/// Returns the error of a body that will never be whole.
+///
+/// Its code is not CANCELLED: a tonic server takes an error of that code for the clean end of the stream, and the module would
+/// take what had come for the whole request.
+pub(crate) fn broken_off(reason: &'static str) -> Status {
+    let mut status = Status::aborted(reason);
+    // If the request goes on to another node, hyper resets it with this reason, which gRPC calls CANCELLED.
+    status.set_source(Arc::new(h2::Error::from(h2::Reason::CANCEL)));
+    status
+}
+
+/// Returns the gRPC code in the headers of an answer, or in its trailers.
+pub(crate) fn code_in(headers: &HeaderMap) -> Option<Code> {
+    headers.get("grpc-status").map(|code| Code::from_bytes(code.as_bytes()))
+}
+
+/// The size of the prefix of a gRPC message, in bytes: a flag for compression, and the length.
+pub(crate) const PREFIX: usize = 5;
+
+/// Writes the prefix of a message that is not compressed.
+pub(crate) fn put_prefix(size: usize, to: &mut impl BufMut) {
+    to.put_u8(0);
+    to.put_u32(u32::try_from(size).unwrap_or(u32::MAX));
+}
+
+/// Returns the message in a body, if the body is exactly one message without compression.
+pub(crate) fn message_of(body: &Bytes) -> Option<Bytes> {
+    let (mut prefix, length) = (body.get(..PREFIX)?, body.len() - PREFIX);
+    let plain = prefix.get_u8() == 0 && prefix.get_u32() as usize == length;
+    plain.then(|| body.slice(PREFIX..))
+}

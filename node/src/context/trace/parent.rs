@@ -1,0 +1,83 @@
+//! Reads and writes the header `traceparent`. OpenTelemetry's propagator would clear the flags that it does not know.
+
+use data_encoding::HEXLOWER;
+use http::{HeaderMap, HeaderValue};
+use opentelemetry::{SpanId, TraceId};
+
+use super::TRACEPARENT;
+
+const SAMPLED: u8 = 1;
+
+/// A span, as the parent of others.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Parent {
+    pub(super) trace: TraceId,
+    pub(super) span: SpanId,
+    pub(super) flags: u8,
+}
+
+impl Parent {
+    /// The parent of the first span of a new trace.
+    pub(super) const ROOT: Self = Self { trace: TraceId::INVALID, span: SpanId::INVALID, flags: SAMPLED };
+
+    /// Reads the header. A header that is malformed, or there twice, counts as absent.
+    #[inline]
+    pub(super) fn read(headers: &HeaderMap) -> Option<Self> {
+        let mut all = Some(headers).filter(|headers| !headers.is_empty())?.get_all(TRACEPARENT).iter();
+        Self::parse(all.next()?.as_bytes()).filter(|_| all.next().is_none())
+    }
+
+    fn parse(text: &[u8]) -> Option<Self> {
+        fn hex<const N: usize>(digits: Option<&[u8]>) -> Option<[u8; N]> {
+            let mut bytes = [0; N];
+            HEXLOWER.decode_mut(digits.filter(|digits| digits.len() == 2 * N)?, &mut bytes).ok().map(|_| bytes)
+        }
+        let mut parts = text.split(|byte| *byte == b'-');
+        let ([version], trace, span, [flags]) =
+            (hex(parts.next())?, hex(parts.next())?, hex(parts.next())?, hex(parts.next())?);
+        // A later version may have more fields.
+        let is_valid = version != 0xff && (version > 0 || parts.next().is_none()) && trace != [0; 16] && span != [0; 8];
+        is_valid.then(|| Self { trace: TraceId::from_bytes(trace), span: SpanId::from_bytes(span), flags })
+    }
+
+    pub(super) fn is_sampled(self) -> bool {
+        self.flags & SAMPLED != 0
+    }
+
+    pub(super) fn sampled(self, is_sampled: bool) -> Self {
+        Self { flags: self.flags & !SAMPLED | u8::from(is_sampled), ..self }
+    }
+}
+
+impl From<Parent> for HeaderValue {
+    fn from(Parent { trace, span, flags }: Parent) -> Self {
+        Self::try_from(format!("00-{trace}-{span}-{flags:02x}")).expect("hexadecimal digits are a header's value")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const IDS: &str = "000000000000000000000000000000ab-00000000000000cd";
+
+    #[test]
+    fn flags_are_kept_and_later_versions_are_sent_as_version_0() {
+        for (read, flags, is_sampled) in
+            [("00-IDS-03", "03", true), ("00-IDS-02", "02", false), ("01-IDS-01-more", "01", true)]
+        {
+            let parent = Parent::parse(read.replace("IDS", IDS).as_bytes()).unwrap();
+            assert_eq!(HeaderValue::from(parent), format!("00-{IDS}-{flags}"));
+            assert_eq!(parent.is_sampled(), is_sampled);
+        }
+    }
+
+    #[test]
+    fn malformed_header_names_no_parent() {
+        let ids = [IDS.replace("ab", "00"), IDS.replace("cd", "00"), IDS.to_uppercase(), IDS[1..].to_owned()];
+        let others = ["", "00-IDS", "ff-IDS-01", "00-IDS-01-more", "00-IDS-+1"].map(|text| text.replace("IDS", IDS));
+        for text in ids.iter().map(|ids| format!("00-{ids}-01")).chain(others) {
+            assert_eq!(Parent::parse(text.as_bytes()), None, "{text}");
+        }
+    }
+}

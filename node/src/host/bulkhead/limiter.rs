@@ -1,0 +1,156 @@
+//! Limits the calls that a module runs at once, and the queue of those that wait. The queue is first in, first out.
+
+use std::{
+    future::poll_fn,
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering},
+    },
+    task::{Context, Poll},
+    time::Duration,
+};
+
+use tokio::{
+    sync::{OwnedSemaphorePermit, Semaphore},
+    time::{Instant, sleep_until},
+};
+
+use crate::{
+    context::error::BudgetLimit,
+    host::queue::{Queue, QueueLimits},
+};
+
+/// The permits of one module on one node.
+#[derive(Debug)]
+pub(crate) struct Limiter {
+    concurrency: usize,
+    limits: QueueLimits,
+    permits: Arc<Semaphore>,
+    queue: Queue,
+    /// The moving average of the time for which unary calls hold a permit, in microseconds.
+    usual_us: AtomicU64,
+}
+
+impl Limiter {
+    pub(crate) fn new(concurrency: usize, limits: QueueLimits) -> Arc<Self> {
+        let permits = Arc::new(Semaphore::new(concurrency));
+        Arc::new(Self { concurrency, limits, permits, queue: Queue::default(), usual_us: AtomicU64::new(0) })
+    }
+
+    /// Returns the values that the limiter was made with.
+    pub(crate) fn limits(&self) -> (usize, QueueLimits) {
+        (self.concurrency, self.limits)
+    }
+
+    /// Returns how many calls wait for a permit.
+    pub(crate) fn waiting(&self) -> usize {
+        self.queue.len()
+    }
+
+    /// Waits for a permit. `size` returns the bytes of the request that are in this process.
+    ///
+    /// # Errors
+    /// The queue has no room, or the permit does not come in time.
+    pub(crate) async fn acquire(
+        self: &Arc<Self>,
+        deadline: Option<Instant>,
+        mut size: impl FnMut(&mut Context<'_>) -> usize,
+    ) -> Result<Permit, BudgetLimit> {
+        let permit = |permit| Permit { limiter: Arc::clone(self), since: None, _permit: permit };
+        if let Ok(free) = Arc::clone(&self.permits).try_acquire_owned() {
+            return Ok(permit(free));
+        }
+        let QueueLimits { wait, most, most_bytes } = self.limits;
+        let (mut place, position) = self.queue.join();
+        if position > most {
+            return Err(BudgetLimit::Queue(most));
+        }
+        let (now, usual) = (Instant::now(), Duration::from_micros(self.usual_us.load(Ordering::Relaxed)));
+        let mut end = (wait, BudgetLimit::Timeout(wait));
+        if let Some(deadline) = deadline {
+            // Little's law gives the wait. A quarter of the time is kept for calls that take longer than usual.
+            let may_wait = deadline.saturating_duration_since(now).saturating_sub(usual);
+            if usual.mul_f64(position as f64 / self.concurrency as f64) > may_wait.mul_f64(0.75) {
+                return Err(BudgetLimit::Deadline(self.concurrency));
+            }
+            if may_wait < wait {
+                end = (may_wait, BudgetLimit::Deadline(self.concurrency));
+            }
+        }
+        let too_large = poll_fn(|cx| if place.holds(size(cx), most_bytes) { Poll::Pending } else { Poll::Ready(()) });
+        tokio::select! {
+            biased;
+            Ok(free) = Arc::clone(&self.permits).acquire_owned() => Ok(permit(free)),
+            () = too_large => Err(BudgetLimit::Bytes(most_bytes)),
+            () = sleep_until(now + end.0) => Err(end.1),
+        }
+    }
+}
+
+/// The right to run one call. Dropping the permit lets the next call begin.
+#[derive(Debug)]
+pub(crate) struct Permit {
+    limiter: Arc<Limiter>,
+    since: Option<Instant>,
+    _permit: OwnedSemaphorePermit,
+}
+
+impl Permit {
+    /// Notes that the call begins. The duration of a stream says nothing about the next call, so only `unary` ones count.
+    pub(crate) fn used(mut self, unary: bool) -> Self {
+        self.since = unary.then(Instant::now);
+        self
+    }
+}
+
+impl Drop for Permit {
+    fn drop(&mut self) {
+        let Some(since) = self.since else { return };
+        let (usual, took) = (&self.limiter.usual_us, u64::try_from(since.elapsed().as_micros()).unwrap_or_default());
+        // TCP smoothes its round trips with the same weight (RFC 6298). A lost update does no harm.
+        let before = Some(usual.load(Ordering::Relaxed)).filter(|before| *before > 0).unwrap_or(took);
+        usual.store((before * 7 + took) / 8, Ordering::Relaxed);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::{FutureExt as _, future::join_all};
+    use tokio::time::sleep;
+
+    use super::*;
+
+    const MS: Duration = Duration::from_millis(1);
+
+    #[tokio::test(start_paused = true)]
+    async fn each_bound_of_the_queue_refuses_by_its_name() {
+        let limiter = Limiter::new(1, QueueLimits { wait: 50 * MS, most: 1, most_bytes: 10 });
+        let running = limiter.acquire(None, |_| 99).await.unwrap();
+        assert_eq!(limiter.acquire(None, |_| 11).await.unwrap_err(), BudgetLimit::Bytes(10));
+        let (first, second) = tokio::join!(limiter.acquire(None, |_| 10), limiter.acquire(None, |_| 0));
+        assert_eq!((first.unwrap_err(), second.unwrap_err()), (BudgetLimit::Timeout(50 * MS), BudgetLimit::Queue(1)));
+        drop(running);
+        assert_eq!(limiter.waiting(), 0);
+        assert!(limiter.acquire(None, |_| 0).now_or_never().unwrap().is_ok());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn twice_the_load_keeps_the_rate_and_refuses_the_rest_at_once() {
+        let limiter = Limiter::new(2, QueueLimits { wait: 5000 * MS, most: 10_000, most_bytes: 0 });
+        // Two permits serve 200 calls a second. 400 come in each of five seconds.
+        let call = async |number: u32| {
+            sleep(number / 2 * 5 * MS).await;
+            let came = Instant::now();
+            let Ok(permit) = limiter.acquire(Some(came + 100 * MS), |_| 0).await else {
+                assert_eq!(came.elapsed(), Duration::ZERO);
+                return 0;
+            };
+            let _permit = permit.used(true);
+            sleep(10 * MS).await;
+            assert!(came.elapsed() <= 100 * MS);
+            1
+        };
+        let served: u32 = join_all((0..2000).map(call)).await.into_iter().sum();
+        assert!(served >= 1000, "{served}");
+    }
+}

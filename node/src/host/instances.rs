@@ -1,0 +1,107 @@
+//! Keeps the gates of all instances of one module on this node, to count their calls and to fence them.
+
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use super::gate::Gate;
+
+/// The instances that a module has, or has had, on this node.
+#[derive(Debug, Default)]
+pub(crate) struct Instances(Mutex<Gates>);
+
+#[derive(Debug, Default)]
+struct Gates {
+    /// Whether there ever was an instance.
+    any: bool,
+    /// Whether no instance may serve any more.
+    fenced: bool,
+    there: Vec<Arc<Gate>>,
+    /// The calls of instances that are gone, by origin.
+    past: [u64; 3],
+}
+
+impl Gates {
+    /// Adds up the calls of gates that nobody else holds any more, and drops those gates.
+    fn settle(&mut self) {
+        let Self { there, past, .. } = self;
+        there.retain_mut(|gate| match Arc::get_mut(gate) {
+            Some(gone) => {
+                past.iter_mut().zip(gone.ended()).for_each(|(past, ended)| *past += ended);
+                false
+            }
+            None => true,
+        });
+    }
+}
+
+impl Instances {
+    /// Includes the calls of an instance.
+    pub(crate) fn watch(&self, gate: &Arc<Gate>) {
+        let mut gates = self.lock();
+        gates.settle();
+        gates.any = true;
+        gates.there.push(Arc::clone(gate));
+        if gates.fenced {
+            gate.fence();
+        }
+    }
+
+    /// Fences the gates of all instances, and of those to come: see [`Gate::fence`].
+    pub(crate) fn fence(&self) {
+        let mut gates = self.lock();
+        gates.fenced = true;
+        gates.there.iter().for_each(|gate| gate.fence());
+    }
+
+    pub(crate) fn is_fenced(&self) -> bool {
+        self.lock().fenced
+    }
+
+    /// Returns whether there ever was an instance.
+    pub(crate) fn any(&self) -> bool {
+        self.lock().any
+    }
+
+    /// Returns the calls of all instances: how many have ended, by origin (here, a client, another node), and how many
+    /// are inside now.
+    pub(crate) fn admitted(&self) -> ([u64; 3], usize) {
+        let mut gates = self.lock();
+        gates.settle();
+        let mut ended = gates.past;
+        for gate in &gates.there {
+            ended.iter_mut().zip(gate.ended()).for_each(|(all, ended)| *all += ended);
+        }
+        (ended, gates.there.iter().map(|gate| gate.inside()).sum())
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Gates> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use outpost_proto::id::Epoch;
+
+    use super::*;
+    use crate::context::{call_path::CallPath, origin::Origin};
+
+    #[test]
+    fn calls_of_ended_instance_stay_counted() {
+        let instances = Instances::default();
+        let gate = Arc::new(Gate::default());
+        instances.watch(&gate);
+        let pass = gate.pass(CallPath::NONE, Origin::Client).expect("it is open");
+        drop(gate.pass(CallPath::NONE, Origin::Node));
+        assert_eq!(instances.admitted(), ([0, 0, 1], 1));
+        gate.close();
+        assert!(gate.pass(CallPath::NONE, Origin::Here).is_none());
+        drop(pass);
+        assert_eq!(instances.admitted(), ([0, 1, 1], 0), "who was turned away is not counted");
+        drop(gate);
+        let next = Arc::new(Gate::default());
+        next.open(Epoch(2), 0);
+        instances.watch(&next);
+        drop(next.pass(CallPath::NONE, Origin::Here));
+        assert_eq!(instances.admitted(), ([1, 1, 1], 0));
+    }
+}

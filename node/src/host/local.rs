@@ -1,0 +1,158 @@
+//! A service of an instance in this process, and the forms in which calls reach it.
+
+use std::{any::Any, sync::Arc};
+
+use bytes::Bytes;
+use futures_util::future::BoxFuture;
+use tonic::body::Body;
+use tower::ServiceExt as _;
+
+use super::{
+    bulkhead::{Bulkhead, executor::Executor, limiter::Limiter},
+    dedupe::Dedupe,
+    encoded::EncodedService,
+    gate::{Gate, Pass},
+};
+use crate::{
+    BoxError,
+    context::{
+        call_path::CallPath,
+        message::{Request, Response},
+        origin::Origin,
+    },
+};
+
+/// A service in this process. Cheap to clone.
+#[derive(Clone)]
+pub(crate) struct Local {
+    /// The trait behind the server, for direct calls. A server has one only if `outpost-build` generated its code and
+    /// no interceptor or layer wraps it: to bypass those would change what a call means.
+    direct: Option<Direct>,
+    wire: Arc<dyn GrpcService>,
+    /// The gate of the instance that the service belongs to.
+    pub(crate) gate: Arc<Gate>,
+    /// The answers that the instance keeps, for methods that ask for it. The node's own services have none.
+    pub(crate) kept: Option<Arc<Dedupe>>,
+    pub(crate) bulkhead: Option<Arc<Bulkhead>>,
+}
+
+debug_fields!(Local { direct });
+
+impl Local {
+    pub(crate) fn new(direct: Option<Direct>, wire: Box<dyn GrpcService>) -> Self {
+        Self { direct, wire: wire.into(), gate: Arc::default(), kept: None, bulkhead: None }
+    }
+
+    pub(crate) fn without_direct(self) -> Self {
+        Self { direct: None, ..self }
+    }
+
+    /// Puts the service behind a bulkhead, if its module has a limiter or threads.
+    pub(crate) fn within(self, limiter: Option<Arc<Limiter>>, executor: Option<Executor>) -> Self {
+        if limiter.is_none() && executor.is_none() {
+            return self;
+        }
+        Self { bulkhead: Some(Arc::new(Bulkhead { direct: self.direct, limiter, executor })), direct: None, ..self }
+    }
+
+    /// Puts the service behind the gate that all services of its instance share.
+    pub(crate) fn behind(self, gate: Arc<Gate>) -> Self {
+        Self { gate, ..self }
+    }
+
+    /// Makes the service keep answers in the table that all services of its instance share.
+    pub(crate) fn keeping(self, kept: Arc<Dedupe>) -> Self {
+        Self { kept: Some(kept), ..self }
+    }
+
+    /// Returns the service without its table of answers, for a run that the table itself started.
+    pub(crate) fn not_keeping(&self) -> Self {
+        Self { kept: None, ..self.clone() }
+    }
+
+    /// Returns the limiter of the module's budget, if it has one.
+    pub(crate) fn limiter(&self) -> Option<&Arc<Limiter>> {
+        self.bulkhead.as_ref()?.limiter.as_ref()
+    }
+
+    /// Returns whether calls of both services pass the same limiter and the same gate.
+    pub(crate) fn has_admission_of(&self, other: &Self) -> bool {
+        Arc::ptr_eq(&self.gate, &other.gate) && self.limiter().map(Arc::as_ptr) == other.limiter().map(Arc::as_ptr)
+    }
+
+    #[inline]
+    pub(crate) fn direct<L: ?Sized + 'static>(&self) -> Option<&L> {
+        self.direct.as_ref()?.get::<L>().map(|local| &**local)
+    }
+
+    /// Returns the service's methods on encoded messages, and the size of the largest message that they take. `None` if
+    /// the trait behind the server is unknown.
+    pub(crate) fn carries(&self) -> Option<&(Arc<dyn EncodedService>, usize)> {
+        self.direct.as_ref()?.carries.as_ref()
+    }
+
+    pub(crate) fn call(&self, request: Request) -> BoxFuture<'static, Result<Response, BoxError>> {
+        self.wire.call(request)
+    }
+}
+
+impl Local {
+    /// Admits a call that has come through the modules of `call_path`, until the pass is dropped. `None` if the gate is
+    /// closed to the call.
+    pub(crate) fn pass(&self, call_path: CallPath, origin: Origin) -> Option<Pass> {
+        self.gate.pass(call_path, origin)
+    }
+}
+
+/// An `Arc` of a service's generated, object-safe trait.
+#[derive(Clone)]
+pub struct Direct {
+    local: Arc<dyn Any + Send + Sync>,
+    carries: Option<(Arc<dyn EncodedService>, usize)>,
+}
+
+impl Direct {
+    /// Erases the type of the trait.
+    #[must_use]
+    pub fn new<L: ?Sized + Send + Sync + 'static>(local: Arc<L>) -> Self {
+        Self { local: Arc::new(local), carries: None }
+    }
+
+    #[inline]
+    pub(crate) fn get<L: ?Sized + 'static>(&self) -> Option<&Arc<L>> {
+        self.local.downcast_ref()
+    }
+
+    /// Adds the service's methods on encoded messages. They take messages of at most `most` bytes.
+    #[must_use]
+    pub fn carrying(self, carries: Arc<dyn EncodedService>, most: Option<usize>) -> Self {
+        Self { carries: Some((carries, most.unwrap_or(usize::MAX))), ..self }
+    }
+}
+
+debug_fields!(Direct {});
+
+/// A gRPC server with its type erased.
+pub(crate) trait GrpcService: Send + Sync {
+    fn call(&self, request: Request) -> BoxFuture<'static, Result<Response, BoxError>>;
+}
+
+/// Any server that a stock tonic `Router` would take.
+pub(crate) struct Tonic<S>(pub(crate) S);
+
+impl<S, B> GrpcService for Tonic<S>
+where
+    S: tower::Service<Request, Response = http::Response<B>> + Clone + Send + Sync + 'static,
+    S::Error: Into<BoxError>,
+    S::Future: Send,
+    B: http_body::Body<Data = Bytes> + Send + 'static,
+    B::Error: Into<BoxError>,
+{
+    fn call(&self, request: Request) -> BoxFuture<'static, Result<Response, BoxError>> {
+        let service = self.0.clone();
+        Box::pin(async move {
+            let response = service.oneshot(request).await.map_err(Into::into)?;
+            Ok(response.map(Body::new))
+        })
+    }
+}

@@ -1,0 +1,858 @@
+//! The connections to another node: one for the shared stream of small unary calls, one for streams of a single call each.
+//!
+//! ```text
+//! (not used) ─ first call ─▶ connecting ─▶ up ─▶ (lost) ─▶ connecting ...
+//!                                └─ failed ─▶ down: calls are refused at once; tried again for ever, with a pause
+//! ```
+//! A connection is replaced when its certificates are about to expire, or when the peer takes no more calls on it. New
+//! calls use the new connection; the old one ends with its last call.
+//!
+//! Bodies of requests and answers are forwarded as they arrived, and never decoded here.
+
+pub(crate) mod backoff;
+pub(crate) mod cluster_check;
+pub(crate) mod external;
+pub(crate) mod frame;
+pub(crate) mod mux_client;
+pub(crate) mod received_body;
+pub(crate) mod send_queue;
+
+use std::{
+    collections::HashMap,
+    future::poll_fn,
+    net::SocketAddr,
+    panic::AssertUnwindSafe,
+    pin::pin,
+    sync::{
+        Arc, Mutex, MutexGuard, PoisonError,
+        atomic::{AtomicU32, AtomicU64, AtomicUsize, Ordering},
+    },
+    time::Duration,
+};
+
+use futures_util::{FutureExt as _, StreamExt as _, future::BoxFuture, stream::FuturesUnordered};
+use http::{
+    HeaderValue, Method, StatusCode, Version, header,
+    uri::{self, Authority, PathAndQuery},
+};
+use http_body_util::Full;
+use hyper::{
+    body::Incoming,
+    client::conn::{TrySendError, http2},
+};
+use hyper_util::rt::{TokioIo, TokioTimer};
+use outpost_proto::{
+    cluster::v1::{CarryResponse, MuxAnswer},
+    id::{ModuleName, NodeId},
+};
+use tokio::{
+    sync::{Notify, watch},
+    task::{AbortHandle, JoinSet},
+    time::{Instant, sleep, timeout},
+};
+use tokio_util::io::InspectReader;
+use tonic::{Code, Status, Streaming, body::Body};
+use tonic_prost::ProstDecoder;
+
+use crate::{
+    context::{
+        arrival::{self, Arrival},
+        message,
+    },
+    machine::{
+        CoalescedWrites, ConnectionTask, Opaque, PollLoop, StreamExecutor, YieldOnce,
+        probes::{self, Rule},
+    },
+    security::{NodeTls, Passes, Until},
+};
+use frame::EncodedCall;
+use mux_client::{MuxClient, MuxOutcome};
+use received_body::ReceivedBody;
+
+/// The longest time for making a connection, and for opening the shared stream on it.
+const CONNECT_LIMIT: Duration = Duration::from_secs(2);
+/// The silence after which a peer is probed with an HTTP/2 ping.
+const PROBE_AFTER: Duration = Duration::from_millis(500);
+/// The time that a peer has to answer a probe. It is short enough to notice a dead node, and long enough for a busy one:
+/// closing the connection ends all calls on it.
+const PROBE_LIMIT: Duration = Duration::from_secs(5);
+/// The longest silence, in milliseconds, of a peer that answers probes.
+const ASKED_AGAIN: u64 = 750;
+const FIRST_PAUSE: Duration = Duration::from_millis(20);
+const MAX_PAUSE: Duration = Duration::from_secs(1);
+/// The HTTP/2 window of a stream: the most bytes of one call that may be in flight unread.
+pub(crate) const STREAM_WINDOW: u32 = 1 << 20;
+/// The HTTP/2 window of a connection, the largest that the protocol allows. With a smaller one, calls that nobody reads
+/// would block the others.
+pub(crate) const CONNECTION_WINDOW: u32 = (1 << 31) - 1;
+
+/// The most bytes of header fields in a request or an answer. Far more than that ends a connection, and with it the calls
+/// of others. So the limit is the most that a client may send (`ingress.max_header_list_size`), plus what nodes add.
+pub(crate) const MAX_HEADERS: u32 = 17 << 20;
+
+/// The number of reset streams that a connection remembers, since frames may still arrive for them.
+pub(crate) const MAX_FORGOTTEN: usize = 10_000;
+
+/// The most bytes of a call in one HTTP/2 frame. Each frame is a system call or two at both ends, and other calls wait
+/// behind it.
+pub(crate) const MAX_IN_A_FRAME: u32 = 128 << 10;
+
+/// The path of answers that were too large for the shared stream: see `link.proto`.
+pub(crate) const PARCELS: &str = "/outpost.cluster.v1.Parcels/";
+/// The method that opens the shared stream.
+pub(crate) const CARRY: &str = "/outpost.cluster.v1.Link/Carry";
+
+type Sender = http2::SendRequest<Body>;
+
+/// The connections to one node. Small unary calls share one stream. Other calls have a stream each, on another connection,
+/// so that no small call waits behind a large message.
+#[derive(Debug)]
+pub(crate) struct Link {
+    pub(crate) node: NodeId,
+    pub(crate) address: SocketAddr,
+    streams: Opaque<KeptConnection<Sender>>,
+    /// The client of the shared stream; `None` if the node's version does not know that stream.
+    carrier: KeptConnection<Option<MuxClient>>,
+    in_flight: AtomicUsize,
+    /// A moving average of the node's response time, in microseconds.
+    latency: AtomicU32,
+    /// The time of the last answer, in milliseconds since the link was made.
+    answered: AtomicU64,
+    /// The time of the last bytes from the node, in milliseconds since the link was made. Answers to probes count, too.
+    heard: Arc<AtomicU64>,
+    made: Instant,
+    trust: Opaque<NodeTls>,
+    /// The node and its cluster, as requests name them.
+    authority: Authority,
+}
+
+/// A connection, made when it is first needed and made again when it breaks.
+#[derive(Debug)]
+struct KeptConnection<T> {
+    state: watch::Sender<State<T>>,
+    made: AtomicU64,
+    failed: AtomicU64,
+    /// Notified when a call needs a connection.
+    wanted: Notify,
+}
+
+#[derive(Debug, Clone)]
+enum State<T> {
+    Connecting,
+    Up(T),
+    Down(Arc<str>),
+}
+
+/// The answer to a call on the shared stream.
+#[derive(Debug)]
+pub(crate) enum MuxResponse {
+    Answer(MuxAnswer),
+    /// The answer was too large for the shared stream, and was fetched on a stream of its own.
+    Fetched(message::Response),
+}
+
+/// The reasons why a request has no answer.
+#[derive(Debug)]
+pub(crate) enum SendError {
+    /// Nothing of the request left this process. The request is returned here.
+    NotSent(Box<message::Request>, String),
+    /// The peer said that it did not process the request.
+    NotRun(String),
+    /// The request may have run.
+    Broken(String),
+}
+
+impl SendError {
+    pub(crate) fn reason(self) -> String {
+        let (Self::NotSent(_, why) | Self::NotRun(why) | Self::Broken(why)) = self;
+        why
+    }
+}
+
+impl From<SendError> for tonic::Status {
+    fn from(unanswered: SendError) -> Self {
+        Self::unavailable(unanswered.reason())
+    }
+}
+
+impl From<TrySendError<message::Request>> for SendError {
+    fn from(mut error: TrySendError<message::Request>) -> Self {
+        let (unsent, error) = (error.take_message(), error.into_error());
+        let text = outpost_proto::text::with_causes(&error);
+        match unsent {
+            Some(request) => Self::NotSent(Box::new(request), text),
+            None if was_not_run(&error) || probes::is_broken(Rule::NoSecondAttempt) => Self::NotRun(text),
+            None => Self::Broken(text),
+        }
+    }
+}
+
+impl Link {
+    fn new(node: NodeId, address: SocketAddr, trust: NodeTls, cluster: &str) -> Arc<Self> {
+        Arc::new(Self {
+            authority: cluster_check::authority(&node, cluster),
+            node,
+            address,
+            streams: Opaque::new(KeptConnection::new()),
+            carrier: KeptConnection::new(),
+            in_flight: AtomicUsize::new(0),
+            latency: AtomicU32::new(0),
+            answered: AtomicU64::new(0),
+            heard: Arc::default(),
+            made: Instant::now(),
+            trust: Opaque::new(trust),
+        })
+    }
+
+    /// Returns whether a call would be refused at once.
+    pub(crate) fn is_down(&self) -> bool {
+        self.streams.is_down() || self.carrier.is_down()
+    }
+
+    /// Returns the number of calls in flight.
+    pub(crate) fn in_flight(&self) -> usize {
+        self.in_flight.load(Ordering::Relaxed)
+    }
+
+    /// Returns the state of the connection with the shared stream, and of the one for streams of a single call.
+    pub(crate) fn connections(&self) -> [(&'static str, Connections); 2] {
+        [("carrier", self.carrier.look()), ("streams", self.streams.look())]
+    }
+
+    /// Returns the time that one more call is expected to wait: the node's latency times its load (after Finagle's "peak
+    /// EWMA" balancer). An idle node's latency is halved each second; otherwise a node that was slow once would never be
+    /// called again.
+    pub(crate) fn cost(&self) -> u64 {
+        self.latency() * (self.in_flight.load(Ordering::Relaxed) as u64 + 1)
+    }
+
+    /// Returns the node's response time in microseconds, at least 1. A node that has calls and is silent counts as slow as
+    /// its silence is long. Otherwise a dead node would soon seem the fastest, and get all calls.
+    pub(crate) fn latency(&self) -> u64 {
+        let (answered, heard) = (self.answered.load(Ordering::Relaxed), self.heard.load(Ordering::Relaxed));
+        let (age, took) = (self.age(), u64::from(self.latency.load(Ordering::Relaxed)));
+        let silent = age.saturating_sub(answered.max(heard));
+        let takes = match self.in_flight() {
+            0 => took >> (age.saturating_sub(answered) / 1000).min(63),
+            // The node is alive, and its calls take long. It sends nothing more until the next probe.
+            _ if heard > answered && silent < ASKED_AGAIN => took,
+            _ => took.max(silent * 1000),
+        };
+        takes.max(1)
+    }
+
+    /// Sends a request and returns the answer; of a large answer or a stream, the head. `way` tells the peer how the
+    /// request came here. `unary` says that each side sends a single message.
+    ///
+    /// # Cancel safety
+    /// Dropping the future ends the call at the peer.
+    pub(crate) async fn send(
+        &self,
+        module: &ModuleName,
+        request: message::Request,
+        way: Arrival,
+        unary: bool,
+    ) -> Result<message::Response, SendError> {
+        let _counted = CountGuard::new(&self.in_flight);
+        if unary { self.carry(module, request, way).await } else { self.stream(request, way).await }
+    }
+
+    /// Sends a request on the shared stream if it is small, and on a stream of its own otherwise.
+    async fn carry(
+        &self,
+        module: &ModuleName,
+        request: message::Request,
+        way: Arrival,
+    ) -> Result<message::Response, SendError> {
+        let carrier = match self.carrier.get(MuxClient::is_good).await {
+            Ok(Some(carrier)) if frame::fits(request.headers()) => carrier,
+            Ok(_) => return self.stream(request, way).await,
+            Err(error) => return Err(SendError::NotSent(Box::new(request), error)),
+        };
+        let (parts, body) = request.into_parts();
+        let body = match frame::small(body).await {
+            Ok(frame::RequestBody::Whole(body)) => body,
+            Ok(frame::RequestBody::Larger(body)) => {
+                return self.stream(message::Request::from_parts(parts, body), way).await;
+            }
+            Err(status) => return Err(SendError::NotRun(status.message().to_owned())),
+        };
+        let call = parts
+            .uri
+            .path_and_query()
+            .map(|path| EncodedCall::new(&frame::call(path, &parts.headers, body.clone(), way)));
+        let carried = match call {
+            Some(call) => self.carried(&carrier, module, call).await,
+            None => None,
+        };
+        match carried {
+            Some(Ok(MuxResponse::Answer(answer))) => {
+                frame::response(answer).map_err(|malformed| SendError::Broken(malformed.to_string()))
+            }
+            Some(Ok(MuxResponse::Fetched(response))) => Ok(response),
+            Some(Err(unanswered)) => Err(unanswered),
+            // The shared stream takes no more calls.
+            None => self.stream(message::Request::from_parts(parts, Body::new(Full::new(body))), way).await,
+        }
+    }
+
+    /// Sends a call on the shared stream. Returns `None` if that stream cannot take the call at once.
+    ///
+    /// # Cancel safety
+    /// Dropping the future ends the call at the peer.
+    pub(crate) async fn call(&self, module: &ModuleName, call: EncodedCall) -> Option<Result<MuxResponse, SendError>> {
+        let carrier = self.carrier.now(MuxClient::is_good)??;
+        let _counted = CountGuard::new(&self.in_flight);
+        self.carried(&carrier, module, call).await
+    }
+
+    /// Sends a call on the shared stream. Returns `None` if that stream takes no more calls.
+    async fn carried(
+        &self,
+        carrier: &MuxClient,
+        module: &ModuleName,
+        call: EncodedCall,
+    ) -> Option<Result<MuxResponse, SendError>> {
+        let began = Instant::now();
+        Some(match carrier.call(module, call).await? {
+            MuxOutcome::Answered(answer) => {
+                self.observe(began.elapsed());
+                Ok(MuxResponse::Answer(answer))
+            }
+            MuxOutcome::Parcel { token, unfetched } => {
+                self.observe(began.elapsed());
+                // Boxed, so that other calls do not pay for the size of this future.
+                let answer = Box::pin(self.fetch(token)).await;
+                if answer.is_ok() {
+                    unfetched.fetched();
+                }
+                answer.map(MuxResponse::Fetched)
+            }
+            MuxOutcome::NotRun(why) => Err(SendError::NotRun(why)),
+            MuxOutcome::Broken(why) if probes::is_broken(Rule::NoSecondAttempt) => Err(SendError::NotRun(why)),
+            MuxOutcome::Broken(why) => Err(SendError::Broken(why)),
+        })
+    }
+
+    /// Fetches an answer that was too large for the shared stream.
+    async fn fetch(&self, token: u64) -> Result<message::Response, SendError> {
+        let mut request = message::Request::new(Body::empty());
+        *request.uri_mut() = format!("{PARCELS}{token}").parse().expect("a number makes a path");
+        request.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static("application/grpc"));
+        match self.stream(request, Arrival::default()).await {
+            Ok(response) if response.status() == StatusCode::GONE => {
+                Err(SendError::Broken("the answer was not fetched in time".to_owned()))
+            }
+            Ok(response) => Ok(response),
+            // The call itself has run, so a failed fetch must not report it as not run.
+            Err(unanswered) => Err(SendError::Broken(unanswered.reason())),
+        }
+    }
+
+    /// Sends a request on a stream of its own.
+    async fn stream(&self, request: message::Request, way: Arrival) -> Result<message::Response, SendError> {
+        let began = Instant::now();
+        self.exchange(request, way).await.inspect(|_| self.observe(began.elapsed()))
+    }
+
+    /// Sends a request whose duration says nothing about the node, on a stream of its own.
+    pub(crate) async fn exchange(
+        &self,
+        mut request: message::Request,
+        way: Arrival,
+    ) -> Result<message::Response, SendError> {
+        let path = request.uri().path_and_query().cloned().unwrap_or_else(|| PathAndQuery::from_static("/"));
+        address(&mut request, &self.authority, path);
+        arrival::write_arrival(request.headers_mut(), way);
+        let mut sender = match self.streams.get(is_open).await {
+            Ok(sender) => sender,
+            Err(error) => return Err(SendError::NotSent(Box::new(request), error)),
+        };
+        Ok(sender.try_send_request(request).await?.map(ReceivedBody::of_stream))
+    }
+
+    /// Updates the latency. A slow answer counts at once, a fast one only by an eighth: otherwise many callers, one after
+    /// the other, would find out that a node has become slow.
+    fn observe(&self, took: Duration) {
+        let took = u32::try_from(took.as_micros()).unwrap_or(u32::MAX);
+        let before = self.latency.load(Ordering::Relaxed);
+        let now = if took > before { took } else { before - (before - took) / 8 };
+        self.latency.store(now, Ordering::Relaxed);
+        self.answered.store(self.age(), Ordering::Relaxed);
+    }
+
+    fn age(&self) -> u64 {
+        millis_since(self.made)
+    }
+
+    async fn keep_connected(self: Arc<Self>) {
+        // A connection ends when its last sender is dropped.
+        let streams = self.streams.keep(&self, connect_streams, is_open, drop);
+        let carried = self.carrier.keep(&self, connect_carrier, MuxClient::is_good, |carrier| {
+            carrier.inspect(MuxClient::retire);
+        });
+        tokio::join!(streams, carried);
+    }
+}
+
+impl<T: Clone> KeptConnection<T> {
+    fn new() -> Self {
+        let (made, failed) = (AtomicU64::new(0), AtomicU64::new(0));
+        Self { state: watch::Sender::new(State::Connecting), made, failed, wanted: Notify::new() }
+    }
+
+    fn is_down(&self) -> bool {
+        matches!(&*self.state.borrow(), State::Down(_))
+    }
+
+    /// Returns the connection if it is up and good.
+    fn now(&self, is_good: impl Fn(&T) -> bool) -> Option<T> {
+        match &*self.state.borrow() {
+            State::Up(up) if is_good(up) => Some(up.clone()),
+            _ => None,
+        }
+    }
+
+    /// Waits while the connection is being made. Fails at once if the last attempt failed.
+    async fn get(&self, is_good: impl Fn(&T) -> bool) -> Result<T, String> {
+        // The common case.
+        if let Some(up) = self.now(&is_good) {
+            return Ok(up);
+        }
+        let mut watched = self.state.subscribe();
+        loop {
+            match &*watched.borrow_and_update() {
+                State::Up(up) if is_good(up) => return Ok(up.clone()),
+                State::Down(why) => return Err(why.to_string()),
+                State::Up(_) | State::Connecting => self.wanted.notify_one(),
+            }
+            if watched.changed().await.is_err() {
+                return Err("the node stops".to_owned());
+            }
+        }
+    }
+
+    /// Keeps a connection open, from the first call on. `connect` makes one. A connection that is no longer good, or is
+    /// about to expire, is replaced, and `retire` ends its use.
+    async fn keep(
+        &self,
+        link: &Link,
+        connect: for<'a> fn(&'a Link) -> ConnectFuture<'a, T>,
+        is_good: fn(&T) -> bool,
+        retire: fn(T),
+    ) {
+        // However this future ends, nobody may wait for a connection any more.
+        let _ending = KeeperGuard(self);
+        self.wanted.notified().await;
+        let mut pause = FIRST_PAUSE;
+        // `leaving` holds connections with calls in flight. `last` is still used, until its replacement is up.
+        let mut leaving = FuturesUnordered::new();
+        let mut last: Option<T> = None;
+        loop {
+            match beside(&mut leaving, connect(link)).await {
+                Ok(NewConnection { up, mut connection, mut until }) => {
+                    tracing::debug!(peer_node_id = %link.node, address = %link.address, "connected");
+                    self.made.fetch_add(1, Ordering::Relaxed);
+                    let since = Instant::now();
+                    self.state.send_replace(State::Up(up.clone()));
+                    last.take().into_iter().for_each(retire);
+                    let ended = loop {
+                        tokio::select! {
+                            // The connection comes last, since it may always have something to do.
+                            biased;
+                            passes = until.passes() => break match passes {
+                                Passes::Renew => Retirement::Renew,
+                                Passes::NoMore | Passes::Over => Retirement::NoMore,
+                            },
+                            Some(()) = leaving.next() => {}
+                            // The peer takes no more calls, and still answers earlier ones.
+                            () = self.wanted.notified() => if !is_good(&up) {
+                                break Retirement::NoMore;
+                            },
+                            // After a panic, all that is known is that the connection is gone.
+                            error = AssertUnwindSafe(&mut connection).catch_unwind() => {
+                                break Retirement::Ended(error.unwrap_or(None));
+                            }
+                        }
+                    };
+                    let lasted = since.elapsed() >= MAX_PAUSE;
+                    if !matches!(ended, Retirement::Ended(_)) {
+                        tracing::debug!(peer_node_id = %link.node, "the connection is to be replaced");
+                        leaving.push(run_out(connection));
+                    }
+                    let error = match ended {
+                        Retirement::Renew if lasted => {
+                            last = Some(up);
+                            continue;
+                        }
+                        Retirement::Renew | Retirement::NoMore => {
+                            retire(up);
+                            None
+                        }
+                        Retirement::Ended(error) => error,
+                    };
+                    tracing::debug!(peer_node_id = %link.node, error = error.as_deref(), "the connection ended");
+                    if lasted {
+                        pause = FIRST_PAUSE;
+                        self.state.send_replace(State::Connecting);
+                        continue;
+                    }
+                    // The peer may be about to end: calls should go elsewhere instead of waiting for it.
+                    let why = error.unwrap_or_else(|| "the connection did not last".to_owned());
+                    self.state.send_replace(State::Down(why.into()));
+                }
+                Err(error) => {
+                    tracing::debug!(peer_node_id = %link.node, address = %link.address, error, "can't connect");
+                    self.failed.fetch_add(1, Ordering::Relaxed);
+                    // The previous connection was to be replaced before it expired, so it still serves for a while.
+                    if !last.as_ref().is_some_and(is_good) {
+                        last.take().into_iter().for_each(retire);
+                        self.state.send_replace(State::Down(error.into()));
+                    }
+                }
+            }
+            // Nodes that lost the same peer should not all reconnect at once.
+            beside(&mut leaving, sleep(pause.mul_f64(0.5 + rand::random::<f64>() / 2.0))).await;
+            pause = (pause * 2).min(MAX_PAUSE);
+        }
+    }
+
+    fn look(&self) -> Connections {
+        Connections {
+            up: matches!(&*self.state.borrow(), State::Up(_)),
+            made: self.made.load(Ordering::Relaxed),
+            failed: self.failed.load(Ordering::Relaxed),
+        }
+    }
+
+    fn close(&self, why: &str) {
+        self.state.send_replace(State::Down(why.into()));
+    }
+}
+
+/// The state and the counters of one of a link's connections.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Connections {
+    pub(crate) up: bool,
+    /// How often the connection was made.
+    pub(crate) made: u64,
+    /// How often the connection could not be made.
+    pub(crate) failed: u64,
+}
+
+struct KeeperGuard<'a, T: Clone>(&'a KeptConnection<T>);
+
+impl<T: Clone> Drop for KeeperGuard<'_, T> {
+    fn drop(&mut self) {
+        self.0.close("the node is not there any more");
+    }
+}
+
+/// The reasons why new calls stop using a connection.
+enum Retirement {
+    /// The connection is about to expire, and serves until its replacement is up.
+    Renew,
+    /// The connection takes no more calls.
+    NoMore,
+    /// The connection ended, with this error if there was one.
+    Ended(Option<String>),
+}
+
+/// Waits for a future, and drives connections with calls in flight meanwhile.
+async fn beside<T>(leaving: &mut FuturesUnordered<BoxFuture<'static, ()>>, waited: impl Future<Output = T>) -> T {
+    let mut waited = pin!(waited);
+    loop {
+        tokio::select! {
+            waited = &mut waited => return waited,
+            Some(()) = leaving.next() => {}
+        }
+    }
+}
+
+/// Drives a connection until its last call has ended, or its certificates have expired.
+fn run_out(connection: ConnectionFuture) -> BoxFuture<'static, ()> {
+    AssertUnwindSafe(connection).catch_unwind().map(drop).boxed()
+}
+
+fn is_open(sender: &Sender) -> bool {
+    !sender.is_closed()
+}
+
+/// The future that drives a connection. It returns why the connection ended.
+type ConnectionFuture = BoxFuture<'static, Option<String>>;
+
+/// A new connection: what callers use, the future that drives it, and how long it may last.
+struct NewConnection<T> {
+    up: T,
+    connection: ConnectionFuture,
+    until: Until,
+}
+
+type ConnectFuture<'a, T> = BoxFuture<'a, Result<NewConnection<T>, String>>;
+
+/// Makes a connection for streams of a single call each.
+fn connect_streams(link: &Link) -> ConnectFuture<'_, Sender> {
+    connect(link, StreamExecutor::default(), None).boxed()
+}
+
+/// Makes a connection with a shared stream; without one if the peer does not know the shared stream.
+fn connect_carrier(link: &Link) -> ConnectFuture<'_, Option<MuxClient>> {
+    open_carrier(link).boxed()
+}
+
+async fn open_carrier(link: &Link) -> Result<NewConnection<Option<MuxClient>>, String> {
+    // Writes wait for a turn of other tasks, since callers that just got their answers have more calls to send.
+    let turn = YieldOnce::default();
+    let opened = connect(link, StreamExecutor::staying(), Some(turn.clone())).await?;
+    let NewConnection { up: mut sender, mut connection, until } = opened;
+    let inward = PollLoop::with(turn);
+    let carrier = MuxClient::default();
+    let mut request = message::Request::new(Body::new(carrier.requests()));
+    address(&mut request, &link.authority, PathAndQuery::from_static(CARRY));
+    request.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static("application/grpc"));
+    request.headers_mut().insert(header::TE, HeaderValue::from_static("trailers"));
+    let opening = timeout(CONNECT_LIMIT, sender.send_request(request));
+    let answers = tokio::select! {
+        opened = opening => match opened.map(|opened| opened.map(answers)) {
+            Ok(Ok(Ok(answers))) => answers,
+            Ok(Ok(Err(status))) if status.code() == Code::Unimplemented => {
+                // The connection is kept: its end tells that the node may come back with another version.
+                let connection = inward.around(holding(sender, connection)).boxed();
+                return Ok(NewConnection { up: None, connection, until });
+            }
+            Ok(Ok(Err(status))) => return Err(status.message().to_owned()),
+            Ok(Err(error)) => return Err(error.to_string()),
+            Err(_) => return Err(format!("no answer within {}", humantime::format_duration(CONNECT_LIMIT))),
+        },
+        error = poll_fn(|cx| inward.poll(cx, |cx| connection.poll_unpin(cx))) => {
+            return Err(error.unwrap_or_else(|| "the connection ended".to_owned()));
+        }
+    };
+    let mut connection = holding(sender, connection).boxed();
+    // However this future ends, even with the node itself, no call keeps waiting.
+    let closing = CarrierGuard(carrier.clone());
+    let running = async move {
+        let CarrierGuard(carrier) = &closing;
+        let mut taking = pin!(carrier.take(answers));
+        let why = tokio::select! {
+            biased;
+            why = &mut taking => why,
+            error = &mut connection => match error {
+                // Answers that arrived before the end count.
+                Some(error) => taking.now_or_never().unwrap_or(error),
+                // The peer takes no more streams on this connection, and ends the shared stream after its last call.
+                None => taking.await,
+            }
+        };
+        carrier.close(None, &why);
+        Some(why)
+    };
+    Ok(NewConnection { up: Some(carrier), connection: inward.around(running).boxed(), until })
+}
+
+/// Holds the sender until the connection ends, since a connection without a sender ends at once.
+async fn holding(sender: Sender, connection: ConnectionFuture) -> Option<String> {
+    let ended = connection.await;
+    drop(sender);
+    ended
+}
+
+/// Returns the answers to [`CARRY`], or the status if the peer sent only that.
+fn answers(response: http::Response<Incoming>) -> Result<Streaming<CarryResponse>, Status> {
+    match Status::from_header_map(response.headers()) {
+        Some(status) if status.code() != Code::Ok => Err(status),
+        _ => {
+            let status = response.status();
+            Ok(Streaming::new_response(ProstDecoder::default(), response.into_body(), status, None, None))
+        }
+    }
+}
+
+/// Makes `request` an HTTP/2 request to a node.
+fn address(request: &mut message::Request, authority: &Authority, path: PathAndQuery) {
+    let uri = uri::Builder::new().scheme("http").authority(authority.clone()).path_and_query(path).build();
+    *request.uri_mut() = uri.expect("all parts are there");
+    *request.method_mut() = Method::POST;
+    *request.version_mut() = Version::HTTP_2;
+}
+
+struct CarrierGuard(MuxClient);
+
+impl Drop for CarrierGuard {
+    fn drop(&mut self) {
+        self.0.close(None, "the connection was closed");
+    }
+}
+
+async fn connect(
+    link: &Link,
+    streams: StreamExecutor,
+    turn: Option<YieldOnce>,
+) -> Result<NewConnection<Sender>, String> {
+    let connecting = async {
+        let connected = link.trust.connect(link.address, Some(&link.node)).await;
+        let (stream, until) = connected.map_err(|error| error.to_string())?;
+        let (heard, made) = (Arc::clone(&link.heard), link.made);
+        let stream = InspectReader::new(stream, move |_| heard.store(millis_since(made), Ordering::Relaxed));
+        let (up, connection) = http2::Builder::new(streams.clone())
+            .timer(TokioTimer::new())
+            .initial_stream_window_size(STREAM_WINDOW)
+            .initial_connection_window_size(CONNECTION_WINDOW)
+            .max_frame_size(MAX_IN_A_FRAME)
+            .max_header_list_size(MAX_HEADERS)
+            .max_concurrent_reset_streams(MAX_FORGOTTEN)
+            // By default, 1,024 frames for streams that are no longer remembered end the connection.
+            .max_local_error_reset_streams(None)
+            .keep_alive_interval(PROBE_AFTER)
+            .keep_alive_timeout(PROBE_LIMIT)
+            .keep_alive_while_idle(true)
+            .handshake(TokioIo::new(CoalescedWrites::new(stream, turn)))
+            .await
+            .map_err(|error| error.to_string())?;
+        let connection =
+            ConnectionTask::new(connection, streams).map(|ended| ended.err().map(|error| error.to_string())).boxed();
+        Ok(NewConnection { up, connection, until })
+    };
+    match timeout(CONNECT_LIMIT, connecting).await {
+        Ok(connected) => connected,
+        Err(_) => Err(format!("no connection within {}", humantime::format_duration(CONNECT_LIMIT))),
+    }
+}
+
+fn millis_since(moment: Instant) -> u64 {
+    u64::try_from(moment.elapsed().as_millis()).unwrap_or(u64::MAX)
+}
+
+/// Returns whether no part of the request was processed. HTTP/2 guarantees that for a stream that was refused, and for one
+/// that came after the last stream that the peer looked at.
+fn was_not_run(error: &hyper::Error) -> bool {
+    let mut cause: Option<&(dyn std::error::Error + 'static)> = Some(error);
+    while let Some(error) = cause {
+        if let Some(error) = error.downcast_ref::<h2::Error>() {
+            return error.reason() == Some(h2::Reason::REFUSED_STREAM) || (error.is_go_away() && error.is_remote());
+        }
+        cause = error.source();
+    }
+    false
+}
+
+/// A guard that counts one call until it is dropped.
+pub(crate) struct CountGuard<'a>(&'a AtomicUsize);
+
+impl<'a> CountGuard<'a> {
+    pub(crate) fn new(count: &'a AtomicUsize) -> Self {
+        count.fetch_add(1, Ordering::Relaxed);
+        Self(count)
+    }
+}
+
+impl Drop for CountGuard<'_> {
+    fn drop(&mut self) {
+        self.0.fetch_sub(1, Ordering::Relaxed);
+    }
+}
+
+/// The links of this node. Dropping them closes all connections.
+#[derive(Debug)]
+pub(crate) struct Links {
+    trust: NodeTls,
+    /// The id of the nodes' cluster; empty if requests should not name it.
+    cluster: String,
+    open: Mutex<OpenLinks>,
+}
+
+#[derive(Debug, Default)]
+struct OpenLinks {
+    links: HashMap<NodeId, (Arc<Link>, AbortHandle)>,
+    tasks: JoinSet<()>,
+}
+
+impl Links {
+    pub(crate) fn new(trust: NodeTls, cluster: String) -> Self {
+        Self { trust, cluster, open: Mutex::default() }
+    }
+
+    /// Returns the link to a node; a new link if the node's address has changed.
+    pub(crate) fn to(&self, node: &NodeId, address: SocketAddr) -> Arc<Link> {
+        let OpenLinks { links, tasks } = &mut *self.lock();
+        if let Some((link, _)) = links.get(node)
+            && link.address == address
+        {
+            return Arc::clone(link);
+        }
+        let link = Link::new(node.clone(), address, self.trust.clone(), &self.cluster);
+        let task = tasks.spawn(Arc::clone(&link).keep_connected().boxed());
+        if let Some(before) = links.insert(node.clone(), (Arc::clone(&link), task)) {
+            close(&before);
+        }
+        // Removes the tasks that have ended.
+        while tasks.try_join_next().is_some() {}
+        link
+    }
+
+    /// Returns all links, ordered by node.
+    pub(crate) fn all(&self) -> Vec<Arc<Link>> {
+        let mut links: Vec<_> = self.lock().links.values().map(|(link, _)| Arc::clone(link)).collect();
+        links.sort_by(|a, b| a.node.cmp(&b.node));
+        links
+    }
+
+    /// Closes the links to nodes that are gone.
+    pub(crate) fn keep(&self, mut there: impl FnMut(&NodeId) -> bool) {
+        self.lock().links.retain(|node, link| {
+            let keep = there(node);
+            if !keep {
+                close(link);
+            }
+            keep
+        });
+    }
+
+    fn lock(&self) -> MutexGuard<'_, OpenLinks> {
+        self.open.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Drop for Links {
+    /// Ends all waits for a connection.
+    fn drop(&mut self) {
+        self.keep(|_| false);
+    }
+}
+
+fn close((link, task): &(Arc<Link>, AbortHandle)) {
+    task.abort();
+    let why = "the node is not there any more";
+    link.streams.close(why);
+    link.carrier.close(why);
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::time::advance;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn latency_estimate_forgives_slow_but_not_silent_node() {
+        let links = Links::new(NodeTls::default(), String::new());
+        let link = links.to(&NodeId::parse("b").unwrap(), "127.0.0.1:9".parse().unwrap());
+        link.observe(Duration::from_millis(8));
+        assert_eq!(link.latency(), 8000);
+        advance(Duration::from_secs(3)).await;
+        assert_eq!(link.latency(), 1000);
+        let called = CountGuard::new(&link.in_flight);
+        assert_eq!(link.latency(), 3_000_000);
+        link.observe(Duration::from_millis(8));
+        assert_eq!(link.latency(), 8000);
+        // The node has one call that takes long, and answers a probe.
+        advance(Duration::from_millis(600)).await;
+        assert_eq!(link.latency(), 600_000);
+        link.heard.store(link.age(), Ordering::Relaxed);
+        advance(Duration::from_millis(600)).await;
+        assert_eq!(link.latency(), 8000);
+        advance(Duration::from_millis(600)).await;
+        assert_eq!(link.latency(), 1_200_000, "it has ceased to");
+        drop(called);
+    }
+}

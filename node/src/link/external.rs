@@ -1,0 +1,188 @@
+//! Keeps connections to the servers of external modules, and chooses one for each call.
+//!
+//! ```text
+//! address ─▶ lookup ─▶ each server: connection ─▶ interface: fits? ─▶ health, each second ─▶ up, or ejected
+//! ```
+//! **Invariant:** a call goes only to a server whose services fit, and that has not failed its last health check.
+
+pub(crate) mod connection;
+mod health;
+mod interface;
+mod lookup;
+
+use std::{
+    collections::BTreeMap,
+    net::SocketAddr,
+    sync::{
+        Arc, Mutex, PoisonError, Weak,
+        atomic::{AtomicUsize, Ordering},
+    },
+};
+
+use futures_util::{FutureExt as _, future::BoxFuture};
+use http::HeaderValue;
+use outpost_proto::id::ModuleName;
+use tokio::{
+    sync::{Notify, watch},
+    task::JoinSet,
+};
+use tokio_util::sync::{CancellationToken, DropGuard};
+
+use crate::{machine::Threads, security::ExternalTrust};
+use connection::Connection;
+
+/// The things that a node knows of a module, in case the module is external.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Contract {
+    pub(crate) services: Vec<String>,
+    /// The encoded descriptors to compare, by service.
+    pub(crate) descriptors: BTreeMap<String, &'static [u8]>,
+    pub(crate) trust: ExternalTrust,
+    /// The address in the node's settings.
+    pub(crate) address: Option<String>,
+    /// Whether the program has no code for the module.
+    pub(crate) is_always_external: bool,
+}
+
+/// The external services of a node. Dropping this value closes all connections.
+#[derive(Debug)]
+pub(crate) struct Externals {
+    contracts: BTreeMap<ModuleName, Contract>,
+    open: Mutex<BTreeMap<(ModuleName, String), Weak<Upstream>>>,
+    workers: Threads,
+    /// Notified when the health of a server changes.
+    changed: Arc<Notify>,
+    tasks: Mutex<JoinSet<()>>,
+}
+
+/// The servers behind one address. They are watched until this value is dropped. Their calls may end after that.
+#[derive(Debug)]
+pub(crate) struct Upstream {
+    pub(crate) address: String,
+    /// The mark in the header `via` of each call, which shows a loop (RFC 9110, section 7.6.3).
+    pub(crate) via: HeaderValue,
+    servers: watch::Receiver<Servers>,
+    turn: AtomicUsize,
+    _watching: DropGuard,
+}
+
+#[derive(Debug, Default)]
+struct Servers {
+    all: BTreeMap<SocketAddr, Server>,
+    /// The reason why the last lookup has failed. The servers of an earlier one stay.
+    lookup: Option<String>,
+}
+
+#[derive(Debug, Default)]
+struct Server {
+    /// The priority of the SRV record. The lowest that is up gets all calls.
+    priority: u16,
+    /// The connection, while the server takes calls.
+    connection: Option<Arc<Connection>>,
+    /// Whether the server is alive, but too busy for its health check. It gets calls if no other server is up.
+    is_slow: bool,
+    lacks_method: bool,
+    problem: Option<String>,
+}
+
+/// The health of an address, as this node sees it.
+#[derive(Debug, Clone)]
+pub(crate) struct Health {
+    pub(crate) up: usize,
+    pub(crate) known: usize,
+    /// Whether the module can move there without a failed call.
+    pub(crate) is_ready: bool,
+    pub(crate) problem: Option<String>,
+}
+
+/// The task that watches one address.
+struct Watcher {
+    module: ModuleName,
+    contract: Contract,
+    servers: watch::Sender<Servers>,
+    externals: Weak<Externals>,
+}
+
+impl Externals {
+    pub(crate) fn new(contracts: BTreeMap<ModuleName, Contract>, workers: Threads, changed: Arc<Notify>) -> Arc<Self> {
+        Arc::new(Self { contracts, open: Mutex::default(), workers, changed, tasks: Mutex::default() })
+    }
+
+    pub(crate) fn contract(&self, module: &ModuleName) -> Option<&Contract> {
+        self.contracts.get(module)
+    }
+
+    /// Returns the servers of an address, and begins to watch them unless somebody does.
+    pub(crate) fn open(self: &Arc<Self>, module: &ModuleName, address: &str) -> Arc<Upstream> {
+        let (mut open, key) =
+            (self.open.lock().unwrap_or_else(PoisonError::into_inner), (module.clone(), address.to_owned()));
+        if let Some(upstream) = open.get(&key).and_then(Weak::upgrade) {
+            return upstream;
+        }
+        let ((sender, servers), end) = (watch::channel(Servers::default()), CancellationToken::new());
+        let contract = self.contract(module).cloned().unwrap_or_default();
+        let watcher =
+            Arc::new(Watcher { module: module.clone(), contract, servers: sender, externals: Arc::downgrade(self) });
+        self.spawn(end.clone().run_until_cancelled_owned(watcher.discover(address.to_owned())).map(drop).boxed());
+        let upstream = Arc::new(Upstream {
+            address: address.to_owned(),
+            via: HeaderValue::try_from(format!("2 outpost-{:08x}", rand::random::<u32>())).expect("it is ASCII"),
+            servers,
+            turn: AtomicUsize::new(0),
+            _watching: end.drop_guard(),
+        });
+        open.retain(|_, upstream| upstream.strong_count() > 0);
+        open.insert(key, Arc::downgrade(&upstream));
+        upstream
+    }
+
+    fn spawn(&self, task: BoxFuture<'static, ()>) {
+        let mut tasks = self.tasks.lock().unwrap_or_else(PoisonError::into_inner);
+        while tasks.try_join_next().is_some() {}
+        tasks.spawn_on(task, self.workers.handle());
+    }
+}
+
+impl Watcher {
+    fn change(&self, change: impl FnOnce(&mut Servers)) {
+        self.servers.send_modify(change);
+        self.externals.upgrade().inspect(|externals| externals.changed.notify_one());
+    }
+}
+
+impl Upstream {
+    /// Chooses the server with the fewest calls. Equal servers take turns.
+    pub(crate) fn choose(&self, tried: &[SocketAddr]) -> Option<Arc<Connection>> {
+        let (servers, turn) = (self.servers.borrow(), self.turn.fetch_add(1, Ordering::Relaxed));
+        let untried = || servers.all.iter().filter(|(address, _)| !tried.contains(address));
+        let up = || untried().filter_map(|(_, server)| Some((server, server.connection.as_ref()?)));
+        let first = turn.checked_rem(up().count())?;
+        // Each call holds its connection.
+        let best = up()
+            .skip(first)
+            .chain(up().take(first))
+            .min_by_key(|(it, connection)| (it.is_slow, it.priority, Arc::strong_count(connection)));
+        best.map(|(_, connection)| Arc::clone(connection))
+    }
+
+    pub(crate) fn health(&self) -> Health {
+        let servers = self.servers.borrow();
+        let up = || servers.all.values().filter(|server| server.connection.is_some());
+        let mut problems =
+            servers.all.iter().filter_map(|(address, it)| Some(format!("{address}: {}", it.problem.as_ref()?)));
+        Health {
+            up: up().count(),
+            known: servers.all.len(),
+            is_ready: up().count() > 0 && !up().any(|server| server.lacks_method),
+            problem: servers.lookup.clone().or_else(|| problems.next()),
+        }
+    }
+
+    /// Waits until each server was checked once.
+    pub(crate) async fn checked(&self) -> Health {
+        let is_checked = |server: &Server| server.connection.is_some() || server.problem.is_some();
+        let are_checked = |it: &Servers| it.lookup.is_some() || !it.all.is_empty() && it.all.values().all(is_checked);
+        drop(self.servers.clone().wait_for(are_checked).await);
+        self.health()
+    }
+}

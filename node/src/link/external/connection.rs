@@ -1,0 +1,121 @@
+//! An HTTP/2 connection to one server of an external module.
+//!
+//! It sends no pings: gRPC servers close a connection that pings more often than every five minutes.
+
+use std::{net::SocketAddr, sync::Arc, time::Duration};
+
+use futures_util::FutureExt as _;
+use http::{
+    Method, Uri, Version, header,
+    uri::{Authority, Scheme},
+};
+use hyper::client::conn::http2;
+use hyper_util::rt::TokioIo;
+use outpost_proto::{external::Address, text::with_causes};
+use tokio::{
+    sync::{Notify, oneshot},
+    time::timeout,
+};
+use tokio_util::{io::InspectReader, sync::CancellationToken};
+use tonic::{Status, body::Body};
+use tower::{service_fn, util::BoxCloneService};
+
+use super::Watcher;
+use crate::{
+    BoxError,
+    call::dispatch::attempt::prepared,
+    context::message::{Request, Response},
+    link::{CONNECTION_WINDOW, MAX_FORGOTTEN, STREAM_WINDOW, SendError, received_body::ReceivedBody},
+    machine::{CoalescedWrites, ConnectionTask, PollLoop, StreamExecutor, YieldOnce},
+    security::ExternalTrust,
+};
+
+const CONNECT_LIMIT: Duration = Duration::from_secs(3);
+/// The most bytes of an answer's headers, which have the details of an error.
+const MAX_HEADERS: u32 = 256 << 10;
+
+/// A connection. It ends once this value is dropped and its last call has ended.
+#[derive(Debug)]
+pub(crate) struct Connection {
+    pub(crate) server: SocketAddr,
+    sender: http2::SendRequest<Body>,
+    origin: (Scheme, Authority),
+    trust: ExternalTrust,
+    /// Notified when the connection may have ended.
+    pub(super) doubt: Arc<Notify>,
+    /// Ends the connection with all its calls.
+    pub(super) abort: CancellationToken,
+}
+
+impl Watcher {
+    /// Connects, and waits for the server's first frame. A server sends that even if all its handlers are busy.
+    pub(super) async fn connect(&self, address: &Address, server: SocketAddr) -> Result<Arc<Connection>, String> {
+        let (trust, doubt, abort) = (self.contract.trust.clone(), Arc::new(Notify::new()), CancellationToken::new());
+        let unfinished = abort.clone().drop_guard();
+        let connecting = async {
+            let (name, port) = (trust.server_name(address), server.port());
+            let host = if name.contains(':') { format!("[{name}]") } else { name };
+            let (scheme, usual) = if address.tls { (Scheme::HTTPS, 443) } else { (Scheme::HTTP, 80) };
+            let origin = (scheme, if port == usual { host } else { format!("{host}:{port}") }.parse()?);
+            let (speaks, spoke) = oneshot::channel();
+            let mut speaks = Some(speaks);
+            let stream = InspectReader::new(trust.connect(address, server).await?, move |_| {
+                speaks.take().map(|speaks| speaks.send(()));
+            });
+            let (streams, turn) = (StreamExecutor::staying(), YieldOnce::default());
+            let (sender, connection) = http2::Builder::new(streams.clone())
+                .initial_stream_window_size(STREAM_WINDOW)
+                .initial_connection_window_size(CONNECTION_WINDOW)
+                .max_header_list_size(MAX_HEADERS)
+                .max_concurrent_reset_streams(MAX_FORGOTTEN)
+                .max_local_error_reset_streams(None)
+                .handshake(TokioIo::new(CoalescedWrites::new(stream, Some(turn.clone()))))
+                .await?;
+            let ended = Arc::clone(&doubt);
+            let running =
+                PollLoop::with(turn).around(ConnectionTask::new(connection.map(move |_| ended.notify_one()), streams));
+            self.externals
+                .upgrade()
+                .ok_or("the node stops")?
+                .spawn(abort.clone().run_until_cancelled_owned(running).map(drop).boxed());
+            spoke.await.map_err(|_| "the server closed the connection; does it want TLS, or a client certificate?")?;
+            unfinished.disarm();
+            Ok::<_, BoxError>(Arc::new(Connection { server, sender, origin, trust, doubt, abort }))
+        };
+        let late = |_| format!("no connection within {}", humantime::format_duration(CONNECT_LIMIT));
+        timeout(CONNECT_LIMIT, connecting).await.map_err(late)?.map_err(|error| with_causes(&*error))
+    }
+}
+
+impl Connection {
+    /// Sends a request, and returns the head of the answer. Dropping the future ends the call at the server.
+    pub(crate) async fn send(&self, request: Request) -> Result<Response, SendError> {
+        let mut request = prepared(request);
+        let mut uri = std::mem::take(request.uri_mut()).into_parts();
+        (uri.scheme, uri.authority) = (Some(self.origin.0.clone()), Some(self.origin.1.clone()));
+        *request.uri_mut() = Uri::from_parts(uri).unwrap_or_default();
+        (*request.method_mut(), *request.version_mut()) = (Method::POST, Version::HTTP_2);
+        if let Some(token) = self.trust.token() {
+            request.headers_mut().insert(header::AUTHORIZATION, token);
+        }
+        let answer = self.sender.clone().try_send_request(request).await;
+        answer.map(|response| response.map(ReceivedBody::of_stream)).map_err(|error| {
+            self.doubt.notify_one();
+            match error.into() {
+                SendError::Broken(_) if self.abort.is_cancelled() => {
+                    SendError::Broken("the server no longer answers".to_owned())
+                }
+                other => other,
+            }
+        })
+    }
+
+    /// Returns a transport for tonic's clients. A call without an answer is UNAVAILABLE.
+    pub(super) fn transport(self: &Arc<Self>) -> BoxCloneService<Request, Response, Status> {
+        let connection = Arc::clone(self);
+        BoxCloneService::new(service_fn(move |request| {
+            let connection = Arc::clone(&connection);
+            async move { connection.send(request).await.map_err(Status::from) }
+        }))
+    }
+}

@@ -1,0 +1,118 @@
+//! Compares the services of an external server with those that its callers were built against, by server reflection.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use futures_util::stream;
+use http::uri::PathAndQuery;
+use outpost_proto::{
+    compat::{self, Rule},
+    descriptors,
+};
+use prost::Message as _;
+use prost_reflect::{DescriptorPool, ServiceDescriptor};
+use prost_types::FileDescriptorProto;
+use tonic::{Code, Request, Status, client::Grpc};
+use tonic_prost::ProstCodec;
+use tonic_reflection::pb::v1::{
+    ServerReflectionRequest, ServerReflectionResponse, server_reflection_request::MessageRequest,
+    server_reflection_response::MessageResponse,
+};
+
+use super::connection::Connection;
+
+/// The two versions of the protocol have the same messages.
+const PATHS: [&str; 2] = [
+    "/grpc.reflection.v1.ServerReflection/ServerReflectionInfo",
+    "/grpc.reflection.v1alpha.ServerReflection/ServerReflectionInfo",
+];
+
+pub(super) struct Fit {
+    /// Whether one side would misread the other. A server that only lacks an addition of the program is still of use.
+    pub(super) breaks: bool,
+    pub(super) lacks_method: bool,
+    /// The worst difference, for people.
+    pub(super) difference: Option<String>,
+}
+
+/// Compares each service. A server that does not describe itself is taken to fit. The error is that of the connection.
+pub(super) async fn compare(ours: &BTreeMap<String, &[u8]>, connection: &Arc<Connection>) -> Result<Fit, String> {
+    let mut differences = Vec::new();
+    for (service, set) in ours {
+        let theirs = match describe(service, connection).await {
+            Ok(theirs) => theirs,
+            Err(status) if status.code() == Code::Unavailable => return Err(status.message().to_owned()),
+            Err(status) => {
+                tracing::debug!(service, %status, "an external server is not compared");
+                continue;
+            }
+        };
+        let ours = descriptors::decode(set)?.get_service_by_name(service);
+        differences.extend(compat::compare(ours.as_slice(), theirs.as_slice()));
+    }
+    let breaks = |rule| !matches!(rule, Rule::MethodRemoved | Rule::FieldRemoved | Rule::EnumValueRemoved);
+    let worst = differences.iter().max_by_key(|it| (breaks(it.rule), it.rule == Rule::MethodRemoved));
+    Ok(Fit {
+        breaks: worst.is_some_and(|it| breaks(it.rule)),
+        lacks_method: worst.is_some_and(|it| it.rule == Rule::MethodRemoved),
+        difference: worst.map(|it| match breaks(it.rule) && it.rule != Rule::ServiceRemoved {
+            true => format!("{} differs from the program's: {}", it.what, it.problem),
+            false => format!("it lacks {}", it.what),
+        }),
+    })
+}
+
+/// Returns a service of the server, or `None` if the server has no such service.
+async fn describe(service: &str, connection: &Arc<Connection>) -> Result<Option<ServiceDescriptor>, Status> {
+    // A server in Python describes each service that its process has loaded, and lists only those that it serves.
+    if let MessageResponse::ListServicesResponse(list) =
+        ask(MessageRequest::ListServices(String::new()), connection).await?
+        && !list.service.iter().any(|listed| listed.name == service)
+    {
+        return Ok(None);
+    }
+    let mut files = match files_for(MessageRequest::FileContainingSymbol(service.to_owned()), connection).await {
+        Err(status) if status.code() == Code::NotFound => return Ok(None),
+        files => files?,
+    };
+    let pool = DescriptorPool::global();
+    loop {
+        let is_missing = |name: &&String| !files.contains_key(*name) && pool.get_file_by_name(name).is_none();
+        let Some(import) = files.values().flat_map(|file| &file.dependency).find(is_missing).cloned() else { break };
+        files.extend(files_for(MessageRequest::FileByFilename(import.clone()), connection).await?);
+        if !files.contains_key(&import) {
+            return Err(Status::internal(format!("it has no file `{import}`")));
+        }
+    }
+    Ok(descriptors::add(pool, files.into_values().collect()).map_err(Status::internal)?.get_service_by_name(service))
+}
+
+async fn files_for(
+    question: MessageRequest,
+    connection: &Arc<Connection>,
+) -> Result<BTreeMap<String, FileDescriptorProto>, Status> {
+    let MessageResponse::FileDescriptorResponse(answer) = ask(question, connection).await? else {
+        return Err(Status::internal("it has answered another question"));
+    };
+    let files = answer.file_descriptor_proto.iter().map(|file| FileDescriptorProto::decode(&**file));
+    let files = files.map(|file| file.map(|file| (file.name().to_owned(), file)));
+    files.collect::<Result<_, _>>().map_err(|error| Status::internal(error.to_string()))
+}
+
+async fn ask(question: MessageRequest, connection: &Arc<Connection>) -> Result<MessageResponse, Status> {
+    let request = ServerReflectionRequest { host: String::new(), message_request: Some(question) };
+    for path in PATHS {
+        let (request, codec) =
+            (Request::new(stream::iter([request.clone()])), ProstCodec::<_, ServerReflectionResponse>::default());
+        let answer =
+            Grpc::new(connection.transport()).client_streaming(request, PathAndQuery::from_static(path), codec).await;
+        match answer.map(|answer| answer.into_inner().message_response) {
+            Ok(Some(MessageResponse::ErrorResponse(error))) => {
+                return Err(Status::new(error.error_code.into(), error.error_message));
+            }
+            Ok(Some(answer)) => return Ok(answer),
+            Err(status) if status.code() != Code::Unimplemented => return Err(status),
+            Ok(None) | Err(_) => {}
+        }
+    }
+    Err(Status::unimplemented("it has no server reflection"))
+}

@@ -1,0 +1,169 @@
+//! Counts each call once, when it ends.
+
+use std::sync::{
+    Arc,
+    atomic::{AtomicBool, Ordering},
+};
+
+use http::HeaderMap;
+use tokio::time::Instant;
+use tonic::Code;
+
+use super::{
+    figures::{Locality, Series},
+    module::ModuleObserver,
+    observation::{Observation, Place},
+};
+use crate::context::{headers, origin::Origin};
+
+/// The most bytes of an error that all gRPC clients read. Some of grpcio's limits are random between 8 and 16 KiB.
+const LONG_ERROR: usize = 8 << 10;
+
+/// Counts a call once, when the call ends. A call that is dropped before its end was cancelled, or is past its
+/// deadline.
+#[derive(Debug)]
+pub(crate) struct CallRecorder {
+    module: Arc<ModuleObserver>,
+    origin: Origin,
+    began: Instant,
+    /// Whether the call has one answer. Then its duration is counted too.
+    unary: bool,
+    location: CallLocation,
+    open: bool,
+    /// The series of a call that begins at this node.
+    series: Option<Arc<Series>>,
+    /// Whether the recorder tells the observation how the call has ended. A handle does that itself.
+    reports: bool,
+    pub(crate) deadline: Option<Instant>,
+}
+
+/// The places that a call has gone to.
+#[derive(Debug, Default)]
+pub(crate) struct CallLocation {
+    here: AtomicBool,
+    elsewhere: AtomicBool,
+    pub(crate) observation: Option<Arc<Observation>>,
+}
+
+impl CallLocation {
+    /// Notes that an instance here has admitted the call.
+    pub(crate) fn here(&self) {
+        self.here.store(true, Ordering::Relaxed);
+    }
+
+    /// Notes that the call is about to be sent to another process.
+    pub(crate) fn elsewhere(&self, place: Place<'_>) {
+        if let Some(observation) = &self.observation {
+            observation.reached(place);
+        }
+        self.elsewhere.store(true, Ordering::Relaxed);
+    }
+}
+
+impl CallRecorder {
+    pub(crate) fn open(module: &Arc<ModuleObserver>, origin: Origin, unary: bool, series: Option<Arc<Series>>) -> Self {
+        if origin == Origin::Client {
+            module.metrics.begin();
+        }
+        Self {
+            module: Arc::clone(module),
+            origin,
+            began: Instant::now(),
+            unary,
+            location: CallLocation::default(),
+            open: true,
+            series,
+            reports: false,
+            deadline: None,
+        }
+    }
+
+    /// Takes the observation of the handle that makes the call.
+    pub(crate) fn share(&mut self, observation: Option<Arc<Observation>>) {
+        self.location.observation = observation;
+    }
+
+    /// Takes an observation that ends with this recorder.
+    pub(crate) fn own(&mut self, observation: Option<Arc<Observation>>) {
+        self.location.observation = observation;
+        self.reports = true;
+    }
+
+    pub(crate) fn began(&self) -> Instant {
+        self.began
+    }
+
+    /// Returns the notes on where the call goes.
+    pub(crate) fn location(&self) -> &CallLocation {
+        &self.location
+    }
+
+    /// Counts the call, which has ended with `code`, unless it was counted before.
+    pub(crate) fn close(&mut self, code: Code) {
+        if !std::mem::replace(&mut self.open, false) {
+            return;
+        }
+        let counts = &self.module.metrics;
+        let here = *self.location.here.get_mut();
+        if here && code != Code::Ok {
+            counts.errors.count(code);
+        }
+        let ingress = (self.origin == Origin::Client).then_some(&counts.ingress);
+        // A call that was sent in vain, and then served here, is not remote.
+        let remote = (!here && *self.location.elsewhere.get_mut()).then_some(&counts.remote);
+        let took = self.unary.then(|| self.began.elapsed());
+        for endings in ingress.into_iter().chain(remote) {
+            endings.codes.count(code);
+            if let Some(took) = took {
+                endings.durations.count(took);
+            }
+        }
+        if let Some(took) = took.filter(|_| here && self.origin == Origin::Node) {
+            counts.served.count(took);
+        }
+        let observation = self.location.observation.take();
+        if let Some(series) = &self.series {
+            let stats = series.at(if remote.is_some() { Locality::Remote } else { Locality::Local });
+            stats.codes.count(code);
+            if let Some(took) = took {
+                stats.took(took, 1, observation.as_ref().and_then(|it| it.trace()));
+            }
+        }
+        if let Some(observation) = observation.filter(|_| self.reports) {
+            observation.outcome(code);
+        }
+    }
+
+    /// Counts the call, which has ended with `code`, in these trailers. Logs once for each module if clients get errors
+    /// that are too long for some of them.
+    pub(crate) fn close_with(&mut self, code: Code, trailers: &HeaderMap) {
+        if code != Code::Ok && self.origin == Origin::Client {
+            let size = headers::size(trailers);
+            if size > LONG_ERROR && !self.module.metrics.told_long_error.swap(true, Ordering::Relaxed) {
+                tracing::warn!(
+                    module = %self.module.name, size, %code,
+                    "the module's errors are over 8 KiB with their details, and some gRPC clients can't read them: \
+                     shorten the text or the details"
+                );
+            }
+        }
+        self.close(code);
+    }
+
+    /// Counts nothing, since the call is counted elsewhere.
+    pub(crate) fn forget(mut self) {
+        self.open = false;
+    }
+}
+
+impl Drop for CallRecorder {
+    fn drop(&mut self) {
+        if self.open {
+            self.close(if self.deadline.is_some_and(|deadline| deadline <= Instant::now()) {
+                Code::DeadlineExceeded
+            } else {
+                Code::Cancelled
+            });
+        }
+    }
+}
