@@ -17,5 +17,10 @@ pub(crate) mod view;
 
 pub(crate) use departure::Departure;
 pub(crate) use leader::Leader;
-pub(crate) use log::{Leadership, Log, Lost, ProposeError, Role};
+pub(crate) use log::{
+    Log,
+    leadership::{Leadership, Role},
+    requests::ProposeError,
+    shared::Lost,
+};
 pub(crate) use view::{Foreseen, LeaseView};

@@ -161,7 +161,7 @@ async fn node_cannot_act_in_the_name_of_another() {
     let append = |leader: u64| json!({"vote": vote(leader), "prev_log_id": null, "entries": [], "leader_commit": null});
     let consensus = async |shown: &str, from: u64, body: serde_json::Value| {
         let body = body.to_string().into_bytes();
-        let request = ConsensusRequest { cluster: view.id.clone(), from, to: leads, body };
+        let request = ConsensusRequest { cluster: view.id.clone(), from, to: leads, body, snapshot: Vec::new() };
         ConsensusClient::new(channel(shown)).append(request).await.map(drop)
     };
     let second = view.nodes.iter().find(|node| node.name != leader).unwrap().name.clone();

@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, sync::Arc};
 use outpost_proto::id::NodeId;
 use tokio::sync::watch;
 
-use super::{Leadership, Log};
+use super::log::{Log, leadership::Leadership};
 use crate::{
     membership::{Lifecycle, Member, Members},
     placement::State,

@@ -14,7 +14,7 @@ use tokio::{
 };
 
 use super::{
-    log::{Log, ProposeError},
+    log::{Log, requests::ProposeError},
     view::{self, LeaseView},
 };
 use crate::{

@@ -17,7 +17,7 @@ use tokio::{
     time::{Instant, sleep, timeout_at},
 };
 
-use super::log::{Leadership, Log, Renewed};
+use super::log::{Log, leadership::Leadership, requests::Renewal};
 use crate::{
     machine::{Coarse, LeaseEnd},
     placement::State,
@@ -136,12 +136,12 @@ async fn renew(log: &Log, state: &mut watch::Receiver<Arc<State>>, obeyed: u64) 
     let applied = state.borrow().index.min(obeyed);
     match log.renew(applied).await {
         // Before this node goes on, it must know what was decided while it was cut off.
-        Ok(Renewed::Granted { must_apply }) => match state.wait_for(|state| state.index >= must_apply).await {
+        Ok(Renewal::Granted { must_apply }) => match state.wait_for(|state| state.index >= must_apply).await {
             Ok(_) => Answer::Granted,
             Err(_) => Answer::None,
         },
-        Ok(Renewed::Superseded { by }) => Answer::Superseded(by),
-        Ok(Renewed::Unknown | Renewed::Held) => Answer::None,
+        Ok(Renewal::Superseded { by }) => Answer::Superseded(by),
+        Ok(Renewal::Unknown | Renewal::Held) => Answer::None,
         Err(error) => {
             tracing::debug!(%error, "the lease was not renewed");
             Answer::None

@@ -5,7 +5,8 @@
 //! any node ─────────▶ the leader, wherever ─┤ store: redb, one fsync an entry  ├─▶ State, in the same order
 //!                                           └──────────────────────────────────┘     │ watch
 //!                                                        every other node ◀──────────┘
-//! bootstrap: finds or founds a cluster   autopilot: chooses voters, on the leader   lease_table: who was heard of, on the leader
+//! bootstrap: finds or founds a cluster   election: tells who leads   follow: watches a voter
+//! on the leader:   autopilot: chooses the voters   lease_table: knows who was heard of
 //! ```
 //!
 //! A node is a voter, or it watches one. [`Log`] is the same on both: the newest state that the node knows, the leader, and
@@ -19,19 +20,25 @@
 //! cluster, however long it waits.
 
 pub(crate) mod autopilot;
-pub(crate) mod bootstrap;
+mod bootstrap;
 mod clocks;
-pub(crate) mod follow;
+mod contact;
+mod election;
+mod follow;
+pub(crate) mod leadership;
 pub(crate) mod lease_table;
-pub(crate) mod lost_log;
-pub(crate) mod network;
-pub(crate) mod peers;
+mod lost_log;
+mod machine;
+mod network;
+mod peers;
+mod raft_service;
 mod recent;
-mod requests;
-#[cfg(feature = "simulation")]
-pub(crate) mod runtime;
-pub(crate) mod service;
-pub(crate) mod store;
+pub(crate) mod requests;
+mod service;
+pub(crate) mod shared;
+mod store;
+pub(crate) mod timing;
+mod types;
 
 #[cfg(test)]
 mod tests;
@@ -41,45 +48,42 @@ use std::{
     net::SocketAddr,
     path::PathBuf,
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
+        Arc, Mutex, MutexGuard,
         atomic::{AtomicBool, AtomicU64, Ordering},
     },
-    time::Duration,
 };
 
 use futures_util::FutureExt as _;
-use openraft::{
-    Config, Raft, ServerState, SnapshotPolicy,
-    error::{ClientWriteError, RaftError},
-};
-use outpost_proto::{
-    cluster::v1 as wire,
-    id::{Incarnation, NodeId, RaftId},
-};
+use openraft::Raft;
+use outpost_proto::{cluster::v1 as wire, id::NodeId};
 use tokio::{
     sync::{Mutex as AsyncMutex, watch},
     task::JoinSet,
-    time::{Instant, sleep, timeout},
+    time::Instant,
 };
 use tokio_util::sync::CancellationToken;
-use tracing::{error, info, warn};
+use tracing::warn;
 use wire::{consensus_server::ConsensusServer, placement_server::PlacementServer};
 
 use crate::{
     machine::{ClusterClock, Opaque, disk},
     membership::{Identity, Members},
-    placement::{AssignmentChange, Command, Outcome, Proposal, Registration, State},
+    placement::{AssignmentChange, Command, Outcome, Proposal, State},
     security::{Datagrams, NodeTls},
 };
+use contact::LeaderContact;
+use leadership::Leadership;
 use lease_table::Leases;
-pub(crate) use lost_log::Lost;
+use machine::Machine;
 use network::Network;
 use peers::Peers;
+use raft_service::RaftService;
 use recent::Recent;
-use store::{Answer, Machine, Owner, Request, Store, StoreError, Types};
-
-/// The largest proposal, in bytes of JSON.
-pub(crate) const MAX_PROPOSAL: usize = 1 << 20;
+use requests::{ProposeError, RenewError, Renewal, WriteOutcome};
+use shared::{Lost, Shared};
+use store::{Owner, Store, StoreError};
+use timing::Timing;
+use types::Request;
 
 /// The options of a log.
 #[derive(Debug)]
@@ -105,49 +109,6 @@ pub(crate) struct Options {
     pub(crate) timing: Timing,
 }
 
-/// The intervals and time limits of a log.
-#[derive(Debug, Clone)]
-pub(crate) struct Timing {
-    /// The interval of the leader's heartbeats.
-    pub(crate) heartbeat: Duration,
-    /// The shortest time that a voter waits for a leader before it stands for election.
-    pub(crate) election_min: Duration,
-    /// The longest time that a voter waits for a leader before it stands for election. For as long, a voter that has heard
-    /// from a leader votes for nobody else.
-    pub(crate) election_max: Duration,
-    /// The time after a node's last request to the leader in which nobody takes over its modules.
-    pub(crate) lease: Duration,
-    /// The time for which [`Log::propose`] tries.
-    pub(crate) propose: Duration,
-    /// The interval at which the leader checks the voters.
-    pub(crate) autopilot: Duration,
-    /// The time that a node must have been ready before it may vote.
-    pub(crate) settled: Duration,
-    /// The time that a voter must have been gone before it is replaced.
-    pub(crate) dead_after: Duration,
-    /// The number of entries after which there is a new snapshot.
-    pub(crate) snapshot_every: u64,
-    /// The interval at which a node that looks for a cluster asks, and at which a watched node gives a sign of life.
-    pub(crate) ask: Duration,
-}
-
-impl Default for Timing {
-    fn default() -> Self {
-        Self {
-            heartbeat: Duration::from_millis(250),
-            election_min: Duration::from_millis(750),
-            election_max: Duration::from_millis(1500),
-            lease: Duration::from_secs(8),
-            propose: Duration::from_secs(10),
-            autopilot: Duration::from_secs(5),
-            settled: Duration::from_secs(10),
-            dead_after: Duration::from_secs(60),
-            snapshot_every: 1000,
-            ask: Duration::from_secs(1),
-        }
-    }
-}
-
 /// The reasons why a log can't be opened.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum LogError {
@@ -159,134 +120,6 @@ pub(crate) enum LogError {
     MaxVoters(u32),
     #[error("can't start the placement log: {0}")]
     Raft(String),
-}
-
-/// The reasons why it is not known that a proposal was applied.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum ProposeError {
-    /// Nothing was proposed.
-    #[error("no leader of the placement log was found in {waited:?}: {status}")]
-    NoLeader { waited: Duration, status: String },
-    /// The change may be applied, now or later.
-    #[error("the placement log did not answer in {waited:?}; the change may still be made: {last}")]
-    Unknown { waited: Duration, last: String },
-    /// The change was not applied, and will not be.
-    #[error("this node leads no more")]
-    LostLead,
-    #[error("a proposal of {0} bytes is too large for the placement log")]
-    TooLarge(usize),
-    #[error("the placement log has ended: {0}")]
-    Ended(String),
-}
-
-/// The role of a node in the consensus.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Role {
-    Leader,
-    Voter,
-    /// The node catches up, to vote soon; or it has just ceased to vote.
-    Learner,
-    Watcher,
-}
-
-/// The leader and the voters, as this node knows them.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Leadership {
-    pub(crate) term: u64,
-    /// `None` during an election, and when the leader has no majority.
-    pub(crate) leader: Option<(RaftId, NodeId)>,
-    /// This node leads, a majority has confirmed that lately, and this node has applied all that was decided before its
-    /// term.
-    pub(crate) is_me: bool,
-    pub(crate) role: Role,
-    /// The voters, as far as this node knows. While they change, these are the old and the new ones.
-    pub(crate) voters: BTreeMap<RaftId, NodeId>,
-    /// A change of the voters is under way, and may need this node to end.
-    pub(crate) is_in_change: bool,
-    /// This node knows this from its own membership, and not from watching another node.
-    own: bool,
-}
-
-impl Leadership {
-    pub(crate) fn nobody() -> Self {
-        let voters = BTreeMap::new();
-        Self { term: 0, leader: None, is_me: false, role: Role::Watcher, voters, is_in_change: false, own: false }
-    }
-
-    /// Returns the voters that do not run, in the order of their names.
-    fn missing_voters(&self, members: &Members) -> Vec<&str> {
-        let runs =
-            |raft_id: RaftId, node: &NodeId| members.get(node).is_some_and(|it| it.alive && it.raft_id == raft_id);
-        let missing = self.voters.iter().filter(|(raft_id, node)| !runs(**raft_id, node));
-        let mut missing: Vec<&str> = missing.map(|(_, node)| node.as_str()).collect();
-        missing.sort_unstable();
-        missing
-    }
-
-    /// Names the voters that are missing for a majority, and says what to do. Returns `None` if a majority runs.
-    pub(crate) fn missing_majority(&self, members: &Members) -> Option<String> {
-        let missing = self.missing_voters(members);
-        let all = self.voters.len();
-        let lacking = (all / 2 + 1).saturating_sub(all - missing.len());
-        (lacking > 0 && all > 0).then(|| {
-            format!(
-                "the cluster waits for a majority of its voters; missing: {}. Start at least {lacking} of these with its \
-                 data directory, or mend the network. To have fewer nodes, stop them while the others run. If their data is \
-                 gone for good, see \"A lost majority\" in docs/cluster.md",
-                missing.join(", ")
-            )
-        })
-    }
-
-    pub(crate) fn to_wire(&self, peers: &Peers) -> wire::Leader {
-        let voters = self.voters.iter();
-        let voters = voters.map(|(raft_id, node)| wire::Voter { node: node.to_string(), raft_id: *raft_id }).collect();
-        let (raft_id, node) = match &self.leader {
-            Some((raft_id, node)) => (*raft_id, node.to_string()),
-            None => (0, String::new()),
-        };
-        let address = peers.find(raft_id, None).map_or_else(String::new, |(_, member)| member.address.to_string());
-        wire::Leader { raft_id, node, address, term: self.term, voters }
-    }
-}
-
-/// The leader and the voters, as another node has reported them.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Heard {
-    term: u64,
-    leader: Option<(RaftId, NodeId)>,
-    voters: BTreeMap<RaftId, NodeId>,
-}
-
-impl Heard {
-    pub(crate) fn from_wire(leader: wire::Leader) -> Self {
-        let voter = |voter: wire::Voter| Some((voter.raft_id, NodeId::parse(&voter.node).ok()?));
-        let voters = leader.voters.into_iter().filter_map(voter).collect();
-        let node = NodeId::parse(&leader.node).ok();
-        Self { term: leader.term, leader: node.map(|node| (leader.raft_id, node)), voters }
-    }
-}
-
-/// The answer to a request for a lease.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Renewed {
-    /// The node may serve for a while, counted from its request, as soon as it has applied this index.
-    Granted { must_apply: u64 },
-    /// A newer process of the same name has taken this node's place.
-    Superseded { by: u64 },
-    /// The cluster does not know this process, which has to register.
-    Unknown,
-    /// The node was silent for a whole lease, and others are taking over. It should ask again soon.
-    Held,
-}
-
-/// The reasons why a request for a lease had no answer.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum RenewError {
-    #[error("no leader of the placement log is known: {0}")]
-    NoLeader(String),
-    #[error("the leader, node `{node}`, did not answer: {problem}")]
-    Unreachable { node: NodeId, problem: String },
 }
 
 /// The log as this node knows it. Cheap to clone. End the log with [`Log::shutdown`]: a log that is only dropped stops
@@ -309,55 +142,6 @@ impl Drop for Inner {
         self.shared.stop.cancel();
     }
 }
-
-/// The state that the log's tasks and services share.
-pub(crate) struct Shared {
-    identity: Identity,
-    node: NodeId,
-    cluster_name: String,
-    initial_voters: Vec<NodeId>,
-    seeds: Option<watch::Receiver<Vec<SocketAddr>>>,
-    max_voters: u32,
-    datagrams: Option<Arc<Datagrams>>,
-    clock: ClusterClock,
-    /// The reason why the clock is not trusted, as a text for people.
-    clock_problem: watch::Sender<Option<String>>,
-    timing: Timing,
-    store: Store,
-    /// The cluster that the store is bound to.
-    bound: AsyncMutex<Option<String>>,
-    peers: Arc<Peers>,
-    network: Network,
-    raft: Opaque<Raft<Types>>,
-    /// The id of the cluster, as messages name it; empty before it is known.
-    cluster: watch::Sender<String>,
-    recent: Arc<Recent>,
-    states: watch::Sender<Arc<State>>,
-    leadership: watch::Sender<Leadership>,
-    /// The leader and the voters, as a watched node has reported them; `None` while this node knows by itself.
-    heard: watch::Sender<Option<Heard>>,
-    /// The index that the leader has applied, as it last reported. Sent anew with each answer.
-    decided: watch::Sender<u64>,
-    /// The last term whose leader this node knew by itself. Reports of earlier terms are out of date.
-    own_term: AtomicU64,
-    /// The progress of the search for a cluster, as a text for people.
-    search: watch::Sender<String>,
-    /// The last step of the autopilot, as a text for people.
-    autopilot: watch::Sender<String>,
-    /// Each write holds this lock for reading. A leader that hands over takes it, so that the log stands still.
-    writes: tokio::sync::RwLock<()>,
-    /// The report on the log's loss, if the log is gone for good.
-    lost: watch::Sender<Option<Lost>>,
-    /// The log may be gone for good.
-    doubtful: AtomicBool,
-    leases: Mutex<Leases>,
-    /// The time at which this node last began to ask a majority whether it leads, and the majority agreed.
-    confirmed: AsyncMutex<Option<Instant>>,
-    stop: CancellationToken,
-    ended: watch::Sender<Option<String>>,
-}
-
-debug_fields!(Shared { node });
 
 impl Log {
     /// Warns in this node's own log if an entry has lost the state of a module.
@@ -421,11 +205,18 @@ impl Log {
         let (store, bound, machine) = opening.await.map_err(|error| LogError::Raft(error.to_string()))??;
         let cluster = watch::Sender::new(bound.clone().unwrap_or_default());
 
-        let peers = Arc::new(Peers::new(members, timing.election_min.min(Duration::from_secs(2)), trust));
+        let peers = Arc::new(Peers::new(members, timing.election_min, trust));
         let me = identity.raft_id;
-        let network = Network { peers: peers.clone(), me, cluster: cluster.subscribe(), pause: timing.heartbeat };
-        let config = raft_config(&cluster_name, &timing).map_err(|error| LogError::Raft(error.to_string()))?;
-        let raft = Raft::new(me, config, network.clone(), store.clone(), machine).await;
+        let contact = Arc::new(LeaderContact::new(Instant::now()));
+        let network = Network {
+            peers: peers.clone(),
+            me,
+            cluster: cluster.subscribe(),
+            contact: contact.clone(),
+            pause: timing.heartbeat,
+        };
+        let config = timing.raft_config(&cluster_name).map_err(|error| LogError::Raft(error.to_string()))?;
+        let raft = Raft::new(me, config, network, store.clone(), machine).await;
         let raft = raft.map_err(|error| LogError::Raft(error.to_string()))?;
 
         let shared = Arc::new(Shared {
@@ -437,7 +228,6 @@ impl Log {
             own_term: AtomicU64::new(0),
             search: watch::Sender::new("looking for a cluster".to_owned()),
             autopilot: watch::Sender::default(),
-            writes: tokio::sync::RwLock::default(),
             lost: watch::Sender::default(),
             doubtful: AtomicBool::new(false),
             confirmed: AsyncMutex::new(None),
@@ -455,7 +245,7 @@ impl Log {
             timing,
             store,
             peers,
-            network,
+            contact,
             raft: Opaque::new(raft),
             cluster,
             recent,
@@ -463,7 +253,7 @@ impl Log {
         });
         let mut tasks = JoinSet::new();
         let stop = &shared.stop;
-        tasks.spawn(until(stop.clone(), lead(shared.clone())).boxed());
+        tasks.spawn(until(stop.clone(), election::run(shared.clone())).boxed());
         tasks.spawn(until(stop.clone(), bootstrap::run(shared.clone())).boxed());
         tasks.spawn(until(stop.clone(), follow::run(shared.clone())).boxed());
         tasks.spawn(until(stop.clone(), autopilot::run(shared.clone())).boxed());
@@ -474,9 +264,9 @@ impl Log {
     }
 
     /// Returns the two services that other nodes call, for the cluster listener.
-    pub(crate) fn services(&self) -> (ConsensusServer<network::Members>, PlacementServer<service::Service>) {
+    pub(crate) fn services(&self) -> (ConsensusServer<RaftService>, PlacementServer<service::Service>) {
         let shared = &self.inner.shared;
-        let consensus = ConsensusServer::new(network::Members { shared: shared.clone() })
+        let consensus = ConsensusServer::new(RaftService { shared: shared.clone() })
             .max_decoding_message_size(peers::MAX_SIZE)
             .max_encoding_message_size(peers::MAX_SIZE);
         let placement = PlacementServer::new(service::Service { shared: shared.clone() })
@@ -580,10 +370,10 @@ impl Log {
         }
         let (waited, kinds) = (shared.timing.propose, kinds(&proposal));
         let proposed = match shared.write(Request { proposal: Some(proposal), term: Some(term) }, waited).await {
-            Written::Applied(_, outcome) => Ok(outcome),
-            Written::NotLeader(_) => Err(ProposeError::LostLead),
-            Written::Unknown(last) => Err(ProposeError::Unknown { waited, last }),
-            Written::Ended(reason) => Err(ProposeError::Ended(reason)),
+            WriteOutcome::Applied(_, outcome) => Ok(outcome),
+            WriteOutcome::NotLeader(_) => Err(ProposeError::LostLead),
+            WriteOutcome::Unknown(last) => Err(ProposeError::Unknown { waited, last }),
+            WriteOutcome::Ended(reason) => Err(ProposeError::Ended(reason)),
         };
         self.count(&kinds, &proposed);
         proposed
@@ -599,7 +389,7 @@ impl Log {
     ///
     /// # Cancel safety
     /// Safe: a grant that is lost only makes others wait for longer.
-    pub(crate) async fn renew(&self, applied: u64) -> Result<Renewed, RenewError> {
+    pub(crate) async fn renew(&self, applied: u64) -> Result<Renewal, RenewError> {
         self.inner.shared.renew(applied).await
     }
 
@@ -646,255 +436,4 @@ fn kinds(proposal: &Proposal) -> Vec<usize> {
 /// Runs a task for as long as the log does.
 async fn until(stop: CancellationToken, task: impl Future<Output = ()>) {
     stop.run_until_cancelled(task).await;
-}
-
-fn raft_config(cluster: &str, timing: &Timing) -> Result<Arc<Config>, openraft::ConfigError> {
-    let millis = |duration: Duration| u64::try_from(duration.as_millis()).unwrap_or(u64::MAX);
-    let config = Config {
-        cluster_name: cluster.to_owned(),
-        heartbeat_interval: millis(timing.heartbeat),
-        election_timeout_min: millis(timing.election_min),
-        election_timeout_max: millis(timing.election_max),
-        install_snapshot_timeout: millis(timing.election_max.max(Duration::from_secs(5))),
-        max_payload_entries: 256,
-        // A member that lacks more entries than are kept gets a snapshot.
-        replication_lag_threshold: timing.snapshot_every.saturating_mul(2),
-        snapshot_policy: SnapshotPolicy::LogsSinceLast(timing.snapshot_every),
-        max_in_snapshot_log_to_keep: timing.snapshot_every,
-        purge_batch_size: 64,
-        snapshot_max_chunk_size: 1 << 20,
-        ..Config::default()
-    };
-    Ok(Arc::new(config.validate()?))
-}
-
-/// The result of an attempt to write an entry.
-pub(crate) enum Written {
-    Applied(u64, Outcome),
-    /// The entry is not in the log. The node that is named here may lead.
-    NotLeader(Option<(RaftId, NodeId)>),
-    Unknown(String),
-    Ended(String),
-}
-
-impl Shared {
-    pub(crate) fn me(&self) -> RaftId {
-        self.identity.raft_id
-    }
-
-    pub(crate) fn node(&self) -> &NodeId {
-        &self.node
-    }
-
-    pub(crate) fn leases(&self) -> MutexGuard<'_, Leases> {
-        self.leases.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    /// Binds the store to a cluster before the first message of its members is accepted.
-    pub(crate) async fn bound(&self, cluster: &str) -> Result<(), StoreError> {
-        let mut bound = self.bound.lock().await;
-        if bound.as_deref() != Some(cluster) {
-            self.store.bind(cluster).await?;
-            *bound = Some(cluster.to_owned());
-        }
-        Ok(())
-    }
-
-    fn status(&self) -> String {
-        if let Some(reason) = &*self.ended.borrow() {
-            return format!("the placement log has ended: {reason}");
-        }
-        if let Some(difference) = self.datagrams.as_ref().and_then(|datagrams| datagrams.clock_difference())
-            && self.leadership.borrow().leader.is_none()
-        {
-            return difference.to_string();
-        }
-        let leadership = self.leadership.borrow().clone();
-        if let Some(missing) = leadership.missing_majority(&self.peers.members()).filter(|_| !leadership.is_me) {
-            return missing;
-        }
-        if self.cluster.borrow().is_empty() || self.states.borrow().cluster.is_empty() {
-            return self.search.borrow().clone();
-        }
-        let missing = leadership.missing_voters(&self.peers.members()).join(", ");
-        if leadership.leader.is_none() && !missing.is_empty() {
-            return format!(
-                "no leader is elected; missing: {missing}. If that lasts, start these nodes with their data directories: \
-                 after a stop of one node at a time, the last one has the only vote"
-            );
-        }
-        let Leadership { leader, role, voters, term, .. } = leadership;
-        let role = match role {
-            Role::Leader => "leads",
-            Role::Voter => "votes",
-            Role::Learner => "learns, to vote soon",
-            Role::Watcher => "watches",
-        };
-        let voters: Vec<&str> = voters.values().map(NodeId::as_str).collect();
-        let leader = leader.map_or_else(|| "nobody leads".to_owned(), |(_, node)| format!("{node} leads"));
-        let autopilot = self.autopilot.borrow();
-        let autopilot = if autopilot.is_empty() { String::new() } else { format!("; {}", *autopilot) };
-        format!("{role}; {leader} in term {term}; voters: {}{autopilot}", voters.join(", "))
-    }
-
-    /// Returns the leader and the voters, by this node's own membership or by another node's report. `leads_for` is the
-    /// time for which this node has led, and `proven` the term in which it has shown that it can write.
-    fn observe(&self, leads_for: Duration, proven: Option<u64>) -> Leadership {
-        let metrics = self.raft.metrics();
-        let metrics = metrics.borrow();
-        let membership = metrics.membership_config.membership();
-        let name = |raft_id: RaftId| {
-            let named = membership.get_node(&raft_id).and_then(store::Peer::node);
-            named.or_else(|| self.peers.find(raft_id, None).map(|(node, _)| node))
-        };
-        let voters: BTreeMap<RaftId, NodeId> =
-            membership.voter_ids().filter_map(|raft_id| Some((raft_id, name(raft_id)?))).collect();
-        let votes = membership.voter_ids().any(|raft_id| raft_id == self.me());
-        let leads = metrics.state == ServerState::Leader;
-        let role = match (leads, votes, membership.get_node(&self.me()).is_some()) {
-            (true, true, _) => Role::Leader,
-            (_, true, _) => Role::Voter,
-            (_, _, true) => Role::Learner,
-            (_, _, false) => Role::Watcher,
-        };
-        let changes =
-            membership.get_joint_config().len() > 1 || metrics.last_applied < *metrics.membership_config.log_id();
-        // A leader that gives its own vote away still has to send that entry.
-        let is_in_change = changes && (leads || votes);
-        // A leader that no majority answers may have been replaced without its knowledge.
-        let silence = metrics.millis_since_quorum_ack.map_or(leads_for, Duration::from_millis);
-        let backed = !leads || voters.len() == 1 || silence <= self.timing.election_max * 2;
-        if votes
-            && backed
-            && let Some((raft_id, node)) = metrics.current_leader.and_then(|id| Some((id, name(id)?)))
-        {
-            let term = metrics.current_term;
-            let is_me = leads && raft_id == self.me() && proven == Some(term);
-            return Leadership { term, leader: Some((raft_id, node)), is_me, role, voters, is_in_change, own: true };
-        }
-        let term = metrics.current_term;
-        match &*self.heard.borrow() {
-            Some(heard) => Leadership {
-                term: heard.term,
-                leader: heard.leader.clone().filter(|(raft_id, _)| *raft_id != self.me()),
-                is_me: false,
-                role,
-                voters: heard.voters.clone(),
-                is_in_change: is_in_change && (leads || heard.voters.contains_key(&self.me())),
-                own: false,
-            },
-            None => Leadership { term, leader: None, is_me: false, role, voters, is_in_change, own: false },
-        }
-    }
-
-    /// Adds an entry, if this node leads.
-    pub(crate) async fn write(&self, request: Request, limit: Duration) -> Written {
-        let Ok(_writing) = self.writes.try_read() else { return Written::NotLeader(None) };
-        if let Some(Proposal { command: Command::Register(Registration { node, record, .. }), .. }) = &request.proposal
-        {
-            // This comes before anybody plans with the node: a node that has just joined does not count as silent.
-            let incarnation = Incarnation { node: node.clone(), generation: record.generation };
-            self.leases().joins(&incarnation, Instant::now());
-        }
-        match timeout(limit, self.raft.client_write(request)).await {
-            Ok(Ok(written)) => match written.data {
-                Answer::Applied(outcome) => Written::Applied(written.log_id.index, outcome),
-                Answer::OtherTerm => Written::NotLeader(None),
-                Answer::Nothing => Written::Unknown("the entry was none of ours".to_owned()),
-            },
-            Ok(Err(RaftError::APIError(ClientWriteError::ForwardToLeader(forward)))) => {
-                let node = forward.leader_node.as_ref().and_then(store::Peer::node);
-                Written::NotLeader(forward.leader_id.zip(node))
-            }
-            Ok(Err(RaftError::APIError(error))) => Written::Unknown(error.to_string()),
-            Ok(Err(RaftError::Fatal(error))) => Written::Ended(error.to_string()),
-            Err(_) => Written::Unknown("no majority has confirmed it".to_owned()),
-        }
-    }
-
-    /// Writes an entry as the leader of a term. Once this entry is applied, so is everything that was acknowledged before.
-    ///
-    /// An entry at the beginning of the term is not enough: a leader that restarts goes on leading in the same term, and
-    /// does not know which of its last entries were acknowledged.
-    async fn prove(&self, term: u64) -> bool {
-        let founded = !self.states.borrow().cluster.is_empty();
-        let found = || Proposal {
-            at: self.clock.now(),
-            by: self.node.to_string(),
-            asked: None,
-            command: Command::Found { cluster: self.cluster.borrow().clone() },
-        };
-        let request = Request { proposal: (!founded).then(found), term: Some(term) };
-        let written = timeout(self.timing.election_max, self.raft.client_write(request)).await;
-        matches!(written, Ok(Ok(written)) if written.data != Answer::OtherTerm)
-    }
-}
-
-/// Tells this node's other tasks who leads, and lets a new leader show that it can write.
-async fn lead(shared: Arc<Shared>) {
-    let mut metrics = shared.raft.metrics();
-    let mut heard = shared.heard.subscribe();
-    let mut leads = None;
-    let mut proven = None;
-    loop {
-        let (ended, term, state) = {
-            let metrics = metrics.borrow_and_update();
-            (metrics.running_state.as_ref().err().map(ToString::to_string), metrics.current_term, metrics.state)
-        };
-        if let Some(reason) = ended {
-            if !shared.stop.is_cancelled() {
-                error!(error = reason, "the placement log has ended");
-                shared.ended.send_replace(Some(reason));
-            }
-            return;
-        }
-        heard.borrow_and_update();
-        let now = Instant::now();
-        leads = match (state == ServerState::Leader, leads) {
-            (false, _) => None,
-            (true, Some((known, since))) if known == term => Some((term, since)),
-            (true, _) => Some((term, now)),
-        };
-        let leads_for = leads.map_or(Duration::ZERO, |(_, since)| now.saturating_duration_since(since));
-        let seen = shared.observe(leads_for, proven);
-        let leads_without_vote = state == ServerState::Leader && seen.role == Role::Learner;
-        if seen.own {
-            shared.own_term.store(seen.term, Ordering::Relaxed);
-            shared.heard.send_if_modified(|heard| heard.take().is_some());
-        }
-        match seen.is_me {
-            true => shared.leases().lead(seen.term, now),
-            false => {
-                shared.leases().step_down();
-                // The planner may release held nodes now, before their take-overs are decided. So these must be decided
-                // before a lease is granted again. The entry that proves the lead anew comes after them.
-                if shared.leadership.borrow().is_me {
-                    proven = None;
-                }
-            }
-        }
-        shared.leadership.send_if_modified(|known| {
-            let changed = *known != seen;
-            if known.leader != seen.leader {
-                let leader = seen.leader.as_ref().map(|(_, node)| node.as_str());
-                info!(term = seen.term, leader, role = ?seen.role, "who leads the placement log has changed");
-            }
-            *known = seen;
-            changed
-        });
-        if leads_without_vote {
-            autopilot::resign(&shared).await;
-        } else if state == ServerState::Leader && proven != Some(term) && shared.prove(term).await {
-            proven = Some(term);
-            continue;
-        }
-        tokio::select! {
-            changed = metrics.changed() => if changed.is_err() && metrics.borrow().running_state.is_ok() {
-                shared.ended.send_replace(Some("it stopped without a reason".to_owned()));
-                return;
-            },
-            _ = heard.changed() => {}
-            () = sleep(shared.timing.heartbeat * 2) => {}
-        }
-    }
 }

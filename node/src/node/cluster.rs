@@ -33,6 +33,7 @@ pub(crate) use crate::{
         log::{
             self,
             autopilot::{odd, usual_voters},
+            timing::Timing,
         },
     },
     host::local::Tonic,
@@ -297,7 +298,7 @@ impl Cluster {
             max_voters: cluster.max_voters,
             datagrams: seal.as_ref().map(|seal| Arc::clone(&seal.datagrams)),
             clock,
-            timing: log::Timing { lease: cluster.lease.get(), ..log::Timing::default() },
+            timing: Timing { lease: cluster.lease.get(), ..Timing::default() },
         })
         .await
         .map_err(cluster_error)?;

@@ -23,14 +23,12 @@
 //! without a data directory do not count, and none of them votes beside others: the node that founded a cluster in memory
 //! is its only voter until three others can take over.
 //!
-//! The leader does not remove itself while another voter can lead. It first hands over the lead, by silence: it stops its
-//! heartbeats, and asks the chosen voter to stand for election. It votes for that voter itself, which makes a majority in a
-//! group of three. In a group of five, the others vote as soon as they have not heard from the leader for `election_max`.
-//! If nobody else is elected, the leader goes on leading.
+//! The leader does not remove itself while another voter can lead. It first has Raft transfer the lead: it takes no more
+//! entries, and the chosen voter stands for election as soon as it has the whole log (D. Ongaro, Consensus: Bridging Theory
+//! and Practice, 2014, section 3.10). The leader sends no more heartbeats. So if that voter is not elected, an ordinary
+//! election follows.
 //!
-//! A leader has to remove itself in one case: the swap of a single voter for others. If it crashes after it has written
-//! the second half of the change, but before the new voter has, neither can win an election. The window is one message
-//! long, and without the swap the cluster would end with the voter in any case.
+//! A leader has to remove itself in one case: the swap of a single voter for others. Raft then transfers the lead by itself.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -38,12 +36,12 @@ use std::{
     time::Duration,
 };
 
-use openraft::ChangeMembers;
+use openraft::{ChangeMembers, Instant as _};
 use outpost_proto::id::{Incarnation, NodeId, RaftId};
 use tokio::time::{Instant, sleep, timeout};
 use tracing::{info, warn};
 
-use super::{Shared, store::Peer};
+use super::{shared::Shared, types::Peer};
 use crate::{
     membership::Lifecycle,
     placement::{Assignment, Hosting},
@@ -107,7 +105,7 @@ struct Facet {
     dead: bool,
     /// The node can't come back, since its data directory is another one now.
     retired: bool,
-    /// The node has all of the log, but for the last few entries.
+    /// The node answers the leader, and has all of the log but for the last few entries.
     close: bool,
     /// The node has the entry that says who votes now.
     told: bool,
@@ -283,7 +281,7 @@ fn look(shared: &Shared, since: &mut Since, now: Instant) -> Facts {
     let state = shared.states.borrow().clone();
     let members = shared.peers.members();
     let cluster = shared.cluster.borrow().clone();
-    let metrics = shared.raft.metrics().borrow().clone();
+    let metrics = shared.metrics();
     let membership = metrics.membership_config.membership();
     let mut names: BTreeMap<RaftId, Option<NodeId>> =
         membership.nodes().map(|(raft_id, peer)| (*raft_id, peer.node())).collect();
@@ -325,6 +323,9 @@ fn look(shared: &Shared, since: &mut Since, now: Instant) -> Facts {
         });
         let matched = metrics.replication.as_ref().and_then(|replication| replication.get(&raft_id).copied().flatten());
         let last = metrics.last_log_index.unwrap_or(0);
+        // Gossip needs longer to notice a node that is frozen. A transfer of the lead to that node would stop the log.
+        let answered = metrics.heartbeat.as_ref().and_then(|heartbeats| *heartbeats.get(&raft_id)?);
+        let answers = answered.is_some_and(|at| at.elapsed() < shared.timing.election_min);
         let facet = Facet {
             name: node.as_ref().map(NodeId::to_string).unwrap_or_default(),
             zone: member.as_ref().and_then(|member| member.labels.get("zone").cloned()),
@@ -337,7 +338,7 @@ fn look(shared: &Shared, since: &mut Since, now: Instant) -> Facts {
             dead: gone.is_some_and(|gone| gone >= shared.timing.dead_after) && !renews,
             retired,
             told: me || matched.is_some_and(|matched| Some(matched) >= *metrics.membership_config.log_id()),
-            close: me || matched.is_some_and(|matched| matched.index + MAX_LAG >= last),
+            close: me || (answers && matched.is_some_and(|matched| matched.index + MAX_LAG >= last)),
         };
         nodes.insert(raft_id, facet);
     }
@@ -410,7 +411,9 @@ async fn perform(shared: &Shared, facts: &Facts, step: &Step) -> Result<(), Stri
         Step::Finish(voters) | Step::Vote(voters) => {
             info!(voters = names(voters), "changing who votes");
             shared.autopilot.send_replace(format!("the voters become {}", names(voters)));
-            let changed = timeout(limit, shared.raft.change_membership(voters.clone(), true)).await;
+            // Former voters stay learners until they have heard of the change. But Raft lets a learner go on leading.
+            let keep_as_learners = voters.contains(&facts.me);
+            let changed = timeout(limit, shared.raft.change_membership(voters.clone(), keep_as_learners)).await;
             changed.map_err(too_long)?.map_err(|error| error.to_string())?;
         }
         Step::Learn(raft_id) => {
@@ -435,62 +438,13 @@ async fn perform(shared: &Shared, facts: &Facts, step: &Step) -> Result<(), Stri
     Ok(())
 }
 
-/// Removes a leader that has lost its vote from the log. openraft lets a learner go on leading, also after a restart, and
-/// its heartbeats keep the voters from electing one of their own.
-pub(super) async fn resign(shared: &Shared) {
-    let metrics = shared.raft.metrics().borrow().clone();
-    // Raft takes no further change until the change of the voters is committed.
-    if metrics.last_applied < *metrics.membership_config.log_id() {
-        return;
-    }
-    let remove = ChangeMembers::RemoveNodes(BTreeSet::from([shared.me()]));
-    if !matches!(timeout(shared.timing.election_max, shared.raft.change_membership(remove, true)).await, Ok(Ok(_))) {
-        // Even a refused change wakes the caller, which would try again at once.
-        sleep(shared.timing.heartbeat).await;
-    }
-}
-
-/// Hands over the lead: falls silent, so that another voter is elected.
-///
-/// Nobody votes for an heir that lacks an entry. So the leader first stops its writes, and lets the heir catch up
-/// (D. Ongaro, Consensus: Bridging Theory and Practice, 2014, section 3.10).
+/// Transfers the lead, and waits until the term has ended.
 async fn hand_over(shared: &Shared, heir: RaftId) -> Result<(), String> {
-    /// A guard that lets this node speak again, whatever happens.
-    struct Silent<'a>(&'a Shared);
-    impl Drop for Silent<'_> {
-        fn drop(&mut self) {
-            self.0.raft.runtime_config().heartbeat(true);
-            self.0.raft.runtime_config().elect(true);
-        }
-    }
-    let (mut metrics, patience) = (shared.raft.metrics(), shared.timing.election_min);
-    let no_writes = timeout(patience, shared.writes.write()).await;
-    let applied = Some(shared.states.borrow().index);
-    let caught_up = metrics.wait_for(|metrics| {
-        let matched = metrics.replication.as_ref().and_then(|all| *all.get(&heir)?);
-        matched.map(|entry| entry.index) >= metrics.last_log_index.max(applied)
-    });
-    // If the heir is slow, another voter may still win.
-    drop(timeout(patience, caught_up).await);
-    // An election has begun by itself, after a pause for example. This node may be the only one that can win it.
-    if !metrics.borrow().state.is_leader() {
-        return Err("this node leads no more".to_owned());
-    }
-    let silent = Silent(shared);
-    shared.raft.runtime_config().heartbeat(false);
-    shared.raft.runtime_config().elect(false);
-    let called = shared.leadership.borrow().voters.get(&heir).cloned();
-    let asked = shared.network.take_lead(heir, called.as_ref(), shared.timing.election_min).await;
-    asked.map_err(|status| status.message().to_owned())?;
-    // The other voters vote once they have not heard from this node for `election_max`, and may need a second try.
-    let limit = shared.timing.election_max * 4;
-    let other =
-        |metrics: &openraft::RaftMetrics<_, _>| metrics.current_leader.is_some_and(|leader| leader != shared.me());
-    drop(timeout(patience, metrics.wait_for(other)).await);
-    drop(no_writes);
-    let led = timeout(limit, metrics.wait_for(other)).await.is_ok();
-    drop(silent);
-    if led { Ok(()) } else { Err("nobody else was elected".to_owned()) }
+    let term = shared.metrics().current_term;
+    shared.raft.trigger().transfer_leader(heir).await.map_err(|error| error.to_string())?;
+    let wait = shared.raft.wait(Some(shared.timing.election_max * 3));
+    let ended = wait.metrics(|metrics| metrics.current_term > term, "the next term").await;
+    ended.map(drop).map_err(|_| "no election has begun".to_owned())
 }
 
 #[cfg(test)]

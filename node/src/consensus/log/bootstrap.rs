@@ -30,8 +30,9 @@ use tonic::Status;
 use tracing::{error, info, warn};
 
 use super::{
-    Shared,
-    store::{Elected, Peer, StoreError, hex},
+    shared::Shared,
+    store::{Promise, StoreError},
+    types::Peer,
 };
 use crate::membership::{Member, Members};
 
@@ -46,7 +47,7 @@ pub(crate) fn digest(voters: &BTreeMap<NodeId, RaftId>) -> String {
     for (node, raft_id) in voters {
         digest.update(format!("{node}={raft_id:x}\n"));
     }
-    hex(&digest.finalize())
+    data_encoding::HEXLOWER.encode(&digest.finalize())
 }
 
 impl Shared {
@@ -65,12 +66,12 @@ impl Shared {
 
     /// Gives this node's promise, and returns the promise that holds. If both are the same, messages of the cluster are
     /// accepted.
-    pub(crate) async fn elect(&self, word: Elected) -> Result<Elected, StoreError> {
+    pub(crate) async fn elect(&self, word: Promise) -> Result<Promise, StoreError> {
         // The lock is held throughout: joining another cluster and giving a promise exclude each other.
         let mut bound = self.bound.lock().await;
         let cluster = self.cluster.borrow().clone();
         if !cluster.is_empty() && cluster != word.cluster {
-            return Ok(Elected { set: String::new(), cluster });
+            return Ok(Promise { set: String::new(), cluster });
         }
         let holds = self.store.elect(word.clone()).await?;
         if holds == word {
@@ -180,7 +181,7 @@ async fn begin(
     let given = shared.store.elected().await.map_err(|error| error.to_string())?;
     // A promise that was given names the cluster, so a crash in between changes nothing.
     let cluster = given.map_or_else(|| format!("{:032x}", rand::random::<u128>()), |word| word.cluster);
-    let word = Elected { set, cluster: cluster.clone() };
+    let word = Promise { set, cluster: cluster.clone() };
     let holds = shared.elect(word.clone()).await.map_err(|error| error.to_string())?;
     if holds != word {
         return Err("this node has given its word for other members than those that are here; delete its data \

@@ -11,7 +11,7 @@ use futures_util::future::join_all;
 use outpost_proto::id::{NodeId, Timestamp};
 use tokio::time::{Instant, sleep, timeout};
 
-use super::{Shared, bootstrap::hello};
+use super::{bootstrap::hello, shared::Shared};
 use crate::machine::cluster_clock::origin_of;
 use majority::{Finding, Reading};
 

@@ -17,7 +17,7 @@ use tokio::{
 };
 use tracing::{debug, info};
 
-use super::{Heard, Shared, store};
+use super::{leadership::LeaderReport, machine, shared::Shared};
 use crate::{
     BoxError,
     placement::{Packed, Proposal, State},
@@ -131,7 +131,7 @@ async fn watch(shared: &Shared, node: Option<&NodeId>, address: SocketAddr) -> b
         let known = state.index;
         let learned = ready.into_iter().try_for_each(|response| learn(shared, &mut state, response?.change));
         progress |= state.index > known;
-        store::publish(&shared.states, &state);
+        machine::publish(&shared.states, &state);
         if let Err(error) = learned {
             debug!(peer_node_id = node.map(NodeId::as_str), %error, "lost the node watched");
             return progress;
@@ -160,7 +160,7 @@ fn learn(shared: &Shared, state: &mut Arc<State>, change: Option<Change>) -> Res
             return Ok(());
         }
         Some(Change::Leader(leader)) => {
-            hear(shared, Heard::from_wire(leader));
+            hear(shared, LeaderReport::from_wire(leader));
             return Ok(());
         }
         // The entry is known from elsewhere, or the change is of a later version.
@@ -174,7 +174,7 @@ fn learn(shared: &Shared, state: &mut Arc<State>, change: Option<Change>) -> Res
 
 /// Notes who leads. A report of a node that lags behind does not replace a newer one. A node that knows no leader may only
 /// be cut off, and counts terms in which nobody led.
-fn hear(shared: &Shared, heard: Heard) {
+fn hear(shared: &Shared, heard: LeaderReport) {
     let known = shared.heard.borrow().as_ref().map_or(0, |known| known.term);
     if heard.leader.is_some() && heard.term >= known.max(shared.own_term.load(Ordering::Relaxed)) {
         shared.heard.send_if_modified(|known| {

@@ -4,6 +4,10 @@
 //! leader's last grant. Only the leader has this table, and only in memory. A new leader knows nothing, and so waits for a
 //! whole lease before it believes that a node is silent.
 //!
+//! The last leader is the exception, since its silence has caused the election. Its lease counts from the voters' last
+//! contact with a leader, which is later than each request that was granted: see `contact`. That would be safe for every node.
+//! But other nodes need time to find the new leader, and must not lose their modules meanwhile.
+//!
 //! **Why this is safe.** The leader grants a lease only after a majority has confirmed, later than the node's request, that
 //! it leads. A later leader therefore begins after that, and waits for a whole lease: longer than the node may go on.
 //! Before a take-over, the silent node is *held*: it gets no grant until the entry of the take-over was applied. The next
@@ -13,7 +17,7 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use outpost_proto::id::Incarnation;
+use outpost_proto::id::{Incarnation, NodeId};
 use tokio::time::Instant;
 
 use crate::machine::probes::{self, Rule};
@@ -24,13 +28,23 @@ pub(crate) struct Leases {
     lease: Duration,
     /// The term in which this node leads, and the time since when it does.
     leads: Option<(u64, Instant)>,
-    nodes: BTreeMap<Incarnation, Seen>,
+    predecessor: Option<Predecessor>,
+    nodes: BTreeMap<Incarnation, LastRequest>,
     /// The nodes that are being taken over from, each with the term in which it gets no grant.
     held: BTreeMap<Incarnation, u64>,
 }
 
+/// The node that led before this one.
+#[derive(Debug, Clone)]
+pub(crate) struct Predecessor {
+    pub(crate) node: NodeId,
+    /// No earlier leader has granted a lease that was asked for after this time.
+    pub(crate) last_contact: Instant,
+}
+
+/// The last request of a node.
 #[derive(Debug, Clone, Copy)]
-struct Seen {
+struct LastRequest {
     at: Instant,
     applied: u64,
 }
@@ -38,13 +52,14 @@ struct Seen {
 impl Leases {
     /// Creates a table. Nobody takes over from a node before `lease` has passed since the node's last request.
     pub(crate) fn new(lease: Duration) -> Self {
-        Self { lease, leads: None, nodes: BTreeMap::new(), held: BTreeMap::new() }
+        Self { lease, leads: None, predecessor: None, nodes: BTreeMap::new(), held: BTreeMap::new() }
     }
 
     /// Notes that this node leads from now on. Forgets what it knew of another term.
-    pub(crate) fn lead(&mut self, term: u64, now: Instant) {
+    pub(crate) fn lead(&mut self, term: u64, now: Instant, predecessor: Option<Predecessor>) {
         if self.leads.is_none_or(|(known, _)| known != term) {
             self.leads = Some((term, now));
+            self.predecessor = predecessor;
             self.nodes.clear();
         }
     }
@@ -66,7 +81,7 @@ impl Leases {
             let older = known.node == incarnation.node && known.generation < incarnation.generation;
             !older || asked.saturating_duration_since(seen.at) < lease
         });
-        let seen = self.nodes.entry(incarnation.clone()).or_insert(Seen { at: asked, applied });
+        let seen = self.nodes.entry(incarnation.clone()).or_insert(LastRequest { at: asked, applied });
         seen.at = seen.at.max(asked);
         seen.applied = seen.applied.max(applied);
         true
@@ -75,16 +90,21 @@ impl Leases {
     /// Notes that a node is about to join, so that it does not count as silent before its first request.
     pub(crate) fn joins(&mut self, incarnation: &Incarnation, now: Instant) {
         if self.leads.is_some() {
-            self.nodes.entry(incarnation.clone()).or_insert(Seen { at: now, applied: 0 });
+            self.nodes.entry(incarnation.clone()).or_insert(LastRequest { at: now, applied: 0 });
         }
     }
 
-    /// Returns whether a node may not serve any more: this node has led for at least one lease, and has not heard from it
-    /// for one.
+    /// Returns whether a node may not serve any more: no leader has granted it anything for one lease.
     pub(crate) fn expired(&self, now: Instant, incarnation: &Incarnation) -> bool {
         let Some((_, since)) = self.leads else { return false };
-        let heard = self.nodes.get(incarnation).map_or(since, |seen| seen.at.max(since));
-        now.saturating_duration_since(heard) >= self.waited_for()
+        let lease = self.waited_for();
+        let has_passed = |time: Duration, from: Instant| now.saturating_duration_since(from) >= time;
+        let earlier_grants_ended = match self.predecessor.as_ref().filter(|it| it.node == incarnation.node) {
+            // After a long time without a leader, the node may be alive, and needs time to find this one.
+            Some(predecessor) => has_passed(lease, predecessor.last_contact) && has_passed(lease / 2, since),
+            None => has_passed(lease, since),
+        };
+        earlier_grants_ended && self.nodes.get(incarnation).is_none_or(|seen| has_passed(lease, seen.at))
     }
 
     /// Returns how long a node must be silent before another node takes over.
@@ -136,7 +156,6 @@ impl Leases {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use outpost_proto::id::NodeId;
 
     const LEASE: Duration = Duration::from_secs(8);
     const SECOND: Duration = Duration::from_secs(1);
@@ -150,13 +169,35 @@ mod tests {
         let (now, a) = (Instant::now(), incarnation("a", 1));
         let mut leases = Leases::new(LEASE);
         assert!(!leases.expired(now + LEASE * 9, &a), "it does not lead");
-        leases.lead(3, now);
+        leases.lead(3, now, None);
         assert!(!leases.expired(now + LEASE - SECOND, &a));
         assert!(leases.expired(now + LEASE, &a));
-        leases.lead(4, now + LEASE);
+        leases.lead(4, now + LEASE, None);
         assert!(!leases.expired(now + LEASE, &a), "another term begins anew");
-        leases.lead(4, now + LEASE * 2);
+        leases.lead(4, now + LEASE * 2, None);
         assert!(leases.expired(now + LEASE * 2, &a), "to hear of the same term again changes nothing");
+    }
+
+    #[test]
+    fn lease_of_the_last_leader_counts_from_the_last_contact() {
+        let crash = Instant::now();
+        let last_leader = incarnation("a", 1);
+        let predecessor = Predecessor { node: last_leader.node.clone(), last_contact: crash };
+        let mut leases = Leases::new(LEASE);
+        leases.lead(4, crash + SECOND * 3, Some(predecessor.clone()));
+        assert!(!leases.expired(crash + LEASE - SECOND, &last_leader));
+        assert!(leases.expired(crash + LEASE, &last_leader));
+        assert!(
+            !leases.expired(crash + LEASE, &incarnation("b", 1)),
+            "another node has a whole lease to find the leader"
+        );
+        assert!(leases.renew(&last_leader, crash + SECOND * 4, 1));
+        assert!(!leases.expired(crash + LEASE, &last_leader), "it has only lost the lead");
+
+        let late_election = crash + LEASE * 9;
+        leases.lead(5, late_election, Some(predecessor));
+        assert!(!leases.expired(late_election + LEASE / 2 - SECOND, &last_leader));
+        assert!(leases.expired(late_election + LEASE / 2, &last_leader));
     }
 
     #[test]
@@ -164,7 +205,7 @@ mod tests {
         let (now, a) = (Instant::now(), incarnation("a", 1));
         let mut leases = Leases::new(LEASE);
         assert!(!leases.renew(&a, now, 1), "nobody to grant");
-        leases.lead(3, now);
+        leases.lead(3, now, None);
         assert!(leases.renew(&a, now + SECOND * 20, 1));
         assert!(leases.renew(&a, now + SECOND * 10, 1), "answers overtake each other");
         assert!(!leases.expired(now + SECOND * 27, &a));
@@ -178,7 +219,7 @@ mod tests {
     fn held_node_gets_no_lease() {
         let (now, a) = (Instant::now(), incarnation("a", 1));
         let mut leases = Leases::new(LEASE);
-        leases.lead(3, now);
+        leases.lead(3, now, None);
         assert!(leases.renew(&a, now, 1));
         assert_eq!(leases.hold(now + SECOND, &a), None, "it may still serve");
         let later = now + LEASE;
@@ -197,14 +238,14 @@ mod tests {
     fn hold_lasts_for_its_whole_term() {
         let (now, a) = (Instant::now(), incarnation("a", 1));
         let (mut leases, later) = (Leases::new(LEASE), now + LEASE);
-        leases.lead(3, now);
+        leases.lead(3, now, None);
         assert_eq!(leases.hold(later, &a), Some(3));
         assert!(leases.renew(&incarnation("a", 2), later, 1));
         assert!(!leases.renew(&a, later, 1), "a newer process of the node ends no hold");
         leases.step_down();
-        leases.lead(3, later);
+        leases.lead(3, later, None);
         assert!(!leases.renew(&a, later, 1), "take-overs that waited for their turn can still be proposed");
-        leases.lead(4, later);
+        leases.lead(4, later, None);
         assert!(leases.renew(&a, later, 1), "take-overs of an earlier term change nothing");
     }
 
@@ -212,12 +253,12 @@ mod tests {
     fn applied_index_is_what_nodes_reported_in_this_term() {
         let (now, a) = (Instant::now(), incarnation("a", 1));
         let mut leases = Leases::new(LEASE);
-        leases.lead(3, now);
+        leases.lead(3, now, None);
         assert_eq!(leases.applied(&a), 0);
         assert!(leases.renew(&a, now, 5));
         assert!(leases.renew(&a, now, 4), "answers overtake each other");
         assert_eq!(leases.applied(&a), 5);
-        leases.lead(4, now);
+        leases.lead(4, now, None);
         assert_eq!(leases.applied(&a), 0, "another term begins anew");
     }
 
@@ -225,7 +266,7 @@ mod tests {
     fn expiry_waits_for_the_longest_configured_lease() {
         let (now, a) = (Instant::now(), incarnation("a", 1));
         let mut leases = Leases::new(LEASE);
-        leases.lead(3, now);
+        leases.lead(3, now, None);
         leases.at_least(LEASE * 3);
         leases.at_least(SECOND);
         assert!(!leases.expired(now + LEASE * 3 - SECOND, &a));

@@ -17,16 +17,10 @@ use outpost_proto::{
 use tokio::time::{Instant, sleep};
 use tracing::error;
 
-use super::{Shared, bootstrap::hello};
-
-/// The report on a log that is gone for good.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Lost {
-    /// A text for people: what has become of the log, and what to do.
-    pub(crate) reason: String,
-    /// A restart makes the node join another cluster. That is not so if the node has a part of the log on its disk.
-    pub(crate) restart_helps: bool,
-}
+use super::{
+    bootstrap::hello,
+    shared::{Lost, Shared},
+};
 
 /// Checks the log for as long as the node runs. The log counts as lost only after the time that it takes to call a voter
 /// dead: until then, this node may only be late to hear of a new leader.

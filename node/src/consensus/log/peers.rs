@@ -20,7 +20,7 @@ use crate::{
     security::NodeTls,
 };
 
-/// The largest message, in bytes. A snapshot comes in chunks, but the whole state for a watcher does not.
+/// The largest message, in bytes. The whole state has to fit: in a snapshot for a member, and in a message for a watcher.
 pub(crate) const MAX_SIZE: usize = 16 << 20;
 
 /// The other nodes. Each has one connection, which is made when it is first used, and made again when it breaks.

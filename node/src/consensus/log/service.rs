@@ -21,9 +21,13 @@ use tokio::{
 use tonic::{Request, Response, Status, codegen::BoxStream};
 
 use super::{
-    Leadership, MAX_PROPOSAL, Renewed, Shared, Written, bootstrap,
+    bootstrap,
+    leadership::Leadership,
     recent::Kept,
-    store::{self, Elected},
+    requests::{MAX_PROPOSAL, Renewal, WriteOutcome},
+    shared::Shared,
+    store::Promise,
+    types,
 };
 use crate::{
     placement::{Command, Packed, Proposal, State},
@@ -101,7 +105,7 @@ impl Placement for Service {
         if request.cluster.is_empty() {
             return refused("the cluster has no name".to_owned());
         }
-        let word = Elected { set: bootstrap::digest(&voters), cluster: request.cluster };
+        let word = Promise { set: bootstrap::digest(&voters), cluster: request.cluster };
         let holds = shared.elect(word.clone()).await.map_err(|error| Status::internal(error.to_string()))?;
         if holds != word {
             return refused(format!(
@@ -132,15 +136,15 @@ impl Placement for Service {
             None => security::may_speak_for(peer.as_ref(), &proposal.by)?,
         }
         let written =
-            shared.write(store::Request { proposal: Some(proposal), term: None }, shared.timing.propose).await;
+            shared.write(types::Request { proposal: Some(proposal), term: None }, shared.timing.propose).await;
         let result = match written {
-            Written::Applied(index, outcome) => {
+            WriteOutcome::Applied(index, outcome) => {
                 let outcome = serde_json::to_vec(&outcome).map_err(|error| Status::internal(error.to_string()))?;
                 propose_response::Result::Applied(Applied { index, outcome })
             }
-            Written::NotLeader(_) => propose_response::Result::NotLeader(self.leader()),
-            Written::Unknown(problem) => return Err(Status::deadline_exceeded(problem)),
-            Written::Ended(reason) => return Err(Status::unavailable(reason)),
+            WriteOutcome::NotLeader(_) => propose_response::Result::NotLeader(self.leader()),
+            WriteOutcome::Unknown(problem) => return Err(Status::deadline_exceeded(problem)),
+            WriteOutcome::Ended(reason) => return Err(Status::unavailable(reason)),
         };
         Ok(Response::new(ProposeResponse { result: Some(result) }))
     }
@@ -171,10 +175,10 @@ impl Placement for Service {
         self.of_this_cluster(&cluster)?;
         let node = NodeId::parse(&node).map_err(|error| Status::invalid_argument(error.to_string()))?;
         let result = match self.shared.grant(&Incarnation { node, generation }, applied).await {
-            Some(Renewed::Granted { must_apply }) => renew_response::Result::Granted(must_apply),
-            Some(Renewed::Superseded { by }) => renew_response::Result::SupersededBy(by),
-            Some(Renewed::Unknown) => renew_response::Result::Unknown(true),
-            Some(Renewed::Held) => renew_response::Result::Held(true),
+            Some(Renewal::Granted { must_apply }) => renew_response::Result::Granted(must_apply),
+            Some(Renewal::Superseded { by }) => renew_response::Result::SupersededBy(by),
+            Some(Renewal::Unknown) => renew_response::Result::Unknown(true),
+            Some(Renewal::Held) => renew_response::Result::Held(true),
             None => renew_response::Result::NotLeader(self.leader()),
         };
         Ok(Response::new(RenewResponse { result: Some(result) }))

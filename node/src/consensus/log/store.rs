@@ -15,100 +15,33 @@
 mod tail;
 
 use std::{
-    fmt::{self, Debug},
-    io::{self, Cursor},
+    fmt::Debug,
+    io,
     ops::RangeBounds,
     path::{Path, PathBuf},
     sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock},
 };
 
-#[cfg(not(feature = "simulation"))]
-use openraft::TokioRuntime as Runtime;
 use openraft::{
-    AnyError, Entry, EntryPayload, LogId, LogState, OptionalSend, RaftLogReader, RaftSnapshotBuilder, Snapshot,
-    SnapshotMeta, StorageError, StorageIOError, StoredMembership, Vote,
-    storage::{LogFlushed, RaftLogStorage, RaftStateMachine},
+    LogIdOptionExt as _, LogState, OptionalSend, RaftLogReader,
+    storage::{IOFlushed, RaftLogStorage},
 };
-use outpost_proto::id::{NodeId, RaftId};
+use outpost_proto::id::RaftId;
 use redb::{Builder, Database, DatabaseError, ReadableDatabase, ReadableTable, TableDefinition};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
-use sha2::{Digest, Sha256};
-use tokio::sync::watch;
 
-use super::recent::{Kept, Recent};
-#[cfg(feature = "simulation")]
-use super::runtime::Runtime;
-use crate::{
-    machine::disk,
-    placement::{Outcome, Proposal, State},
-};
-use tail::Tail;
+use super::types::{Entry, LogId, Types, Vote};
+use crate::machine::disk;
+use tail::{READ_AT_ONCE, Tail};
 
 /// The name of the file in the data directory.
 const FILE: &str = "placement.redb";
 /// The version of the layout of the file and of snapshots.
-const FORMAT: u32 = 2;
+pub(super) const FORMAT: u32 = 1;
 /// The table of entries by index, as JSON.
 const ENTRIES: TableDefinition<'_, u64, &[u8]> = TableDefinition::new("entries");
 /// The table of everything else by name, as JSON.
 const META: TableDefinition<'_, &str, &[u8]> = TableDefinition::new("meta");
-/// The most bytes of entries that are read for one message.
-const READ_AT_ONCE: usize = 4 << 20;
-
-openraft::declare_raft_types!(
-    /// The types that Raft has here.
-    pub(crate) Types:
-        D = Request,
-        R = Answer,
-        NodeId = RaftId,
-        Node = Peer,
-        SnapshotData = Cursor<Vec<u8>>,
-        AsyncRuntime = Runtime,
-);
-
-/// The content of an entry.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub(crate) struct Request {
-    /// `None` for an entry that only shows that this node can write, and so that all entries before it are decided.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) proposal: Option<Proposal>,
-    /// The term that the entry is meant for. In the log of another term, the entry changes nothing.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) term: Option<u64>,
-}
-
-/// The result of applying an entry.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub(crate) enum Answer {
-    Applied(Outcome),
-    /// The entry was meant for another term, whose leader leads no more.
-    OtherTerm,
-    /// The entry was not a proposal.
-    Nothing,
-}
-
-/// A member. The log has only its name; gossip has its address.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Peer {
-    name: String,
-}
-
-impl Peer {
-    pub(crate) fn new(node: &NodeId) -> Self {
-        Self { name: node.as_str().to_owned() }
-    }
-
-    pub(crate) fn node(&self) -> Option<NodeId> {
-        NodeId::parse(&self.name).ok()
-    }
-}
-
-impl fmt::Display for Peer {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.name)
-    }
-}
 
 /// The reasons why the log can't be opened, read or written.
 #[derive(Debug, thiserror::Error)]
@@ -140,7 +73,7 @@ pub(crate) struct Owner {
 
 /// The promise that a node gives once, for the members that a new cluster begins with.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Elected {
+pub(crate) struct Promise {
     /// A digest of the names and ids of the members.
     pub(crate) set: String,
     /// The id of the cluster.
@@ -153,7 +86,7 @@ pub(crate) struct Store {
     file: Arc<File>,
     tail: Arc<Mutex<Tail>>,
     /// The last entry that this process knows to be committed.
-    committed: Arc<Mutex<Option<LogId<RaftId>>>>,
+    committed: Arc<Mutex<Option<LogId>>>,
 }
 
 struct File {
@@ -221,7 +154,7 @@ impl Store {
     }
 
     /// Returns the promise that this node gave for the members of a new cluster, if it gave one.
-    pub(crate) async fn elected(&self) -> Result<Option<Elected>, StoreError> {
+    pub(crate) async fn elected(&self) -> Result<Option<Promise>, StoreError> {
         self.run(|file| file.get("elected")).await
     }
 
@@ -229,7 +162,7 @@ impl Store {
     ///
     /// # Cancel safety
     /// The promise may be given although nobody waits for it any more.
-    pub(crate) async fn elect(&self, word: Elected) -> Result<Elected, StoreError> {
+    pub(crate) async fn elect(&self, word: Promise) -> Result<Promise, StoreError> {
         self.run(move |file| {
             let mut holds = word.clone();
             file.write(|transaction| {
@@ -243,6 +176,27 @@ impl Store {
             Ok(holds)
         })
         .await
+    }
+
+    /// Returns the last snapshot, if there is one. Blocks on the disk.
+    pub(super) fn snapshot(&self) -> Result<Option<Vec<u8>>, StoreError> {
+        self.file.with(|database| {
+            let table = database.begin_read()?.open_table(META)?;
+            Ok(table.get("snapshot")?.map(|snapshot| snapshot.value().to_vec()))
+        })
+    }
+
+    /// Replaces the snapshot. Blocks until that is on disk.
+    pub(super) fn save_snapshot(&self, snapshot: &[u8]) -> Result<(), StoreError> {
+        self.file.write(|transaction| {
+            transaction.open_table(META)?.insert("snapshot", snapshot)?;
+            Ok(())
+        })
+    }
+
+    /// Returns the error for content of this log that makes no sense.
+    pub(super) fn damaged(&self, problem: String) -> StoreError {
+        StoreError::Damaged { place: self.file.place.clone(), problem }
     }
 
     /// Closes the file, once current reads and writes are done. After that, nothing can be read or written.
@@ -262,11 +216,11 @@ impl Store {
 
     /// Returns the entries of a range: from memory if they are there, or else from disk. From disk come at most `limit`
     /// bytes, but always the first entry.
-    async fn entries(&self, range: impl RangeBounds<u64> + Send + 'static, limit: usize) -> Stored<Vec<Entry<Types>>> {
+    async fn entries(&self, range: impl RangeBounds<u64> + Send + 'static, limit: usize) -> io::Result<Vec<Entry>> {
         if let Some(entries) = self.tail().read(&range) {
             return Ok(entries);
         }
-        self.run(move |file| file.entries(range, limit)).await.map_err(reading)
+        self.run(move |file| file.entries(range, limit)).await.map_err(io::Error::from)
     }
 
     /// Runs work on the disk where it does not hold up other tasks.
@@ -387,7 +341,7 @@ impl File {
         })
     }
 
-    fn entries(&self, range: impl RangeBounds<u64>, limit: usize) -> Result<Vec<Entry<Types>>, StoreError> {
+    fn entries(&self, range: impl RangeBounds<u64>, limit: usize) -> Result<Vec<Entry>, StoreError> {
         self.with(|database| {
             let table = database.begin_read()?.open_table(ENTRIES)?;
             let mut entries = Vec::new();
@@ -408,33 +362,33 @@ impl File {
         let last = self.with(|database| {
             let table = database.begin_read()?.open_table(ENTRIES)?;
             let Some((_, value)) = table.last()? else { return Ok(None) };
-            Ok(Some(serde_json::from_slice::<Entry<Types>>(value.value())?.log_id))
+            Ok(Some(serde_json::from_slice::<Entry>(value.value())?.log_id))
         })?;
         let last_purged_log_id = self.get("purged")?;
         Ok(LogState { last_purged_log_id, last_log_id: last.or(last_purged_log_id) })
     }
 }
 
-type Stored<T> = Result<T, StorageError<RaftId>>;
-
-fn reading(error: StoreError) -> StorageError<RaftId> {
-    StorageIOError::read_logs(AnyError::new(&error)).into()
-}
-
-fn writing(error: StoreError) -> StorageError<RaftId> {
-    StorageIOError::write_logs(AnyError::new(&error)).into()
+impl From<StoreError> for io::Error {
+    fn from(error: StoreError) -> Self {
+        Self::other(error)
+    }
 }
 
 impl RaftLogReader<Types> for Store {
     async fn try_get_log_entries<RB: RangeBounds<u64> + Clone + Debug + OptionalSend>(
         &mut self,
         range: RB,
-    ) -> Stored<Vec<Entry<Types>>> {
+    ) -> io::Result<Vec<Entry>> {
         let range = (range.start_bound().cloned(), range.end_bound().cloned());
         self.entries(range, usize::MAX).await
     }
 
-    async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> Stored<Vec<Entry<Types>>> {
+    async fn read_vote(&mut self) -> io::Result<Option<Vote>> {
+        Ok(self.run(|file| file.get("vote")).await?)
+    }
+
+    async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> io::Result<Vec<Entry>> {
         self.entries(start..end, READ_AT_ONCE).await
     }
 }
@@ -442,46 +396,41 @@ impl RaftLogReader<Types> for Store {
 impl RaftLogStorage<Types> for Store {
     type LogReader = Self;
 
-    async fn get_log_state(&mut self) -> Stored<LogState<Types>> {
-        self.run(File::log_state).await.map_err(reading)
+    async fn get_log_state(&mut self) -> io::Result<LogState<Types>> {
+        self.run(File::log_state).await.map_err(io::Error::from)
     }
 
     async fn get_log_reader(&mut self) -> Self {
         self.clone()
     }
 
-    async fn save_vote(&mut self, vote: &Vote<RaftId>) -> Stored<()> {
+    async fn save_vote(&mut self, vote: &Vote) -> io::Result<()> {
         let vote = *vote;
-        self.run(move |file| file.write(|transaction| put(transaction, "vote", &vote)))
-            .await
-            .map_err(|error| StorageIOError::write_vote(AnyError::new(&error)).into())
-    }
-
-    async fn read_vote(&mut self) -> Stored<Option<Vote<RaftId>>> {
-        self.run(|file| file.get("vote")).await.map_err(|error| StorageIOError::read_vote(AnyError::new(&error)).into())
+        self.run(move |file| file.write(|transaction| put(transaction, "vote", &vote))).await?;
+        Ok(())
     }
 
     // The last committed entry is written down with the next entry, at no extra cost. After a start, the state is only as
     // new as that, until a leader is heard.
-    async fn save_committed(&mut self, committed: Option<LogId<RaftId>>) -> Stored<()> {
+    async fn save_committed(&mut self, committed: Option<LogId>) -> io::Result<()> {
         *self.committed.lock().unwrap_or_else(PoisonError::into_inner) = committed;
         Ok(())
     }
 
-    async fn read_committed(&mut self) -> Stored<Option<LogId<RaftId>>> {
+    async fn read_committed(&mut self) -> io::Result<Option<LogId>> {
         let known = *self.committed.lock().unwrap_or_else(PoisonError::into_inner);
         match known {
             Some(committed) => Ok(Some(committed)),
-            None => self.run(|file| file.get("committed")).await.map_err(reading),
+            None => self.run(|file| file.get("committed")).await.map_err(io::Error::from),
         }
     }
 
-    async fn append<I>(&mut self, entries: I, callback: LogFlushed<Types>) -> Stored<()>
+    async fn append<I>(&mut self, entries: I, callback: IOFlushed<Types>) -> io::Result<()>
     where
-        I: IntoIterator<Item = Entry<Types>> + OptionalSend,
+        I: IntoIterator<Item = Entry> + OptionalSend,
         I::IntoIter: OptionalSend,
     {
-        let entries: Vec<Entry<Types>> = entries.into_iter().collect();
+        let entries: Vec<Entry> = entries.into_iter().collect();
         let committed = *self.committed.lock().unwrap_or_else(PoisonError::into_inner);
         let appended = self
             .run(move |file| {
@@ -499,31 +448,27 @@ impl RaftLogStorage<Types> for Store {
                 Ok(written)
             })
             .await;
-        match appended {
-            Ok(written) => {
-                let mut tail = self.tail();
-                written.into_iter().for_each(|(entry, size)| tail.push(entry, size));
-                drop(tail);
-                callback.log_io_completed(Ok(()));
-                Ok(())
-            }
-            Err(error) => {
-                callback.log_io_completed(Err(io::Error::other(error.to_string())));
-                Err(writing(error))
-            }
+        // An error ends Raft, which then waits for no callback.
+        let written = appended?;
+        let mut tail = self.tail();
+        for (entry, size) in written {
+            tail.push(entry, size);
         }
+        callback.io_completed(Ok(()));
+        Ok(())
     }
 
-    async fn truncate(&mut self, log_id: LogId<RaftId>) -> Stored<()> {
-        self.tail().truncate(log_id.index);
+    async fn truncate_after(&mut self, last: Option<LogId>) -> io::Result<()> {
+        let from = last.next_index();
+        self.tail().truncate(from);
         self.run(move |file| {
-            file.write(|transaction| Ok(transaction.open_table(ENTRIES)?.retain_in(log_id.index.., |_, _| false)?))
+            file.write(|transaction| Ok(transaction.open_table(ENTRIES)?.retain_in(from.., |_, _| false)?))
         })
         .await
-        .map_err(writing)
+        .map_err(io::Error::from)
     }
 
-    async fn purge(&mut self, log_id: LogId<RaftId>) -> Stored<()> {
+    async fn purge(&mut self, log_id: LogId) -> io::Result<()> {
         self.tail().purge(log_id.index);
         self.run(move |file| {
             file.write(|transaction| {
@@ -532,235 +477,9 @@ impl RaftLogStorage<Types> for Store {
             })
         })
         .await
-        .map_err(writing)
-    }
-}
-
-/// Publishes a state, unless a newer one is known.
-pub(crate) fn publish(states: &watch::Sender<Arc<State>>, state: &Arc<State>) {
-    states.send_if_modified(|known| {
-        let newer = state.index > known.index;
-        if newer {
-            *known = state.clone();
-        }
-        newer
-    });
-}
-
-/// The state machine: [`State`], and the last entry that it has applied.
-#[derive(Debug)]
-pub(crate) struct Machine {
-    store: Store,
-    applied: Applied,
-    states: watch::Sender<Arc<State>>,
-    recent: Arc<Recent>,
-}
-
-/// The content of a snapshot.
-#[derive(Debug, Clone, Default, Serialize, Deserialize)]
-struct Applied {
-    last: Option<LogId<RaftId>>,
-    membership: StoredMembership<RaftId, Peer>,
-    state: Arc<State>,
-}
-
-/// The first line of a snapshot.
-#[derive(Serialize, Deserialize)]
-struct Header {
-    format: u32,
-    /// The digest of the rest, in hexadecimal.
-    sha256: String,
-}
-
-impl Applied {
-    fn encode(&self) -> serde_json::Result<Vec<u8>> {
-        let body = serde_json::to_vec(self)?;
-        let mut snapshot = serde_json::to_vec(&Header { format: FORMAT, sha256: hex(&Sha256::digest(&body)) })?;
-        snapshot.push(b'\n');
-        snapshot.extend(body);
-        Ok(snapshot)
-    }
-
-    fn decode(snapshot: &[u8]) -> Result<Self, String> {
-        let end = snapshot.iter().position(|byte| *byte == b'\n').ok_or("the snapshot has no header")?;
-        let (header, body) = (&snapshot[..end], &snapshot[end + 1..]);
-        let header: Header = serde_json::from_slice(header).map_err(|error| format!("snapshot header: {error}"))?;
-        if header.format != FORMAT {
-            return Err(format!("the snapshot has format {}, not {FORMAT}", header.format));
-        }
-        if header.sha256 != hex(&Sha256::digest(body)) {
-            return Err("the snapshot's digest does not match".to_owned());
-        }
-        let mut applied: Self = serde_json::from_slice(body).map_err(|error| format!("snapshot: {error}"))?;
-        Arc::make_mut(&mut applied.state).share_programs();
-        Ok(applied)
-    }
-
-    fn meta(&self) -> SnapshotMeta<RaftId, Peer> {
-        let index = self.last.map_or(0, |last| last.index);
-        let term = self.last.map_or(0, |last| last.leader_id.term);
-        SnapshotMeta {
-            last_log_id: self.last,
-            last_membership: self.membership.clone(),
-            snapshot_id: format!("{term}-{index}"),
-        }
-    }
-}
-
-pub(crate) fn hex(bytes: &[u8]) -> String {
-    use fmt::Write as _;
-    bytes.iter().fold(String::new(), |mut text, byte| {
-        let _ = write!(text, "{byte:02x}");
-        text
-    })
-}
-
-impl Machine {
-    /// Loads the state machine as of the last snapshot. Raft applies the entries after it again.
-    ///
-    /// Blocks on the disk.
-    ///
-    /// # Errors
-    /// Returns a [`StoreError`] if the snapshot is damaged or can't be read.
-    pub(crate) fn load(
-        store: Store,
-        states: watch::Sender<Arc<State>>,
-        recent: Arc<Recent>,
-    ) -> Result<Self, StoreError> {
-        let applied = match read_snapshot(&store.file)? {
-            None => Applied::default(),
-            Some(snapshot) => {
-                Applied::decode(&snapshot).map_err(|text| store.file.problem(Problem { damaged: true, text }))?
-            }
-        };
-        publish(&states, &applied.state);
-        Ok(Self { store, applied, states, recent })
-    }
-
-    async fn save(&self, snapshot: Vec<u8>) -> Stored<()> {
-        self.store
-            .run(move |file| write_snapshot(file, &snapshot))
-            .await
-            .map_err(|error| StorageIOError::write_snapshot(None, AnyError::new(&error)).into())
-    }
-}
-
-fn read_snapshot(file: &File) -> Result<Option<Vec<u8>>, StoreError> {
-    file.with(|database| {
-        let table = database.begin_read()?.open_table(META)?;
-        Ok(table.get("snapshot")?.map(|snapshot| snapshot.value().to_vec()))
-    })
-}
-
-fn write_snapshot(file: &File, snapshot: &[u8]) -> Result<(), StoreError> {
-    file.write(|transaction| {
-        transaction.open_table(META)?.insert("snapshot", snapshot)?;
-        Ok(())
-    })
-}
-
-impl RaftStateMachine<Types> for Machine {
-    type SnapshotBuilder = Builds;
-
-    async fn applied_state(&mut self) -> Stored<(Option<LogId<RaftId>>, StoredMembership<RaftId, Peer>)> {
-        Ok((self.applied.last, self.applied.membership.clone()))
-    }
-
-    async fn apply<I>(&mut self, entries: I) -> Stored<Vec<Answer>>
-    where
-        I: IntoIterator<Item = Entry<Types>> + OptionalSend,
-        I::IntoIter: OptionalSend,
-    {
-        let mut answers = Vec::new();
-        // One copy serves the whole batch, since watchers still hold the last state.
-        let state = Arc::make_mut(&mut self.applied.state);
-        for entry in entries {
-            let index = entry.log_id.index;
-            let mut for_watchers = Kept::empty(index);
-            let answer = match &entry.payload {
-                EntryPayload::Normal(Request { term: Some(term), .. }) if *term != entry.log_id.leader_id.term => {
-                    Answer::OtherTerm
-                }
-                EntryPayload::Normal(Request { proposal: None, .. }) | EntryPayload::Blank => Answer::Nothing,
-                EntryPayload::Normal(Request { proposal: Some(proposal), .. }) => {
-                    for_watchers = Kept::new(index, proposal, state)
-                        .map_err(|error| StorageIOError::apply(entry.log_id, AnyError::new(&error)))?;
-                    Answer::Applied(state.apply(index, proposal))
-                }
-                EntryPayload::Membership(membership) => {
-                    self.applied.membership = StoredMembership::new(Some(entry.log_id), membership.clone());
-                    Answer::Nothing
-                }
-            };
-            state.index = index;
-            self.applied.last = Some(entry.log_id);
-            self.recent.push(for_watchers);
-            answers.push(answer);
-        }
-        publish(&self.states, &self.applied.state);
-        Ok(answers)
-    }
-
-    async fn get_snapshot_builder(&mut self) -> Builds {
-        Builds { store: self.store.clone(), applied: self.applied.clone() }
-    }
-
-    async fn begin_receiving_snapshot(&mut self) -> Stored<Box<Cursor<Vec<u8>>>> {
-        Ok(Box::new(Cursor::new(Vec::new())))
-    }
-
-    async fn install_snapshot(
-        &mut self,
-        meta: &SnapshotMeta<RaftId, Peer>,
-        snapshot: Box<Cursor<Vec<u8>>>,
-    ) -> Stored<()> {
-        let snapshot = snapshot.into_inner();
-        let refused = |text: String| StorageIOError::read_snapshot(Some(meta.signature()), AnyError::error(text));
-        let applied = Applied::decode(&snapshot).map_err(refused)?;
-        if applied.last != meta.last_log_id {
-            return Err(refused("the snapshot is not what its sender says it is".to_owned()).into());
-        }
-        self.save(snapshot).await?;
-        self.applied = applied;
-        self.recent.clear();
-        publish(&self.states, &self.applied.state);
-        Ok(())
-    }
-
-    async fn get_current_snapshot(&mut self) -> Stored<Option<Snapshot<Types>>> {
-        let failed = |error: AnyError| StorageIOError::read_snapshot(None, error);
-        let read = self.store.run(read_snapshot).await.map_err(|error| failed(AnyError::new(&error)))?;
-        let Some(snapshot) = read else { return Ok(None) };
-        let meta = Applied::decode(&snapshot).map_err(|error| failed(AnyError::error(error)))?.meta();
-        Ok(Some(Snapshot { meta, snapshot: Box::new(Cursor::new(snapshot)) }))
-    }
-}
-
-/// The builder of a snapshot. The snapshot has the state as it was when the builder was made.
-#[derive(Debug)]
-pub(crate) struct Builds {
-    store: Store,
-    applied: Applied,
-}
-
-impl RaftSnapshotBuilder<Types> for Builds {
-    async fn build_snapshot(&mut self) -> Stored<Snapshot<Types>> {
-        let meta = self.applied.meta();
-        let signature = meta.signature();
-        let failed = |error: AnyError| StorageIOError::write_snapshot(Some(signature.clone()), error);
-        let applied = self.applied.clone();
-        let snapshot = self
-            .store
-            .run(move |file| {
-                let encoded = applied.encode().map_err(|error| file.problem(error.into()))?;
-                write_snapshot(file, &encoded)?;
-                Ok(encoded)
-            })
-            .await
-            .map_err(|error| failed(AnyError::new(&error)))?;
-        Ok(Snapshot { meta, snapshot: Box::new(Cursor::new(snapshot)) })
+        .map_err(io::Error::from)
     }
 }
 
 #[cfg(test)]
-mod tests;
+pub(super) mod tests;

@@ -11,7 +11,7 @@ use std::{
 use futures_util::StreamExt as _;
 use outpost_proto::{
     cluster::v1::{WatchRequest, placement_server::Placement as _, watch_response::Change},
-    id::{ModuleName, Timestamp},
+    id::{Incarnation, ModuleName, RaftId, Timestamp},
     protocol::ProtocolLevel,
 };
 use tempfile::TempDir;
@@ -26,11 +26,11 @@ use tokio_util::sync::CancellationToken;
 use tonic::transport::Server;
 use tower::Service as _;
 
-use super::*;
+use super::{leadership::Role, *};
 use crate::{
     membership::{Lifecycle, Member},
     placement::{
-        AssignmentChange, Kind, Node,
+        AssignmentChange, Kind, Node, Registration,
         scheduler::world::{declared, module},
     },
 };
@@ -311,7 +311,7 @@ async fn single_node_cluster_works_within_a_second() {
     wait("it leads", &[&node], || node.leadership().is_me).await;
     assert_eq!(node.leadership().role, Role::Leader);
     let renewed = node.log.renew(node.state().index).await.unwrap();
-    assert_eq!(renewed, Renewed::Granted { must_apply: node.state().index });
+    assert_eq!(renewed, Renewal::Granted { must_apply: node.state().index });
     assert!(node.log.status().starts_with("leads; a leads in term"), "{}", node.log.status());
 }
 
@@ -394,7 +394,7 @@ async fn watcher_follows_the_state_and_can_propose() {
     assert!(w.state().index >= index, "what a node has written it can read");
     assert_eq!(w.leadership().role, Role::Watcher);
     assert_eq!(w.leadership().leader, Some((11, a.node.clone())));
-    assert_eq!(w.log.renew(index).await.unwrap(), Renewed::Granted { must_apply: index });
+    assert_eq!(w.log.renew(index).await.unwrap(), Renewal::Granted { must_apply: index });
     a.register(2).await;
     a.propose(Command::Cordon { node: w.node.clone(), cordoned: true }).await;
     wait("both have one state", &[&a, &w], || a.state() == w.state()).await;
@@ -445,7 +445,7 @@ async fn watcher_behind_the_log_reconnects_without_pause() {
     let index = a.register(2).await;
     wait("it leads again", &[&a, &w], || a.leadership().is_me).await;
     let renewed = w.log.renew(w.state().index).await.unwrap();
-    assert!(matches!(renewed, Renewed::Granted { must_apply } if must_apply >= index), "{renewed:?}");
+    assert!(matches!(renewed, Renewal::Granted { must_apply } if must_apply >= index), "{renewed:?}");
     wait("it knows what was decided", &[&a, &w], || w.state().index >= index).await;
 }
 
@@ -670,10 +670,10 @@ async fn a_take_over_is_fenced_against_a_late_renewal() {
     a.register(1).await;
     w.register(1).await;
     let silent = Incarnation { node: w.node.clone(), generation: 1 };
-    assert!(matches!(w.log.renew(0).await, Ok(Renewed::Granted { .. })));
+    assert!(matches!(w.log.renew(0).await, Ok(Renewal::Granted { .. })));
     wait("the lease ends", &[&a], || a.log.leases().expired(Instant::now(), &silent)).await;
     let term = a.log.leases().hold(Instant::now(), &silent).unwrap();
-    assert_eq!(w.log.renew(0).await, Ok(Renewed::Held));
+    assert_eq!(w.log.renew(0).await, Ok(Renewal::Held));
     let proposal = |command| Proposal::new(Timestamp(1), "a".to_owned(), command);
     let change = AssignmentChange::Assign(Incarnation { node: a.node.clone(), generation: 1 });
     let module = ModuleName::parse("cart").unwrap();
@@ -682,7 +682,7 @@ async fn a_take_over_is_fenced_against_a_late_renewal() {
     assert_eq!(stale, Err(ProposeError::LostLead));
     let index = a.log.propose_in_term(term, proposal(command)).await.unwrap().unwrap();
     a.log.leases().release(&silent);
-    let Ok(Renewed::Granted { must_apply }) = w.log.renew(0).await else { panic!("no grant") };
+    let Ok(Renewal::Granted { must_apply }) = w.log.renew(0).await else { panic!("no grant") };
     assert!(must_apply >= index, "it has to hear of the take-over first");
     assert!(matches!(
         w.log.propose_in_term(term, proposal(Command::Forget(a.node.clone()))).await,
@@ -699,14 +699,15 @@ async fn a_voter_that_joins_late_learns_by_snapshot() {
     for turn in 0..300 {
         a.cordon(turn % 2 == 0).await;
     }
-    let raft = &a.log.inner.shared.raft;
-    wait("old entries are gone", &[&a], || raft.metrics().borrow().purged.is_some_and(|purged| purged.index > 100))
-        .await;
+    wait("old entries are gone", &[&a], || {
+        a.log.inner.shared.metrics().purged.is_some_and(|purged| purged.index > 100)
+    })
+    .await;
     let b = Setup { dir: Some(dirs[1].path()), seeds: true, ..Setup::new("b", 12) }.start(&gossip).await;
     let c = Setup { dir: Some(dirs[2].path()), seeds: true, ..Setup::new("c", 13) }.start(&gossip).await;
     let all = [&a, &b, &c];
     wait("three voters", &all, || all.iter().all(|node| node.leadership().voters.len() == 3)).await;
-    let learned = b.log.inner.shared.raft.metrics().borrow().snapshot;
+    let learned = b.log.inner.shared.metrics().snapshot;
     assert!(learned.is_some_and(|snapshot| snapshot.index > 100), "{learned:?}");
     b.cordon_other(&a).await;
     wait("one state", &all, || all.iter().all(|node| node.state() == a.state())).await;

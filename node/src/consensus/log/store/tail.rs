@@ -9,18 +9,18 @@ use std::{
     ops::{Bound, RangeBounds},
 };
 
-use openraft::Entry;
+use crate::consensus::log::types::Entry;
 
-use super::{READ_AT_ONCE, Types};
-
-/// The most entries that are kept. They have no more than [`READ_AT_ONCE`] bytes.
+/// The most entries that are kept.
 const MAX_ENTRIES: usize = 512;
+/// The most bytes of entries that are kept, and that are read for one message.
+pub(super) const READ_AT_ONCE: usize = 4 << 20;
 
 /// The last entries of the log, without holes.
 #[derive(Debug, Default)]
 pub(crate) struct Tail {
     /// Each entry, with its size on disk.
-    entries: VecDeque<(Entry<Types>, usize)>,
+    entries: VecDeque<(Entry, usize)>,
     bytes: usize,
 }
 
@@ -31,7 +31,7 @@ impl Tail {
     }
 
     /// Adds an entry that was written.
-    pub(crate) fn push(&mut self, entry: Entry<Types>, size: usize) {
+    pub(crate) fn push(&mut self, entry: Entry, size: usize) {
         if self.next().is_some_and(|next| next != entry.log_id.index) {
             *self = Self::default();
         }
@@ -61,7 +61,7 @@ impl Tail {
     }
 
     /// Returns the entries of a range; `None` if some of them may be only on disk.
-    pub(crate) fn read(&self, range: &impl RangeBounds<u64>) -> Option<Vec<Entry<Types>>> {
+    pub(crate) fn read(&self, range: &impl RangeBounds<u64>) -> Option<Vec<Entry>> {
         let first = self.entries.front()?.0.log_id.index;
         let start = match range.start_bound() {
             Bound::Included(start) => *start,
@@ -83,12 +83,13 @@ impl Tail {
 
 #[cfg(test)]
 mod tests {
-    use openraft::{CommittedLeaderId, EntryPayload, LogId};
+    use openraft::testing::blank_ent;
 
     use super::*;
+    use crate::consensus::log::types::Types;
 
-    fn entry(index: u64) -> Entry<Types> {
-        Entry { log_id: LogId::new(CommittedLeaderId::new(1, 1), index), payload: EntryPayload::Blank }
+    fn entry(index: u64) -> Entry {
+        blank_ent::<Types>(1, 1, index)
     }
 
     fn tail(indices: impl IntoIterator<Item = u64>) -> Tail {

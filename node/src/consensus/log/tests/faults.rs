@@ -10,7 +10,7 @@ async fn isolated_leader_grants_no_lease_and_commits_nothing() {
     let all: Vec<&Running> = nodes.iter().collect();
     let alone = leader_of(&all).unwrap();
     let rest: Vec<&Running> = all.iter().copied().filter(|node| node.node != alone.node).collect();
-    assert!(matches!(alone.log.renew(0).await, Ok(Renewed::Granted { .. })));
+    assert!(matches!(alone.log.renew(0).await, Ok(Renewal::Granted { .. })));
     gossip.cut(&[&alone.node]);
     assert!(alone.log.renew(0).await.is_err(), "a majority has to confirm it");
     let term = alone.leadership().term;
@@ -27,6 +27,60 @@ async fn isolated_leader_grants_no_lease_and_commits_nothing() {
     assert!(matches!(written, Err(ProposeError::LostLead | ProposeError::Unknown { .. })), "{written:?}");
     wait("all agree", &all, || all.iter().all(|node| node.state() == rest[0].state())).await;
     assert!(!alone.state().nodes[&alone.node].cordoned, "what it proposed alone is void");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn voter_that_is_cut_off_knows_no_leader_and_raises_no_term() {
+    let gossip = Gossip::default();
+    let dirs = dirs::<3>().await;
+    let nodes = cluster(&gossip, &dirs).await;
+    let alone = nodes.iter().find(|node| node.leadership().role == Role::Voter).unwrap();
+    gossip.cut(&[&alone.node]);
+    let term = alone.log.inner.shared.metrics().current_term;
+    // By then, the voter has tried to be elected.
+    wait("it knows no leader", &[alone], || alone.leadership().leader.is_none()).await;
+    assert_eq!(alone.log.inner.shared.metrics().current_term, term);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn transfer_of_the_lead_to_a_dead_voter_ends_in_an_election() {
+    let gossip = Gossip::default();
+    let dirs = dirs::<3>().await;
+    let mut nodes = cluster(&gossip, &dirs).await;
+    let heir = nodes.remove(nodes.iter().position(|node| node.leadership().role == Role::Voter).unwrap());
+    let heir_id = heir.log.inner.shared.me();
+    heir.kill().await;
+    let rest: Vec<&Running> = nodes.iter().collect();
+    wait("one leads", &rest, || leader_of(&rest).is_some()).await;
+    let leader = leader_of(&rest).unwrap();
+    let term = leader.leadership().term;
+    leader.log.inner.shared.raft.trigger().transfer_leader(heir_id).await.unwrap();
+    wait("a later leader", &rest, || leader_of(&rest).is_some_and(|next| next.leadership().term > term)).await;
+    rest[0].cordon(true).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn lease_of_a_crashed_leader_counts_from_its_silence() {
+    let gossip = Gossip::default();
+    let dirs = dirs::<3>().await;
+    let mut nodes = cluster(&gossip, &dirs).await;
+    let leader = nodes.remove(nodes.iter().position(|node| node.leadership().is_me).unwrap());
+    let crashed = Incarnation { node: leader.node.clone(), generation: 1 };
+    let asked = Instant::now();
+    assert!(matches!(leader.log.renew(0).await, Ok(Renewal::Granted { .. })));
+    leader.kill().await;
+    let rest: Vec<&Running> = nodes.iter().collect();
+    wait("the others have a leader", &rest, || leader_of(&rest).is_some()).await;
+
+    let leases = leader_of(&rest).unwrap().log.leases();
+    let lease = timing().lease;
+    let stranger = Incarnation { node: name("z"), generation: 1 };
+    let end = |node: &Incarnation| {
+        let mut times = (0..).map(|millis| asked + Duration::from_millis(millis));
+        times.find(|time| leases.expired(*time, node)).unwrap()
+    };
+    assert!(end(&crashed) >= asked + lease, "its last lease lasts as long as any");
+    assert!(end(&crashed) + timing().election_min < end(&stranger), "the election counts as a part of the wait");
 }
 
 /// A generator of the same numbers for the same seed.

@@ -1,0 +1,90 @@
+use futures_util::stream;
+use openraft::{
+    RaftLogReader as _, StorageError,
+    storage::{RaftLogStorage as _, RaftLogStorageExt as _},
+    testing::log::{StoreBuilder, Suite},
+};
+use tempfile::TempDir;
+
+use super::*;
+use crate::consensus::log::{
+    store::tests::{entry, owner},
+    types::Vote,
+};
+
+fn machine(store: &Store) -> Machine {
+    Machine::load(store.clone(), watch::Sender::default(), Arc::default()).unwrap()
+}
+
+struct OnDisk;
+
+impl StoreBuilder<Types, Store, Machine, TempDir> for OnDisk {
+    async fn build(&self) -> Result<(TempDir, Store, Machine), StorageError<Types>> {
+        let dir = tempfile::tempdir().unwrap();
+        let store = Store::open(Some(dir.path()), &owner()).unwrap();
+        let machine = machine(&store);
+        Ok((dir, store, machine))
+    }
+}
+
+struct InMemory;
+
+impl StoreBuilder<Types, Store, Machine, ()> for InMemory {
+    async fn build(&self) -> Result<((), Store, Machine), StorageError<Types>> {
+        let store = Store::open(None, &owner()).unwrap();
+        let machine = machine(&store);
+        Ok(((), store, machine))
+    }
+}
+
+#[tokio::test]
+#[ignore = "slow"]
+async fn disk_store_passes_openraft_suite() {
+    Suite::test_all(OnDisk).await.unwrap();
+}
+
+#[tokio::test]
+#[ignore = "slow"]
+async fn memory_store_passes_openraft_suite() {
+    Suite::test_all(InMemory).await.unwrap();
+}
+
+#[tokio::test]
+async fn log_vote_and_snapshot_survive_a_restart() {
+    let dir = tempfile::tempdir().unwrap();
+    {
+        let mut store = Store::open(Some(dir.path()), &owner()).unwrap();
+        store.bind("cluster").await.unwrap();
+        store.save_vote(&Vote::new(3, 7)).await.unwrap();
+        store.blocking_append([entry(1, None), entry(2, None)]).await.unwrap();
+        let mut machine = machine(&store);
+        machine.apply(stream::iter([Ok((entry(1, None), None))])).await.unwrap();
+        machine.get_snapshot_builder().await.build_snapshot().await.unwrap();
+    }
+    let mut store = Store::open(Some(dir.path()), &owner()).unwrap();
+    assert_eq!(store.cluster().unwrap().as_deref(), Some("cluster"));
+    assert_eq!(store.read_vote().await.unwrap(), Some(Vote::new(3, 7)));
+    assert_eq!(store.try_get_log_entries(..).await.unwrap().len(), 2);
+    let mut machine = machine(&store);
+    assert_eq!(machine.applied_state().await.unwrap().0, Some(entry(1, None).log_id));
+    assert_eq!(machine.states.borrow().cluster, "c");
+}
+
+#[tokio::test]
+async fn a_proposal_for_another_term_changes_nothing() {
+    let store = Store::open(None, &owner()).unwrap();
+    let mut machine = machine(&store);
+    let answers = [entry(1, Some(2)), entry(2, Some(3))].map(|entry| machine.apply_entry(&entry).unwrap());
+    assert_eq!(answers, [Answer::OtherTerm, Answer::Applied(Ok(2))]);
+    let recent: Vec<_> = machine.recent.after(0).unwrap().into_iter().map(|it| it.0).collect();
+    assert!(recent[0].proposal.is_empty(), "watchers must not apply it either");
+    assert!(!recent[1].proposal.is_empty());
+}
+
+#[test]
+fn a_snapshot_with_another_digest_is_refused() {
+    let mut snapshot = Image::default().encode().unwrap();
+    assert!(Image::decode(&snapshot).is_ok());
+    *snapshot.last_mut().unwrap() = b' ';
+    assert_eq!(Image::decode(&snapshot).unwrap_err(), "the snapshot's digest does not match");
+}

@@ -1,0 +1,138 @@
+//! Receives Raft's messages from other members, and refuses those that are not for this one.
+
+use std::sync::Arc;
+
+use openraft::raft::{AppendEntriesRequest, TransferLeaderRequest, VoteRequest};
+use outpost_proto::{
+    cluster::v1::{ConsensusRequest, ConsensusResponse, consensus_server::Consensus},
+    id::RaftId,
+};
+use serde::{Serialize, de::DeserializeOwned};
+use tokio::time::Instant;
+use tonic::{Request, Response, Status};
+use tracing::warn;
+
+use super::{
+    network::{Ballot, SnapshotHead},
+    shared::Shared,
+    types::{Snapshot, Types, Vote},
+};
+use crate::security;
+
+/// The service that receives Raft's messages.
+#[derive(Debug)]
+pub(crate) struct RaftService {
+    pub(crate) shared: Arc<Shared>,
+}
+
+impl RaftService {
+    /// Checks that a message is for this member, and that its sender may be a member of this cluster.
+    async fn check(&self, request: Request<ConsensusRequest>) -> Result<ConsensusRequest, Status> {
+        let shared = &self.shared;
+        let peer = request.extensions().get::<security::Peer>().cloned();
+        let request = request.into_inner();
+        if shared.stop.is_cancelled() {
+            return Err(Status::unavailable("the placement log of this node has ended"));
+        }
+        if request.to != shared.me() {
+            return Err(Status::failed_precondition(format!(
+                "this is member {:x} (node {}), not {:x}",
+                shared.me(),
+                shared.node(),
+                request.to
+            )));
+        }
+        let mine = shared.cluster.borrow().clone();
+        if mine.is_empty() || mine != request.cluster {
+            let text = format!("this node is of cluster `{mine}`, not `{}`", request.cluster);
+            return Err(Status::failed_precondition(text));
+        }
+        let state = Arc::clone(&shared.states.borrow());
+        if state.retired.contains(&request.from) {
+            warn!(from = request.from, "a member that was replaced still sends; refused");
+            return Err(Status::failed_precondition("the sender was replaced, and must not come back"));
+        }
+        if let Some(peer) = peer {
+            let from = request.from;
+            let registered = state.nodes.iter().find(|(_, record)| record.raft_id == from && !record.left);
+            let registered = registered.map(|(node, _)| node.clone());
+            let voter = || shared.leadership.borrow().voters.get(&from).cloned();
+            // When the log of a new cluster begins, nobody is registered yet.
+            let seen = || shared.peers.find(from, None).map(|(node, _)| node);
+            let node = registered.or_else(voter).or_else(seen);
+            let node = node.ok_or_else(|| Status::unavailable("what the sender is called is not known here yet"))?;
+            security::may_speak_for(Some(&peer), node.as_str())?;
+        }
+        shared.bound(&mine).await.map_err(|error| Status::internal(error.to_string()))?;
+        Ok(request)
+    }
+}
+
+fn body<T: DeserializeOwned>(request: &ConsensusRequest) -> Result<T, Status> {
+    serde_json::from_slice(&request.body).map_err(|error| Status::invalid_argument(error.to_string()))
+}
+
+/// Checks that a message for a leader or a candidate comes from that member itself.
+fn for_itself(from: RaftId, vote: &Vote) -> Result<(), Status> {
+    if vote.leader_id.node_id != from {
+        return Err(Status::permission_denied("a member may only speak for itself"));
+    }
+    Ok(())
+}
+
+/// Returns the status for a message that Raft did not take, since it has ended.
+fn ended(error: impl ToString) -> Status {
+    Status::unavailable(error.to_string())
+}
+
+fn respond(answer: &impl Serialize) -> Result<Response<ConsensusResponse>, Status> {
+    let body = serde_json::to_vec(answer).map_err(|error| Status::internal(error.to_string()))?;
+    Ok(Response::new(ConsensusResponse { body }))
+}
+
+#[tonic::async_trait]
+impl Consensus for RaftService {
+    async fn append(&self, request: Request<ConsensusRequest>) -> Result<Response<ConsensusResponse>, Status> {
+        let request = self.check(request).await?;
+        let append: AppendEntriesRequest<Types> = body(&request)?;
+        for_itself(request.from, &append.vote)?;
+        self.shared.contact.note(Instant::now());
+        respond(&self.shared.raft.append_entries(append).await.map_err(ended)?)
+    }
+
+    async fn vote(&self, request: Request<ConsensusRequest>) -> Result<Response<ConsensusResponse>, Status> {
+        let request = self.check(request).await?;
+        let vote: VoteRequest<Types> = body(&request)?;
+        for_itself(request.from, &vote.vote)?;
+        let response = self.shared.raft.vote(vote).await.map_err(ended)?;
+        // The contact is read after the vote, since from then on this member confirms no earlier leader.
+        let silence = self.shared.contact.last().elapsed();
+        respond(&Ballot { response, silence })
+    }
+
+    async fn pre_vote(&self, request: Request<ConsensusRequest>) -> Result<Response<ConsensusResponse>, Status> {
+        let request = self.check(request).await?;
+        let vote: VoteRequest<Types> = body(&request)?;
+        for_itself(request.from, &vote.vote)?;
+        respond(&self.shared.raft.pre_vote(vote).await.map_err(ended)?)
+    }
+
+    async fn install_snapshot(
+        &self,
+        request: Request<ConsensusRequest>,
+    ) -> Result<Response<ConsensusResponse>, Status> {
+        let request = self.check(request).await?;
+        let SnapshotHead { vote, meta } = body(&request)?;
+        for_itself(request.from, &vote)?;
+        self.shared.contact.note(Instant::now());
+        let snapshot = Snapshot { meta, snapshot: request.snapshot };
+        respond(&self.shared.raft.install_full_snapshot(vote, snapshot).await.map_err(ended)?)
+    }
+
+    async fn transfer_leader(&self, request: Request<ConsensusRequest>) -> Result<Response<ConsensusResponse>, Status> {
+        let request = self.check(request).await?;
+        let transfer: TransferLeaderRequest<Types> = body(&request)?;
+        for_itself(request.from, transfer.from_leader())?;
+        respond(&self.shared.raft.handle_transfer_leader(transfer).await.map_err(ended)?)
+    }
+}
