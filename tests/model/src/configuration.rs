@@ -120,10 +120,12 @@ const fn entity(is_durable: bool) -> Subject {
 }
 
 const fn votes(elections: u8, changes: u8, losses: u8) -> voters::Budget {
-    voters::Budget { elections, changes, losses, stops: 0 }
+    voters::Budget { elections, changes, losses, stops: 0, timed_request: false }
 }
 
 const STOP: voters::Budget = voters::Budget { stops: 1, ..votes(3, 1, 1) };
+const TIMED: voters::Budget = voters::Budget { timed_request: true, ..votes(2, 2, 0) };
+const TIMED_STOP: voters::Budget = voters::Budget { timed_request: true, stops: 1, ..votes(2, 1, 0) };
 
 /// All configurations.
 pub const ALL: &[Configuration] = &[
@@ -148,6 +150,8 @@ pub const ALL: &[Configuration] = &[
     voters("voters-lost", "two elections, a change, a loss", false, votes(2, 1, 1)),
     voters("voters-much", "three elections, two changes, a loss", false, votes(3, 2, 1)),
     voters("voters-stop", "a node stops and comes back, a change, a loss, three elections", false, STOP),
+    voters("voters-timed", "a lease is granted; two elections, two changes", false, TIMED),
+    voters("voters-timed-stop", "a lease is granted; two elections, a change, a stop", false, TIMED_STOP),
     shards("shards-split", "three attempts to split, three calls, a crash", Subject::Splits(Splits(Rules::ALL))),
     shards("shards-entity", "three calls of a key, cancellations, evictions", entity(false)),
     shards("shards-durable", "the same, with a save for each change", entity(true)),
@@ -189,6 +193,7 @@ impl Rule {
             Self::HealthyBeforeChange => votes(1, 1, 2),
             Self::OneChangeAtATime => votes(2, 2, 0),
             Self::StoppingVoterKeepsVote => STOP,
+            Self::VotesTellContact | Self::StartIsContact => TIMED_STOP,
             _ => votes(2, 1, 0),
         };
         Subject::Voters(Voting { rules: Rules::ALL, budget })

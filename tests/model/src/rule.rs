@@ -108,6 +108,10 @@ pub enum Rule {
     HealthyBeforeChange,
     /// A voter that stops keeps its vote: the group of voters does not shrink by itself.
     StoppingVoterKeepsVote,
+    /// Each vote tells the voter's last contact with a leader. A new leader counts leases from the latest of these.
+    VotesTellContact,
+    /// A voter forgets its last contact when its process ends, so the next start counts as a contact.
+    StartIsContact,
 }
 
 impl Rule {

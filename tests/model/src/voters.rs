@@ -9,7 +9,7 @@
 //! term, and does not confirm the older leader. Changes of the voters and lost data may break this.
 //!
 //! **Invariants.** No majority confirms a leader that was replaced before a host asked it for a lease. Each later
-//! leader has all committed entries. From each state, the cluster can reach a state in which a member leads.
+//! leader has all committed entries. No leader counts leases from a time before a request that was granted. From each state, the cluster can reach a state in which a member leads.
 //!
 //! The model trusts openraft, and has only the rules of Raft that it needs. A vote, a heartbeat or an entry takes
 //! effect as soon as it is sent. A message that is still under way is a step that has not happened yet. An election is
@@ -25,7 +25,7 @@ use crate::{
 
 mod world;
 
-pub use world::{Budget, Entry, FIRST, Log, MEMBERS, Member, MemberId, Set, Term, Voters, World};
+pub use world::{Budget, Entry, FIRST, Log, MEMBERS, Member, MemberId, Set, Term, TimedRequest, Voters, World};
 
 /// The model of the voters, with some rules in force.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -68,11 +68,17 @@ impl Voting {
         let mut go = |step, change: &dyn Fn(&mut World)| {
             let mut new = world.clone();
             change(&mut new);
+            if new.request.is_granted && new.request.is_missed {
+                new.broken = Some(Broken::LeaseCountedTooEarly);
+            }
             self.tidy(&mut new);
             next.push((step, new));
         };
         if member.stopped {
-            return go(Step::Return(id), &|new| new.members[id].stopped = false);
+            return go(Step::Return(id), &|new| {
+                new.members[id].stopped = false;
+                new.members[id].contact = new.request.is_made && self.has(Rule::StartIsContact);
+            });
         }
         if world.budget.stops > 0 && world.committed.voters().agree(world.there().without(id)) {
             go(Step::Stop(id), &|new| {
@@ -97,9 +103,16 @@ impl Voting {
         if !member.leads {
             return;
         }
-        if member.term < world.newest && !member.asked {
+        let is_timed = self.budget.timed_request;
+        let may_be_asked = match is_timed {
+            true => member.term == world.newest && !world.request.is_made,
+            false => member.term < world.newest && !member.asked,
+        };
+        if may_be_asked {
             go(Step::Ask { leader: id }, &|new| {
+                new.request.is_made = is_timed;
                 let member = &mut new.members[id];
+                member.contact = is_timed;
                 member.asked = true;
                 if self.has(Rule::ConfirmAfterAsking) {
                     member.confirmed = Set::NONE.with(id);
@@ -108,7 +121,13 @@ impl Voting {
         }
         let counts = if self.has(Rule::VotersInForce) { voters } else { member.elected_by };
         if member.asked && (counts.agree(member.confirmed) || !self.has(Rule::GrantConfirmed)) {
-            go(Step::Grant { leader: id }, &|new| new.broken = Some(Broken::LeaseOfReplacedLeader));
+            go(Step::Grant { leader: id }, &|new| match is_timed {
+                true => {
+                    new.request.is_granted = true;
+                    new.members[id].asked = false;
+                }
+                false => new.broken = Some(Broken::LeaseOfReplacedLeader),
+            });
         }
         for to in world.there().without(id).each() {
             let other = &world.members[to];
@@ -169,6 +188,10 @@ impl Voting {
         if !world.committed.is_in(&world.members[id].log) {
             world.broken = Some(Broken::CommittedEntryLost);
         }
+        let witnesses = if self.has(Rule::VotesTellContact) { by } else { Set::NONE.with(id) };
+        if world.request.is_made && !witnesses.each().any(|voter| world.members[voter].contact) {
+            world.request.is_missed = true;
+        }
         let leader = &mut world.members[id];
         (leader.leads, leader.settled, leader.asked, leader.confirmed) = (true, false, false, Set::NONE.with(id));
         leader.elected_by = leader.log.voters();
@@ -221,6 +244,7 @@ impl World {
         let member = &mut self.members[id];
         member.leads &= member.term == term;
         member.term = term;
+        member.contact = self.request.is_made;
         self.members[leader].confirmed = self.members[leader].confirmed.with(id);
     }
 

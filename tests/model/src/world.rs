@@ -304,6 +304,8 @@ pub enum Broken {
     TwoWriters,
     /// The other invariants need this: only the present leader grants leases.
     LeaseOfReplacedLeader,
+    /// The other invariants need this: a leader waits for the leases that earlier leaders have granted.
+    LeaseCountedTooEarly,
     /// The other invariants need this: each later leader has all committed entries.
     CommittedEntryLost,
 }
@@ -323,6 +325,7 @@ impl std::fmt::Display for Broken {
             Self::OtherContent => "I9: an owner opens content that the record does not name",
             Self::TwoWriters => "INV-8: a key has two writers",
             Self::LeaseOfReplacedLeader => "a leader grants what it was asked for after a later one was elected",
+            Self::LeaseCountedTooEarly => "a leader counts leases from before a request that was granted",
             Self::CommittedEntryLost => "what was committed, a later leader does not have",
         })
     }

@@ -166,12 +166,14 @@ pub struct Member {
     pub leads: bool,
     /// Whether the member leads, and knows that its whole log is committed.
     pub settled: bool,
-    /// Whether a host has asked this leader for a lease after a later leader was elected.
+    /// Whether a host has asked this leader for a lease: after a later leader was elected, or in the timed request.
     pub asked: bool,
     /// The members that have confirmed this leader.
     pub confirmed: Set,
     /// The voters at this leader's election. Kept only while the rule `voters-in-force` is off.
     pub elected_by: Voters,
+    /// Whether the member's last contact with a leader is later than the timed request.
+    pub contact: bool,
 }
 
 /// The number of events that may still happen.
@@ -186,6 +188,20 @@ pub struct Budget {
     /// Orderly stops. In a configuration with stops, a member may be lost at any time, except during a change of the
     /// voters.
     pub stops: u8,
+    /// Whether a host asks the newest leader for a lease once, and the model follows the time of that request. Without
+    /// it, hosts ask only leaders that were replaced.
+    pub timed_request: bool,
+}
+
+/// The request for a lease whose time the model follows.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
+pub struct TimedRequest {
+    /// Whether the host has asked.
+    pub is_made: bool,
+    /// Whether the host has got the lease.
+    pub is_granted: bool,
+    /// Whether a later leader counts leases from a time before the request.
+    pub is_missed: bool,
 }
 
 /// A state of the model.
@@ -197,6 +213,8 @@ pub struct World {
     pub committed: Log,
     /// The term of the newest leader.
     pub newest: Term,
+    /// The timed request.
+    pub request: TimedRequest,
     /// The events that may still happen.
     pub budget: Budget,
     /// The invariant that the last step broke.
@@ -210,7 +228,7 @@ impl World {
         let log = Log { last: 1, entries: Default::default() };
         let mut members = [Member { term: 1, log, ..Member::default() }; MEMBERS];
         (members[0].leads, members[0].settled) = (true, true);
-        Self { members, committed: log, newest: 1, budget, broken: None }
+        Self { members, committed: log, newest: 1, request: TimedRequest::default(), budget, broken: None }
     }
 
     /// Returns the members that run.
