@@ -12,7 +12,8 @@ use futures_util::{
     StreamExt as _,
     stream::{self, BoxStream},
 };
-use prost_reflect::{DynamicMessage, MessageDescriptor, MethodDescriptor, SerializeOptions, ServiceDescriptor};
+use outpost_json::{Mapping, WriteOptions};
+use prost_reflect::{MessageDescriptor, MethodDescriptor, ServiceDescriptor};
 use serde_json::json;
 use tokio::{io::AsyncReadExt as _, sync::oneshot, time::Instant};
 use tonic::{
@@ -23,17 +24,16 @@ use tonic::{
 use crate::{
     address::Address,
     args::{CallArgs, CallOutput},
-    codec::DynamicCodec,
+    codec::BytesCodec,
     connect::{self, Target, connect},
     describe,
     error::CliError,
-    json::{self, Splitter},
+    json::{self, Parser, Splitter},
     metadata,
     names::{BadName, near, resolve},
     output::{self, Output},
-    printable,
     reflect::Reflection,
-    status::{Answer, printable as shown},
+    status::{Answer, printable},
     tunnel::Tunnel,
 };
 
@@ -65,8 +65,8 @@ pub(crate) async fn run(args: &CallArgs, out: &mut Output) -> Result<(), CliErro
         Some(name) => {
             let method = method_named(&service, &name)?;
             let input = Input::of(args)?;
-            let sent = send(input, &method).await?;
-            call(Call { channel, metadata, method, sent, args }, out).await
+            let requests = send(input, &method).await?;
+            call(Call { channel, metadata, method, requests, args }, out).await
         }
     }
 }
@@ -117,14 +117,14 @@ impl Input {
 
 /// The messages that a call sends, and the fault that ended them. After a fault the stream stays open, since the server
 /// would take a closed stream for a complete one.
-struct Sent {
-    messages: BoxStream<'static, DynamicMessage>,
+struct Requests {
+    messages: BoxStream<'static, Vec<u8>>,
     fault: oneshot::Receiver<CliError>,
 }
 
-async fn send(input: Input, method: &MethodDescriptor) -> Result<Sent, CliError> {
+async fn send(input: Input, method: &MethodDescriptor) -> Result<Requests, CliError> {
     let (fault_tx, fault) = oneshot::channel();
-    let descriptor = method.input();
+    let parser = Parser::new(&method.input());
     let text = match (input, method.is_client_streaming()) {
         (Input::None, true) => return Err(CliError::NoMessages { method: path(method) }),
         (Input::None, false) => b"{}".to_vec(),
@@ -136,31 +136,30 @@ async fn send(input: Input, method: &MethodDescriptor) -> Result<Sent, CliError>
         }
         (Input::Stdin, true) => {
             if io::stdin().is_terminal() {
-                let _ = writeln!(io::stderr(), "type {} as JSON; Ctrl-D ends", descriptor.full_name());
+                let _ = writeln!(io::stderr(), "type {} as JSON; Ctrl-D ends", method.input().full_name());
             }
-            let stdin = Stdin { splitter: Some(Splitter::new()), descriptor };
-            return Ok(Sent { messages: typed(stdin, fault_tx), fault });
+            let stdin = Stdin { splitter: Some(Splitter::new()), parser };
+            return Ok(Requests { messages: typed(stdin, fault_tx), fault });
         }
     };
     // All messages are parsed before the first one is sent: a typo in the last one must not leave the work half done.
     let documents = json::split(&text);
-    let messages: Vec<DynamicMessage> =
-        documents.iter().map(|document| json::parse(document, &descriptor)).collect::<Result<_, _>>()?;
+    let messages: Vec<_> = documents.iter().map(|document| parser.parse(document)).collect::<Result<_, _>>()?;
     if !method.is_client_streaming() && messages.len() != 1 {
         return Err(CliError::OneMessage { method: path(method), count: messages.len() });
     }
-    Ok(Sent { messages: stream::iter(messages).boxed(), fault })
+    Ok(Requests { messages: stream::iter(messages).boxed(), fault })
 }
 
 /// Messages from stdin, each as soon as its JSON is complete.
 struct Stdin {
-    /// The parser. `None` after the end of stdin.
+    /// The splitter, or `None` after the end of stdin.
     splitter: Option<Splitter>,
-    descriptor: MessageDescriptor,
+    parser: Parser,
 }
 
 impl Stdin {
-    async fn next(&mut self) -> Result<Option<DynamicMessage>, CliError> {
+    async fn next(&mut self) -> Result<Option<Vec<u8>>, CliError> {
         let mut buffer = vec![0; 64 * 1024];
         loop {
             let Some(splitter) = &mut self.splitter else { return Ok(None) };
@@ -172,13 +171,13 @@ impl Stdin {
                 }
             }
             if let Some(document) = document {
-                return Ok(Some(json::parse(&document, &self.descriptor)?));
+                return Ok(Some(self.parser.parse(&document)?));
             }
         }
     }
 }
 
-fn typed(stdin: Stdin, fault: oneshot::Sender<CliError>) -> BoxStream<'static, DynamicMessage> {
+fn typed(stdin: Stdin, fault: oneshot::Sender<CliError>) -> BoxStream<'static, Vec<u8>> {
     stream::unfold((stdin, fault), |(mut stdin, fault)| async move {
         match stdin.next().await {
             Ok(Some(message)) => Some((message, (stdin, fault))),
@@ -196,13 +195,13 @@ struct Call<'a> {
     channel: Channel,
     metadata: MetadataMap,
     method: MethodDescriptor,
-    sent: Sent,
+    requests: Requests,
     args: &'a CallArgs,
 }
 
 async fn call(call: Call<'_>, out: &mut Output) -> Result<(), CliError> {
-    let Call { channel, metadata, method, sent, args } = call;
-    let Sent { messages, mut fault } = sent;
+    let Call { channel, metadata, method, requests, args } = call;
+    let Requests { messages, mut fault } = requests;
     let mut request = Request::new(messages);
     *request.metadata_mut() = metadata;
     let deadline = args.timeout.map(|limit| (limit, Instant::now() + limit));
@@ -259,7 +258,7 @@ impl From<CliError> for CallFault {
 /// stream of length one.
 async fn answers(
     channel: Channel,
-    request: Request<BoxStream<'static, DynamicMessage>>,
+    request: Request<BoxStream<'static, Vec<u8>>>,
     method: &MethodDescriptor,
     args: &CallArgs,
     out: &mut Output,
@@ -271,36 +270,25 @@ async fn answers(
     grpc.ready().await.map_err(|error| Status::from_error(error.into()))?;
     let uri = PathAndQuery::try_from(format!("/{}", path(method)))
         .map_err(|error| Status::internal(format!("the method's name is no path: {error}")))?;
-    let codec = DynamicCodec { answer: method.output() };
-    let mut answers = grpc.streaming(request, uri, codec).await?.into_inner();
+    let mapping = Mapping::new(&method.output());
+    let options = WriteOptions { emit_defaults: args.emit_defaults, omit_invalid: true };
+    let mut answers = grpc.streaming(request, uri, BytesCodec).await?.into_inner();
     let mut count = 0_usize;
     while let Some(message) = answers.message().await? {
-        let text = render(&message, args).or_else(|_| {
-            let mut message = message;
-            for removed in printable::prune(&mut message) {
-                let _ = writeln!(io::stderr(), "note: not printed, since it has no JSON form: {}", shown(&removed));
-            }
-            render(&message, args)
-        });
-        out.print(&text.map_err(CliError::NotJson)?).await?;
+        let text = mapping.write(&message, options).map_err(CliError::NotJson)?;
+        for omitted in &text.omitted {
+            let _ = writeln!(io::stderr(), "note: not printed, since it has no JSON form: {}", printable(omitted));
+        }
+        match args.output {
+            CallOutput::Json => out.print(&text.json).await?,
+            CallOutput::Pretty => out.print(&json::indent(&text.json)).await?,
+        }
         count += 1;
     }
     if count == 0 && !method.is_server_streaming() {
         return Err(CliError::NoAnswer { method: path(method) }.into());
     }
     Ok(())
-}
-
-fn render(message: &DynamicMessage, args: &CallArgs) -> Result<String, serde_json::Error> {
-    let options = SerializeOptions::new().skip_default_fields(!args.emit_defaults);
-    let mut text = Vec::new();
-    match args.output {
-        CallOutput::Json => message.serialize_with_options(&mut serde_json::Serializer::new(&mut text), &options)?,
-        CallOutput::Pretty => {
-            message.serialize_with_options(&mut serde_json::Serializer::pretty(&mut text), &options)?;
-        }
-    }
-    Ok(String::from_utf8(text).expect("serde_json writes UTF-8"))
 }
 
 /// Returns the path of a method: `shop.v1.Cart/Add`.

@@ -110,7 +110,7 @@ pub(crate) enum CliError {
     #[error("`{method}` answered without a message")]
     NoAnswer { method: String },
     #[error("an answer has no JSON: {0}")]
-    NotJson(serde_json::Error),
+    NotJson(String),
     #[error("can't write to stdout: {0}")]
     Stdout(io::Error),
     /// The reader of stdout has closed it.

@@ -1,7 +1,7 @@
-//! Parses JSON into messages, one by one as the text arrives.
+//! Parses JSON into messages, one by one as the text arrives, and lays JSON out for people.
 
-use prost_reflect::{DynamicMessage, Kind, MessageDescriptor};
-use serde_json::Value;
+use outpost_json::{Mapping, UnknownNames};
+use prost_reflect::{DescriptorPool, Kind, MessageDescriptor};
 
 /// A position in the input. Lines and columns count from 1, and columns count characters.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -32,7 +32,7 @@ pub(crate) struct Document {
 }
 
 /// Splits a text into consecutive JSON values, and returns each one as soon as it is complete. The splitter only finds
-/// the end of a value; [`parse`] checks the value itself.
+/// the end of a value; [`Parser`] checks the value itself.
 #[derive(Debug)]
 pub(crate) struct Splitter {
     buffer: Vec<u8>,
@@ -150,109 +150,70 @@ fn known(fields: &Option<(String, Vec<String>)>) -> String {
     }
 }
 
-/// Parses a value as a message, by the rules of protobuf's JSON mapping.
-pub(crate) fn parse(document: &Document, descriptor: &MessageDescriptor) -> Result<DynamicMessage, BadJson> {
-    let text = std::str::from_utf8(&document.text).map_err(|error| {
-        let mut at = document.at;
-        at.advance(&document.text[..error.valid_up_to()]);
-        BadJson { at, path: String::new(), problem: "the text is not UTF-8".to_owned(), fields: None }
-    })?;
-    let mut json = serde_json::Deserializer::from_str(text);
-    let mut track = serde_path_to_error::Track::new();
-    let read =
-        DynamicMessage::deserialize(descriptor.clone(), serde_path_to_error::Deserializer::new(&mut json, &mut track));
-    let error = match read.and_then(|message| json.end().map(|()| message)) {
-        Ok(message) => return Ok(message),
-        Err(error) => error,
-    };
-    if let Ok(mut value) = serde_json::from_str(text)
-        && plain_integers(&mut value, descriptor)
-        && let Ok(message) = DynamicMessage::deserialize(descriptor.clone(), value)
-    {
-        return Ok(message);
+/// The parser of the messages of one type. It refuses unknown names, since a person has typed them.
+#[derive(Debug)]
+pub(crate) struct Parser {
+    mapping: Mapping,
+    types: DescriptorPool,
+}
+
+impl Parser {
+    pub(crate) fn new(message: &MessageDescriptor) -> Self {
+        Self { mapping: Mapping::new(message), types: message.parent_pool().clone() }
     }
-    let path = track.path();
-    let mut at = document.at;
-    at.advance(before(text, error.line(), error.column()));
-    let problem = error.to_string();
-    let problem = match problem.rsplit_once(" at line ") {
-        Some((problem, _)) => problem.to_owned(),
-        None => problem,
-    };
-    let names: Vec<&str> = path
-        .iter()
-        .filter_map(|segment| match segment {
-            serde_path_to_error::Segment::Map { key } => Some(key.as_str()),
-            _ => None,
+
+    /// Returns the wire bytes of a message.
+    pub(crate) fn parse(&self, document: &Document) -> Result<Vec<u8>, BadJson> {
+        self.mapping.read(&document.text, UnknownNames::Refuse).map_err(|error| {
+            let mut at = document.at;
+            at.advance(before(&document.text, error.line, error.column));
+            let message = error.message.and_then(|name| self.types.get_message_by_name(&name));
+            let fields = message.map(|message| (message.full_name().to_owned(), field_names(&message)));
+            BadJson { at, path: error.field, problem: error.problem, fields }
         })
-        .collect();
-    let holder = holder(descriptor, &names);
-    let fields = error.is_data().then(|| (holder.full_name().to_owned(), field_names(&holder)));
-    let path = path.to_string();
-    Err(BadJson { at, path: if path == "." { String::new() } else { path }, problem, fields })
-}
-
-/// Rewrites integers such as `"1e2"`, which protobuf's JSON mapping allows and the library does not read. Returns whether
-/// there were any.
-fn plain_integers(value: &mut Value, descriptor: &MessageDescriptor) -> bool {
-    let Value::Object(entries) = value else { return false };
-    let mut found = false;
-    for (name, value) in entries {
-        let field = descriptor.get_field_by_json_name(name).or_else(|| descriptor.get_field_by_name(name));
-        let Some(field) = field else { continue };
-        let (kind, values): (Kind, Vec<&mut Value>) = match (field.kind(), value) {
-            (Kind::Message(entry), Value::Object(entries)) if field.is_map() => {
-                (entry.map_entry_value_field().kind(), entries.values_mut().collect())
-            }
-            (kind, Value::Array(items)) => (kind, items.iter_mut().collect()),
-            (kind, value) => (kind, vec![value]),
-        };
-        for value in values {
-            found |= match &kind {
-                Kind::Message(message) => plain_integers(value, message),
-                Kind::Double | Kind::Float | Kind::Bool | Kind::String | Kind::Bytes | Kind::Enum(_) => false,
-                _ => plain_integer(value),
-            };
-        }
     }
-    found
-}
-
-fn plain_integer(value: &mut Value) -> bool {
-    /// Up to this number, each integer has a `f64` of its own.
-    const EXACT: f64 = 9_007_199_254_740_992.0;
-    let number = match &*value {
-        Value::String(text) if text.contains(['e', 'E', '.']) => text.parse::<f64>().ok(),
-        Value::Number(number) if number.is_f64() => number.as_f64(),
-        _ => None,
-    };
-    let Some(number) = number.filter(|number| number.fract() == 0.0 && number.abs() <= EXACT) else { return false };
-    *value = Value::from(number as i64);
-    true
 }
 
 /// Returns the text before a position of serde_json, whose columns count bytes and include the last byte that was read.
-fn before(text: &str, line: usize, column: usize) -> &[u8] {
-    let line_start: usize = text.split_inclusive('\n').take(line.saturating_sub(1)).map(str::len).sum();
+fn before(text: &[u8], line: usize, column: usize) -> &[u8] {
+    let line_start: usize =
+        text.split_inclusive(|byte| *byte == b'\n').take(line.saturating_sub(1)).map(<[u8]>::len).sum();
     let end = (line_start + column.saturating_sub(1)).min(text.len());
-    &text.as_bytes()[..end]
-}
-
-/// Returns the innermost message on the path to a field, as far as the names are known.
-fn holder(descriptor: &MessageDescriptor, names: &[&str]) -> MessageDescriptor {
-    let mut holder = descriptor.clone();
-    for name in names {
-        let field = holder.get_field_by_json_name(name).or_else(|| holder.get_field_by_name(name));
-        match field.map(|field| field.kind()) {
-            Some(Kind::Message(message)) if !message.full_name().starts_with("google.protobuf.") => holder = message,
-            _ => break,
-        }
-    }
-    holder
+    &text[..end]
 }
 
 fn field_names(message: &MessageDescriptor) -> Vec<String> {
     message.fields().map(|field| field.name().to_owned()).collect()
+}
+
+/// Indents JSON that has no white space. A `serde_json::Value` would lose the order of the fields.
+pub(crate) fn indent(json: &str) -> String {
+    let mut text = String::with_capacity(json.len() * 2);
+    let mut depth = 0;
+    let mut in_string = false;
+    let mut signs = json.chars().peekable();
+    let new_line = |depth: usize| format!("\n{}", "  ".repeat(depth));
+    while let Some(sign) = signs.next() {
+        if !in_string && matches!(sign, '}' | ']') {
+            depth -= 1;
+            text += &new_line(depth);
+        }
+        text.push(sign);
+        match sign {
+            '"' => in_string = !in_string,
+            '\\' => text.extend(signs.next()),
+            _ if in_string => {}
+            '{' | '[' if matches!(signs.peek(), Some('}' | ']')) => text.extend(signs.next()),
+            '{' | '[' => {
+                depth += 1;
+                text += &new_line(depth);
+            }
+            ',' => text += &new_line(depth),
+            ':' => text.push(' '),
+            _ => {}
+        }
+    }
+    text
 }
 
 /// Returns a message as JSON that can be sent unchanged, with a value for each field, and for the first field of each
@@ -370,11 +331,23 @@ mod tests {
         pool.get_message_by_name(name).unwrap()
     }
 
+    fn parse(document: &Document, message: &MessageDescriptor) -> Result<Vec<u8>, BadJson> {
+        Parser::new(message).parse(document)
+    }
+
+    #[test]
+    fn indentation_is_that_of_serde_json() {
+        let value = serde_json::json!({"a": [1, {}, [], {"b": "\"{[,:\\"}], "c": {"d": null}});
+        assert_eq!(indent(&value.to_string()), serde_json::to_string_pretty(&value).unwrap());
+    }
+
     #[test]
     fn integers_may_have_an_exponent() {
         let seconds = |text: &str| {
             let documents = split(text.as_bytes());
-            let message = parse(&documents[0], &message("google.rpc.QuotaFailure.Violation")).unwrap();
+            let violation = message("google.rpc.QuotaFailure.Violation");
+            let bytes = parse(&documents[0], &violation).unwrap();
+            let message = prost_reflect::DynamicMessage::decode(violation, &*bytes).unwrap();
             message.get_field_by_name("future_quota_value").and_then(|value| value.as_i64()).unwrap_or_default()
         };
         assert_eq!(seconds(r#"{"futureQuotaValue": "1e2"}"#), 100);
@@ -395,7 +368,7 @@ mod tests {
              localized_message"
         );
         let unknown = fault("{\"violations\": []}");
-        assert!(unknown.contains("unrecognized field name 'violations'"), "{unknown}");
+        assert!(unknown.contains("field `violations`: there is no such field"), "{unknown}");
         assert!(unknown.ends_with("the fields of `google.rpc.BadRequest` are field_violations"), "{unknown}");
         let unfinished = fault("{\"fieldViolations\": [");
         assert!(unfinished.starts_with("bad JSON at line 1, column 21"), "{unfinished}");

@@ -9,7 +9,7 @@
 //!             ├─ call ───────────▶ any gRPC server
 //!             │    ├─ reflect    the server's descriptors, by server reflection
 //!             │    ├─ json       text to messages, one by one as they come
-//!             │    └─ codec      messages whose types are known only at run time
+//!             │    └─ codec      messages as bytes, since their types are known only at run time
 //!             ├─ check-compat ───▶ .proto files, descriptors, or reflect
 //!             ├─ ca, token, context ─▶ files: credentials, and the cluster to use
 //!             │    └─ tunnel     connections into Kubernetes, by kubectl
@@ -56,7 +56,6 @@ mod look;
 mod metadata;
 mod names;
 mod output;
-mod printable;
 mod reflect;
 mod screen;
 mod status;

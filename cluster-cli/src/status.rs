@@ -2,9 +2,10 @@
 
 use std::{error::Error as _, fmt};
 
+use outpost_json::{Mapping, WriteOptions};
 use outpost_proto::codes::name;
 use prost::Message as _;
-use prost_reflect::{DescriptorPool, DynamicMessage};
+use prost_reflect::DescriptorPool;
 use tonic::{Code, Status};
 
 use crate::metadata::worth_showing;
@@ -76,10 +77,9 @@ fn details(bytes: &[u8], types: Option<&DescriptorPool>) -> Vec<String> {
         let name = detail.type_url.rsplit('/').next().unwrap_or_default();
         let json = pool
             .get_message_by_name(name)
-            .and_then(|descriptor| DynamicMessage::decode(descriptor, detail.value.as_slice()).ok())
-            .and_then(|message| serde_json::to_string(&message).ok());
+            .and_then(|descriptor| Mapping::new(&descriptor).write(&detail.value, WriteOptions::default()).ok());
         match json {
-            Some(json) => format!("{name}: {json}"),
+            Some(text) => format!("{name}: {}", text.json),
             None => format!("{name}: {} bytes", detail.value.len()),
         }
     });

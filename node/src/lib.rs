@@ -42,7 +42,6 @@ mod context;
 #[doc(hidden)]
 pub mod fuzzing;
 mod host;
-mod json;
 mod link;
 mod machine;
 #[cfg(feature = "measure")]

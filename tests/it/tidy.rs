@@ -50,8 +50,7 @@ fn pure_cores_do_no_io() {
     ]
     .map(str::to_owned)
     .to_vec();
-    for folder in
-        ["cluster-cli/src/traffic", "node/src/json", "node/src/placement/document", "node/src/placement/scheduler"]
+    for folder in ["cluster-cli/src/traffic", "json/src", "node/src/placement/document", "node/src/placement/scheduler"]
     {
         let entries = fs::read_dir(root().join(folder)).unwrap();
         files.extend(entries.map(|entry| format!("{folder}/{}", entry.unwrap().file_name().into_string().unwrap())));
@@ -319,7 +318,7 @@ fn doc_comments_begin_with_their_subject() {
     ];
     let sources = files(&[".rs"])
         .into_iter()
-        .filter(|file| ["node/src", "identity/", "proto/src"].iter().any(|it| file.starts_with(it)));
+        .filter(|file| ["node/src", "identity/", "json/", "proto/src"].iter().any(|it| file.starts_with(it)));
     let (mut all, mut without) = (0, Vec::new());
     for file in sources {
         let text = read(&file);

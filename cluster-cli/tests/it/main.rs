@@ -6,6 +6,7 @@ mod cli;
 mod cluster;
 mod dev;
 mod fake;
+mod json;
 mod moving;
 mod tool;
 mod traffic;

@@ -2,12 +2,10 @@
 
 use std::{collections::BTreeMap, process::ExitCode};
 
+use outpost_json::{Api, openapi};
+
 use super::{App, Program, Settings, check, json, print};
-use crate::{
-    context::descriptors,
-    json::{Api, openapi},
-    server::reflection::given_for,
-};
+use crate::{context::descriptors, server::reflection::given_for};
 
 pub(super) fn run(app: &App, program: &Program, settings: &Settings) -> Result<ExitCode, String> {
     let warn = |problem: &str| eprintln!("{}: warning: {problem}", app.name);
@@ -22,7 +20,7 @@ pub(super) fn run(app: &App, program: &Program, settings: &Settings) -> Result<E
             None => warn(&format!("`{service}` is left out; give its module `.descriptors(..)`")),
         }
     }
-    let api = Api::new(&known);
+    let api = Api::new(&known, outpost_proto::descriptors::decode);
     api.problems.iter().for_each(|problem| warn(problem));
     Ok(print(&json(&openapi(&api, &app.name, &app.version))))
 }

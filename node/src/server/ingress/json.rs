@@ -16,6 +16,7 @@ use std::{
 };
 
 use http::{HeaderValue, header};
+use outpost_json::{Api, HttpRule, Method};
 
 use super::calls::Calls;
 use crate::{
@@ -25,7 +26,6 @@ use crate::{
         error::CallError,
         message::{Request, Response},
     },
-    json::{Api, HttpRule, Method},
 };
 use request::Translation;
 
@@ -69,7 +69,7 @@ impl JsonIngress {
 
     fn api(&self) -> &Arc<Api> {
         self.api.get_or_init(|| {
-            let api = Api::new(&self.descriptors);
+            let api = Api::new(&self.descriptors, outpost_proto::descriptors::decode);
             api.problems.iter().for_each(|problem| tracing::warn!("{problem}"));
             Arc::new(api)
         })

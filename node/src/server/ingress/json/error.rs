@@ -3,14 +3,15 @@
 use data_encoding::BASE64_NOPAD;
 use http::{HeaderValue, StatusCode, header};
 use http_body_util::Full;
+use outpost_json::CODE_NAMES;
 use prost::Message as _;
 use serde_json::{Value, json};
 use tonic::{Code, Status, body::Body};
 
-use crate::{context::message::Response, json::code_name};
+use crate::context::message::Response;
 
 pub(super) fn to_json(status: &Status) -> Value {
-    let mut error = json!({"code": code_name(status.code() as usize), "message": status.message()});
+    let mut error = json!({"code": CODE_NAMES[status.code() as usize], "message": status.message()});
     let details = tonic_types::Status::decode(status.details()).unwrap_or_default().details;
     if !details.is_empty() {
         let detail = |any: &prost_types::Any| json!({"type": any.type_url.rsplit('/').next(), "value": BASE64_NOPAD.encode(&any.value)});

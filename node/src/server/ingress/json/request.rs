@@ -7,6 +7,7 @@ use futures_util::stream;
 use http::{HeaderMap, HeaderName, HeaderValue, Method as Verb, StatusCode, Uri, Version, header};
 use http_body::Frame;
 use http_body_util::{BodyExt as _, Full, StreamBody};
+use outpost_json::{Api, HttpRule, from_base64};
 use percent_encoding::percent_decode_str;
 use tonic::{Status, body::Body};
 
@@ -23,7 +24,6 @@ use crate::{
         error::CallError,
         message::{Request, Response},
     },
-    json::{Api, HttpRule, from_base64},
 };
 
 const TIMEOUT: HeaderName = HeaderName::from_static("connect-timeout-ms");

@@ -3,17 +3,25 @@
 //! The wire format allows any order and any repetition of fields. So the writer first lists a message's records on a stack,
 //! and then writes all records of each field together.
 
-use std::ops::Range;
+use std::{borrow::Cow, ops::Range};
 
 use bytes::Buf as _;
 use prost::encoding::{DecodeContext, WireType, decode_key, decode_varint, skip_field};
 
-use super::{
-    MAX_DEPTH,
+use crate::{
     scalar::{self, put_json},
-    schema::{Field, Form, Kind, Message, Schema, Shape},
-    well_known,
+    schema::{Field, Form, Kind, MAX_DEPTH, Message, Schema, Shape},
+    well_known::{self, Time},
 };
+
+/// The choices of a person who reads a message. The default is what programs expect.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct WriteOptions {
+    /// Whether a field without presence is written although it has its default value.
+    pub emit_defaults: bool,
+    /// Whether a well-known type without a JSON form is left out, such as a time that no calendar has. It is an error otherwise.
+    pub omit_invalid: bool,
+}
 
 /// A value on the wire: a number or bytes. The default is that of each type.
 #[derive(Clone, Copy, Default)]
@@ -26,28 +34,36 @@ struct Record<'a> {
 
 /// Some records on the stack.
 type Records = Range<usize>;
-type Written = Result<(), String>;
 
 struct Writer<'a> {
     schema: &'a Schema,
     stack: Vec<Record<'a>>,
     out: &'a mut Vec<u8>,
     depth: usize,
+    options: WriteOptions,
+    /// The path of each value that was left out, with the reason.
+    omitted: Vec<String>,
 }
 
-/// Appends the JSON of a message, or `only` that of one field.
-pub(super) fn write(
+/// Appends the JSON of a message, or `only` that of one field. Returns what `options` had it leave out.
+pub(crate) fn write(
     schema: &Schema,
     message: &Message,
     only: Option<usize>,
     bytes: &[u8],
+    options: WriteOptions,
     out: &mut Vec<u8>,
-) -> Written {
-    let mut writer = Writer { schema, stack: Vec::with_capacity(32), out, depth: 0 };
+) -> Result<Vec<String>, String> {
+    let mut writer = Writer { schema, stack: Vec::with_capacity(32), out, depth: 0, options, omitted: Vec::new() };
     writer.stack.push(Record { bytes, ..Record::default() });
-    let Some(field) = only else { return writer.message(message, 0..1) };
-    let records = writer.scan(message, 0..1)?;
-    writer.field(&message.fields[field], writer.of(field, &records))
+    match only {
+        None => writer.message(message, 0..1)?,
+        Some(field) => {
+            let records = writer.scan(message, 0..1)?;
+            writer.field(&message.fields[field], writer.of(field, &records))?;
+        }
+    }
+    Ok(writer.omitted.iter().map(|note| note.trim_start_matches('.').to_owned()).collect())
 }
 
 impl<'a> Writer<'a> {
@@ -107,7 +123,7 @@ impl<'a> Writer<'a> {
         self.stack[records].last().copied().unwrap_or_default()
     }
 
-    fn message(&mut self, message: &Message, parts: Records) -> Written {
+    fn message(&mut self, message: &Message, parts: Records) -> Result<(), String> {
         if self.depth > MAX_DEPTH {
             return Err(format!("messages are nested more than {MAX_DEPTH} deep"));
         }
@@ -129,14 +145,15 @@ impl<'a> Writer<'a> {
                 self.value(&message.fields[field], records.clone())?;
             }
             Form::Timestamp | Form::Duration => {
-                let time =
-                    (self.last(self.of(0, &records)).bits.cast_signed(), self.last(self.of(1, &records)).bits as i32);
+                let seconds = self.last(self.of(0, &records)).bits.cast_signed();
+                let nanos = self.last(self.of(1, &records)).bits as i32;
                 let write = if message.form == Form::Duration {
                     well_known::write_duration
                 } else {
                     well_known::write_timestamp
                 };
-                put_json(&write(time).ok_or_else(|| format!("{time:?} is no valid `{}`", message.name))?, self.out);
+                let invalid = || format!("{seconds} s and {nanos} ns are no valid `{}`", message.name);
+                put_json(&write(Time { seconds, nanos }).ok_or_else(invalid)?, self.out);
             }
             Form::FieldMask => {
                 let paths = self.stack[records.clone()].iter().map(|record| {
@@ -153,30 +170,79 @@ impl<'a> Writer<'a> {
     }
 
     /// Writes the fields that are set, and closes the object.
-    fn members(&mut self, message: &Message, mut records: Records) -> Written {
-        while let Some(first) = self.stack[records.clone()].first() {
-            let count = self.stack[records.clone()].iter().take_while(|record| record.field == first.field).count();
-            let (field, own) = (&message.fields[first.field], records.start..records.start + count);
+    fn members(&mut self, message: &Message, mut records: Records) -> Result<(), String> {
+        let mut next = 0;
+        while let Some(&Record { field: index, .. }) = self.stack[records.clone()].first() {
+            self.defaults(&message.fields[next..index])?;
+            next = index + 1;
+            let count = self.stack[records.clone()].iter().take_while(|record| record.field == index).count();
+            let field = &message.fields[index];
+            let own = records.start..records.start + count;
             records.start = own.end;
-            if field.shape != Shape::Implicit || !matches!(self.last(own.clone()), Record { bits: 0, bytes: [], .. }) {
-                self.out.extend_from_slice(field.key.as_bytes());
-                self.field(field, own)?;
-                self.out.push(b',');
+            let is_default =
+                field.shape == Shape::Implicit && matches!(self.last(own.clone()), Record { bits: 0, bytes: [], .. });
+            if !is_default || self.options.emit_defaults {
+                self.member(field, own)?;
             }
         }
+        self.defaults(&message.fields[next..])?;
         self.close(b'}');
         Ok(())
     }
 
-    fn field(&mut self, field: &Field, records: Records) -> Written {
+    /// Writes fields that are not on the wire, if the options ask for them.
+    fn defaults(&mut self, fields: &[Field]) -> Result<(), String> {
+        if self.options.emit_defaults {
+            for field in fields.iter().filter(|field| field.shape != Shape::Optional) {
+                self.member(field, 0..0)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn member(&mut self, field: &Field, records: Records) -> Result<(), String> {
+        let write = |writer: &mut Self| {
+            writer.out.extend_from_slice(field.key.as_bytes());
+            writer.field(field, records)
+        };
+        self.item(&field.kind, || format!(".{}", field.json_name), write)
+    }
+
+    /// Writes a member of an object or an element of a list, and a comma. `step` names it in the path of what is left out.
+    fn item(
+        &mut self,
+        kind: &Kind,
+        step: impl Fn() -> String,
+        write: impl FnOnce(&mut Self) -> Result<(), String>,
+    ) -> Result<(), String> {
+        let start = self.out.len();
+        let depth = self.depth;
+        let known = self.omitted.len();
+        let is_well_known = |schema: &Schema| matches!(kind, Kind::Message(id) if schema.get(*id).form != Form::Object);
+        match write(self) {
+            Ok(()) => self.out.push(b','),
+            Err(problem) if self.options.omit_invalid && is_well_known(self.schema) => {
+                self.out.truncate(start);
+                self.depth = depth;
+                self.omitted.truncate(known);
+                self.omitted.push(format!(": {problem}"));
+            }
+            Err(problem) => return Err(problem),
+        }
+        for note in &mut self.omitted[known..] {
+            note.insert_str(0, &step());
+        }
+        Ok(())
+    }
+
+    fn field(&mut self, field: &Field, records: Records) -> Result<(), String> {
         match field.shape {
             Shape::Implicit | Shape::Optional => self.value(field, records),
             Shape::Map(entry) => self.map(self.schema.get(entry), records),
             Shape::List => {
                 self.out.push(b'[');
-                for record in records {
-                    self.value(field, record..record + 1)?;
-                    self.out.push(b',');
+                for (index, record) in records.enumerate() {
+                    self.item(&field.kind, || format!("[{index}]"), |writer| writer.value(field, record..record + 1))?;
                 }
                 self.close(b']');
                 Ok(())
@@ -184,7 +250,7 @@ impl<'a> Writer<'a> {
         }
     }
 
-    fn value(&mut self, field: &Field, records: Records) -> Written {
+    fn value(&mut self, field: &Field, records: Records) -> Result<(), String> {
         match &field.kind {
             Kind::Message(id) | Kind::Group(id) => self.message(self.schema.get(*id), records),
             kind => {
@@ -194,8 +260,9 @@ impl<'a> Writer<'a> {
         }
     }
 
-    fn map(&mut self, entry: &Message, records: Records) -> Written {
-        let (kind, mut entries) = (&entry.fields[0].kind, Vec::with_capacity(records.len()));
+    fn map(&mut self, entry: &Message, records: Records) -> Result<(), String> {
+        let kind = &entry.fields[0].kind;
+        let mut entries = Vec::with_capacity(records.len());
         // The last entry of a key counts.
         for record in records.rev() {
             let fields = self.scan(entry, record..record + 1)?;
@@ -207,20 +274,23 @@ impl<'a> Writer<'a> {
         entries.dedup_by_key(|(key, _)| *key);
         self.out.push(b'{');
         for ((number, bytes), value) in entries {
-            match kind {
-                Kind::String => put_json(scalar::text(bytes)?, self.out),
-                Kind::Bool => put_json(&(number != 0).to_string(), self.out),
-                _ => put_json(&number.to_string(), self.out),
-            }
-            self.out.push(b':');
-            self.value(&entry.fields[1], value)?;
-            self.out.push(b',');
+            let key: Cow<'_, str> = match kind {
+                Kind::String => scalar::text(bytes)?.into(),
+                Kind::Bool => (number != 0).to_string().into(),
+                _ => number.to_string().into(),
+            };
+            let write = |writer: &mut Self| {
+                put_json(&key, writer.out);
+                writer.out.push(b':');
+                writer.value(&entry.fields[1], value)
+            };
+            self.item(&entry.fields[1].kind, || format!("[{key:?}]"), write)?;
         }
         self.close(b'}');
         Ok(())
     }
 
-    fn any(&mut self, records: &Records) -> Written {
+    fn any(&mut self, records: &Records) -> Result<(), String> {
         let (url, value) = (scalar::text(self.last(self.of(0, records)).bytes)?, self.last(self.of(1, records)));
         self.out.push(b'{');
         if !url.is_empty() || !value.bytes.is_empty() {

@@ -1,5 +1,7 @@
 //! Translates between JSON and protobuf's wire format, and maps URLs to methods. Pure: all comes from descriptors.
 //!
+//! A node's ingress uses [`Api`], and the operator's tool uses [`Mapping`]. Both have the same reader and writer.
+//!
 //! ```text
 //! descriptors ─▶ schema ─┬─▶ reader: JSON ─▶ wire bytes
 //!                        ├─▶ writer: wire bytes ─▶ JSON
@@ -10,7 +12,11 @@
 //! **Invariant:** no message is built in memory. Each direction is one pass from bytes to bytes.
 
 mod api;
+mod code;
+mod error;
 mod http_rule;
+mod mapping;
+mod method;
 mod openapi;
 mod reader;
 mod scalar;
@@ -21,15 +27,13 @@ mod tests;
 mod well_known;
 mod writer;
 
-pub(crate) use api::{Api, Method};
-pub(crate) use http_rule::HttpRule;
-pub(crate) use openapi::openapi;
-pub(crate) use scalar::from_base64;
-
-/// The most messages within one another. Decoders of protobuf have the same limit.
-const MAX_DEPTH: usize = 100;
-
-/// Returns the name of a gRPC code in the Connect protocol: `not_found`.
-pub(crate) fn code_name(code: usize) -> String {
-    outpost_proto::codes::NAMES[code].to_ascii_lowercase().replace("cancelled", "canceled")
-}
+pub use api::Api;
+pub use code::CODE_NAMES;
+pub use error::ReadError;
+pub use http_rule::HttpRule;
+pub use mapping::{JsonText, Mapping};
+pub use method::Method;
+pub use openapi::openapi;
+pub use reader::UnknownNames;
+pub use scalar::from_base64;
+pub use writer::WriteOptions;

@@ -4,8 +4,12 @@ use std::ops::RangeInclusive;
 
 use chrono::{DateTime, SecondsFormat};
 
-/// Seconds and nanoseconds.
-pub(super) type Time = (i64, i32);
+/// The fields of a `Timestamp` or a `Duration`.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Time {
+    pub(crate) seconds: i64,
+    pub(crate) nanos: i32,
+}
 
 /// The seconds since 1970 of the years 1 to 9999.
 const YEARS: RangeInclusive<i64> = -62_135_596_800..=253_402_300_799;
@@ -13,21 +17,22 @@ const YEARS: RangeInclusive<i64> = -62_135_596_800..=253_402_300_799;
 const LONGEST: u64 = 315_576_000_000;
 const SECOND: u32 = 1_000_000_000;
 
-pub(super) fn read_timestamp(text: &str) -> Option<Time> {
+pub(crate) fn read_timestamp(text: &str) -> Option<Time> {
     // RFC 3339 allows more than protobuf does: small letters, a space, leap seconds, and any number of digits.
     let digits = text.split_once('.').map_or(0, |(_, rest)| rest.bytes().take_while(u8::is_ascii_digit).count());
     let is_plain = digits <= 9 && text.is_ascii() && !text.contains(['t', 'z', ' ']);
     let time = DateTime::parse_from_rfc3339(text).ok().filter(|_| is_plain)?;
-    let (seconds, nanos) = (time.timestamp(), time.timestamp_subsec_nanos());
-    (YEARS.contains(&seconds) && nanos < SECOND).then_some((seconds, nanos.cast_signed()))
+    let seconds = time.timestamp();
+    let nanos = time.timestamp_subsec_nanos();
+    (YEARS.contains(&seconds) && nanos < SECOND).then_some(Time { seconds, nanos: nanos.cast_signed() })
 }
 
-pub(super) fn write_timestamp((seconds, nanos): Time) -> Option<String> {
+pub(crate) fn write_timestamp(Time { seconds, nanos }: Time) -> Option<String> {
     let nanos = u32::try_from(nanos).ok().filter(|nanos| *nanos < SECOND && YEARS.contains(&seconds))?;
     Some(DateTime::from_timestamp(seconds, nanos)?.to_rfc3339_opts(SecondsFormat::AutoSi, true))
 }
 
-pub(super) fn read_duration(text: &str) -> Option<Time> {
+pub(crate) fn read_duration(text: &str) -> Option<Time> {
     let (sign, text) = text.strip_prefix('-').map_or((1, text), |text| (-1, text));
     let text = text.strip_suffix('s')?;
     let (seconds, fraction) = text.split_once('.').unwrap_or((text, "0"));
@@ -35,10 +40,11 @@ pub(super) fn read_duration(text: &str) -> Option<Time> {
         return None;
     }
     let seconds = seconds.parse::<u64>().ok().filter(|seconds| *seconds <= LONGEST)?.cast_signed();
-    Some((seconds * i64::from(sign), format!("{fraction:0<9}").parse::<i32>().ok()? * sign))
+    let nanos = format!("{fraction:0<9}").parse::<i32>().ok()?;
+    Some(Time { seconds: seconds * i64::from(sign), nanos: nanos * sign })
 }
 
-pub(super) fn write_duration((seconds, nanos): Time) -> Option<String> {
+pub(crate) fn write_duration(Time { seconds, nanos }: Time) -> Option<String> {
     let (whole, part) = (seconds.unsigned_abs(), nanos.unsigned_abs());
     let is_valid = whole <= LONGEST && part < SECOND && seconds.signum() * i64::from(nanos.signum()) >= 0;
     let (sign, fraction) = (if seconds < 0 || nanos < 0 { "-" } else { "" }, format!(".{part:09}"));
@@ -46,7 +52,7 @@ pub(super) fn write_duration((seconds, nanos): Time) -> Option<String> {
 }
 
 /// Turns a path of a field mask from `user.displayName` into `user.display_name`.
-pub(super) fn read_path(text: &str) -> Option<String> {
+pub(crate) fn read_path(text: &str) -> Option<String> {
     let mut path = String::new();
     for sign in text.chars() {
         path.extend(sign.is_ascii_uppercase().then_some('_'));
@@ -56,7 +62,7 @@ pub(super) fn read_path(text: &str) -> Option<String> {
 }
 
 /// Turns a path of a field mask into its JSON, if that reads back as the same path.
-pub(super) fn write_path(path: &str) -> Option<String> {
+pub(crate) fn write_path(path: &str) -> Option<String> {
     let pairs = std::iter::once('.').chain(path.chars()).zip(path.chars()).filter(|(_, sign)| *sign != '_');
     let text: String =
         pairs.map(|(before, sign)| if before == '_' { sign.to_ascii_uppercase() } else { sign }).collect();

@@ -5,58 +5,41 @@ use std::{
     sync::Arc,
 };
 
-use outpost_proto::descriptors;
 use prost_reflect::{DescriptorPool, MethodDescriptor};
 use prost_types::method_options::IdempotencyLevel;
 
-use super::{
-    HttpRule, http_rule,
-    reader::{Part, Reader},
+use crate::{
+    http_rule::{self, HttpRule},
+    method::Method,
+    reader::{Part, Reader, UnknownNames},
     schema::{MessageId, Schema},
-    writer,
+    writer::{self, WriteOptions},
 };
 
 /// The methods of a program, as JSON clients see them.
 #[derive(Debug, Default)]
-pub(crate) struct Api {
-    pub(super) schema: Schema,
-    pub(super) methods: BTreeMap<String, Arc<Method>>,
+pub struct Api {
+    pub(crate) schema: Schema,
+    pub(crate) methods: BTreeMap<String, Arc<Method>>,
     /// The rules of all methods, the most specific first.
-    pub(super) rules: Vec<Arc<HttpRule>>,
+    pub(crate) rules: Vec<Arc<HttpRule>>,
     /// The services and rules that can't be offered, each with the reason.
-    pub(crate) problems: Vec<String>,
-}
-
-#[derive(Debug)]
-pub(crate) struct Method {
-    /// The path of gRPC: `/shop.v1.Cart/Add`.
-    pub(crate) path: String,
-    pub(super) input: MessageId,
-    pub(super) output: MessageId,
-    pub(crate) streams_requests: bool,
-    pub(crate) streams_responses: bool,
-    /// Whether the method has `option idempotency_level = NO_SIDE_EFFECTS;`.
-    pub(crate) is_safe: bool,
-}
-
-impl Method {
-    pub(crate) fn is_unary(&self) -> bool {
-        !self.streams_requests && !self.streams_responses
-    }
+    pub problems: Vec<String>,
 }
 
 impl Api {
-    /// Reads the encoded descriptors of each service.
-    pub(crate) fn new(services: &BTreeMap<String, &[u8]>) -> Self {
-        let (mut api, mut pools) = (Self::default(), BTreeMap::new());
+    /// Reads the encoded descriptors of each service. `decode` runs once for each distinct set.
+    pub fn new(services: &BTreeMap<String, &[u8]>, decode: fn(&[u8]) -> Result<DescriptorPool, String>) -> Self {
+        let mut api = Self::default();
+        let mut pools = BTreeMap::new();
         for (service, set) in services {
             let add = |pool| (api.schema.add(&pool), pool);
-            match &*pools.entry(*set).or_insert_with(|| descriptors::decode(set).map(add)) {
+            match &*pools.entry(*set).or_insert_with(|| decode(set).map(add)) {
                 Ok((ids, pool)) => {
-                    pool.get_service_by_name(service)
-                        .iter()
-                        .flat_map(|it| it.methods())
-                        .for_each(|it| api.add(&it, ids));
+                    let Some(service) = pool.get_service_by_name(service) else { continue };
+                    for method in service.methods() {
+                        api.add(&method, ids);
+                    }
                 }
                 Err(error) => api.problems.push(format!("`{service}` is served in binary only: {error}")),
             }
@@ -93,45 +76,48 @@ impl Api {
         self.methods.insert(method.path.clone(), method);
     }
 
-    pub(crate) fn knows(&self, service: &str) -> bool {
+    /// Returns whether a service of this full name has a method here.
+    pub fn knows(&self, service: &str) -> bool {
         self.methods.keys().any(|path| path.split('/').nth(1) == Some(service))
     }
 
-    pub(crate) fn method(&self, path: &str) -> Option<&Arc<Method>> {
+    /// Returns the method with this path of gRPC.
+    pub fn method(&self, path: &str) -> Option<&Arc<Method>> {
         self.methods.get(path)
     }
 
-    /// Returns the rule for a request. The error lists the HTTP methods that have a rule for the path.
-    pub(crate) fn rule(&self, verb: &str, path: &str) -> Result<&Arc<HttpRule>, Vec<&str>> {
+    /// Returns the rule for a request.
+    ///
+    /// # Errors
+    /// The HTTP methods that have a rule for the path.
+    pub fn rule(&self, verb: &str, path: &str) -> Result<&Arc<HttpRule>, Vec<&str>> {
         let matching = || self.rules.iter().filter(|rule| rule.template.matches(path).is_some());
         let found = matching().find(|rule| rule.verb == verb || rule.verb == "*");
         found.ok_or_else(|| matching().map(|rule| rule.verb.as_str()).collect())
     }
 
-    /// Appends the wire bytes of a request. The error is for the client.
-    pub(crate) fn read(&self, method: &Method, json: &[u8], out: &mut Vec<u8>) -> Result<(), String> {
-        Reader::new(&self.schema, out).read(Part::Message(self.schema.get(method.input)), json)
+    /// Appends the wire bytes of a request.
+    ///
+    /// # Errors
+    /// A text for the client, which names the fault and its field.
+    pub fn read(&self, method: &Method, json: &[u8], out: &mut Vec<u8>) -> Result<(), String> {
+        let input = Part::Message(self.schema.get(method.input));
+        Reader::new(&self.schema, UnknownNames::Ignore, out).read(input, json).map_err(|error| error.to_string())
     }
 
-    /// Appends the wire bytes of a request that has come by a rule. The error is for the client.
-    pub(crate) fn read_by(
-        &self,
-        rule: &HttpRule,
-        url: &http::Uri,
-        body: &[u8],
-        out: &mut Vec<u8>,
-    ) -> Result<(), String> {
+    /// Appends the wire bytes of a request that has come by a rule.
+    ///
+    /// # Errors
+    /// A text for the client, which names the fault and its field.
+    pub fn read_by(&self, rule: &HttpRule, url: &http::Uri, body: &[u8], out: &mut Vec<u8>) -> Result<(), String> {
         rule.read(&self.schema, url, body, out)
     }
 
     /// Appends the JSON of a response, or `only` that of one field.
-    pub(crate) fn write(
-        &self,
-        method: &Method,
-        only: Option<usize>,
-        bytes: &[u8],
-        out: &mut Vec<u8>,
-    ) -> Result<(), String> {
-        writer::write(&self.schema, self.schema.get(method.output), only, bytes, out)
+    ///
+    /// # Errors
+    /// The bytes are no response of the method, or one of their values has no JSON form.
+    pub fn write(&self, method: &Method, only: Option<usize>, bytes: &[u8], out: &mut Vec<u8>) -> Result<(), String> {
+        writer::write(&self.schema, self.schema.get(method.output), only, bytes, WriteOptions::default(), out).map(drop)
     }
 }

@@ -5,17 +5,17 @@ use std::ops::Range;
 use percent_encoding::percent_decode_str;
 
 #[derive(Debug)]
-pub(super) struct Template {
-    pub(super) segments: Vec<Segment>,
+pub(crate) struct Template {
+    pub(crate) segments: Vec<Segment>,
     /// The path of each variable's field, and the variable's segments.
-    pub(super) variables: Vec<(String, Range<usize>)>,
+    pub(crate) variables: Vec<(String, Range<usize>)>,
     /// The custom verb with its colon, or nothing.
-    pub(super) verb: String,
+    pub(crate) verb: String,
 }
 
 /// A segment of a template. The more specific segment is the lesser one.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Segment {
+pub(crate) enum Segment {
     Literal(String),
     /// `*`
     One,
@@ -24,7 +24,7 @@ pub(super) enum Segment {
 }
 
 impl Template {
-    pub(super) fn parse(text: &str) -> Option<Self> {
+    pub(crate) fn parse(text: &str) -> Option<Self> {
         let verb = text.rfind(':').filter(|colon| !text[*colon..].contains(['/', '}'])).unwrap_or(text.len());
         let (mut rest, verb) = text.split_at(verb);
         let (mut segments, mut variables) = (Vec::new(), Vec::new());
@@ -57,14 +57,14 @@ impl Template {
     }
 
     /// Returns a key by which the more specific of two templates sorts first.
-    pub(super) fn specificity(&self) -> impl Ord + use<> {
+    pub(crate) fn specificity(&self) -> impl Ord + use<> {
         let many = self.segments.iter().position(|segment| *segment == Segment::Many);
         let (head, tail) = self.segments.split_at(many.map_or(self.segments.len(), |many| many + 1));
         (self.verb.is_empty(), head.to_vec(), std::cmp::Reverse(tail.len()), tail.to_vec())
     }
 
     /// Returns the value of each variable, if the path matches.
-    pub(super) fn matches(&self, path: &str) -> Option<Vec<String>> {
+    pub(crate) fn matches(&self, path: &str) -> Option<Vec<String>> {
         let parts: Vec<&str> = path.strip_prefix('/')?.strip_suffix(&self.verb)?.split('/').collect();
         let many = self.segments.iter().position(|segment| *segment == Segment::Many);
         // The number of parts that `**` takes.

@@ -1,4 +1,4 @@
-//! Turns JSON into protobuf's wire format. Unknown fields and unknown names of enums are ignored, as Connect's servers do.
+//! Turns JSON into protobuf's wire format.
 
 use std::{
     borrow::Cow,
@@ -13,19 +13,28 @@ use serde::{
 };
 use serde_json::value::RawValue;
 
-use super::{
-    MAX_DEPTH,
+use crate::{
+    error::{ReadError, problem},
     scalar::{self, put_bytes, put_number},
-    schema::{Field, Form, Kind, Message, Schema, Shape},
+    schema::{Field, Form, Kind, MAX_DEPTH, Message, Schema, Shape},
     well_known,
 };
 
 /// The most `Any`s within one another. The text of each is scanned again, since its type may come last.
 const MAX_ANYS: usize = 16;
 
+/// The treatment of a field or an enum's value whose name the schema lacks.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum UnknownNames {
+    /// Leave it out, as Connect's servers do: the client may be newer than the server.
+    Ignore,
+    /// Fail: a person has typed the name, so it is a typo.
+    Refuse,
+}
+
 /// The part of a message that a JSON value stands for.
 #[derive(Clone, Copy)]
-pub(super) enum Part<'s> {
+pub(crate) enum Part<'s> {
     /// The fields of a message, without a key and a length.
     Message(&'s Message),
     /// A field, or `null` for none.
@@ -37,26 +46,36 @@ pub(super) enum Part<'s> {
 }
 
 /// The reader of one message. It appends to `out`.
-pub(super) struct Reader<'s> {
+pub(crate) struct Reader<'s> {
     schema: &'s Schema,
+    unknown: UnknownNames,
     out: &'s mut Vec<u8>,
     depth: usize,
     anys: usize,
     /// The way to a fault, the innermost field first.
     fault: Vec<String>,
+    /// The innermost message with a fault.
+    faulty: Option<&'s Message>,
 }
 
 impl<'s> Reader<'s> {
-    pub(super) fn new(schema: &'s Schema, out: &'s mut Vec<u8>) -> Self {
-        Self { schema, out, depth: 0, anys: 0, fault: Vec::new() }
+    pub(crate) fn new(schema: &'s Schema, unknown: UnknownNames, out: &'s mut Vec<u8>) -> Self {
+        Self { schema, unknown, out, depth: 0, anys: 0, fault: Vec::new(), faulty: None }
     }
 
-    /// Reads a JSON text. The error names the field, the problem and the position.
-    pub(super) fn read(&mut self, part: Part<'s>, json: &[u8]) -> Result<(), String> {
-        let json = str::from_utf8(json).map_err(|_| "the JSON is not UTF-8")?;
-        self.parse(part, json).map_err(|error| match self.fault.drain(..).rev().collect::<String>().as_str() {
-            "" => format!("{:.300}", error.to_string()),
-            path => format!("field `{:.200}`: {:.300}", path.trim_start_matches('.'), error.to_string()),
+    /// Reads a JSON text.
+    pub(crate) fn read(&mut self, part: Part<'s>, json: &[u8]) -> Result<(), ReadError> {
+        let json = str::from_utf8(json).map_err(|error| ReadError::not_utf8(json, error.valid_up_to()))?;
+        let Err(error) = self.parse(part, json) else { return Ok(()) };
+        let path: String = self.fault.drain(..).rev().collect();
+        let outermost = if let Part::Message(message) = part { Some(message) } else { None };
+        let message = self.faulty.take().or(outermost).filter(|_| error.is_data());
+        Err(ReadError {
+            field: format!("{:.200}", path.trim_start_matches('.')),
+            problem: problem(&error),
+            line: error.line(),
+            column: error.column(),
+            message: message.map(|message| message.name.clone()),
         })
     }
 
@@ -68,7 +87,7 @@ impl<'s> Reader<'s> {
     }
 
     /// Sets the last field of a path from a text of a URL.
-    pub(super) fn parameter(&mut self, path: &[&'s Field], text: &str) -> serde_json::Result<bool> {
+    pub(crate) fn parameter(&mut self, path: &[&'s Field], text: &str) -> serde_json::Result<bool> {
         let Some((field, rest)) = path.split_first() else { return Ok(false) };
         let Kind::Message(id) = field.kind else { return self.scalar(field, text) };
         let message = self.schema.get(id);
@@ -80,7 +99,21 @@ impl<'s> Reader<'s> {
     }
 
     fn scalar<E: Error>(&mut self, field: &Field, text: &str) -> Result<bool, E> {
-        scalar::read(field, text, self.out).map_err(E::custom)
+        let is_known = scalar::read(field, text, self.out).map_err(E::custom)?;
+        if !is_known && self.unknown == UnknownNames::Refuse {
+            return Err(E::custom(format!("its enum has no value `{text:.40}`")));
+        }
+        Ok(is_known)
+    }
+
+    /// Skips the value of a name that is no field of the message.
+    fn skip<'de, A: MapAccess<'de>>(&self, message: &Message, name: &str, map: &mut A) -> Result<(), A::Error> {
+        // Go writes an `Any` that holds an `Empty` with `"value": {}`.
+        let is_of_any = self.anys > 0 && (name == "@type" || name == "value" && message.fields.is_empty());
+        if self.unknown == UnknownNames::Refuse && !is_of_any {
+            return Err(Error::custom("there is no such field"));
+        }
+        map.next_value::<IgnoredAny>().map(drop)
     }
 
     /// Writes a field around what `content` writes. Writes nothing if `content` returns `false`.
@@ -123,21 +156,26 @@ impl<'s> Reader<'s> {
     }
 
     fn object<'de, A: MapAccess<'de>>(&mut self, message: &'s Message, mut map: A) -> Result<bool, A::Error> {
-        let (mut fields, mut oneofs) = (Seen::default(), Seen::default());
+        let mut fields = IndexSet::default();
+        let mut oneofs = IndexSet::default();
         while let Some(Text(name)) = map.next_key()? {
-            let Some(index) = message.find(&name) else {
-                map.next_value::<IgnoredAny>()?;
-                continue;
-            };
-            let field = &message.fields[index];
-            let read = map.next_value_seed(Seed(self, Part::Field(field))).and_then(|is_set| match field.oneof {
-                _ if !fields.insert(index) => Err(Error::custom("it is given twice")),
-                Some(oneof) if is_set && !oneofs.insert(oneof) => {
-                    Err(Error::custom("another field of its oneof is set"))
+            let read = match message.find(&name) {
+                None => self.skip(message, &name, &mut map),
+                Some(index) => {
+                    let field = &message.fields[index];
+                    map.next_value_seed(Seed(self, Part::Field(field))).and_then(|is_set| match field.oneof {
+                        _ if !fields.insert(index) => Err(Error::custom("it is given twice")),
+                        Some(oneof) if is_set && !oneofs.insert(oneof) => {
+                            Err(Error::custom("another field of its oneof is set"))
+                        }
+                        _ => Ok(()),
+                    })
                 }
-                _ => Ok(()),
-            });
-            read.inspect_err(|_| self.fault.push(format!(".{name}")))?;
+            };
+            read.inspect_err(|_| {
+                self.fault.push(format!(".{name}"));
+                self.faulty.get_or_insert(message);
+            })?;
         }
         Ok(true)
     }
@@ -197,9 +235,9 @@ struct Text<'a>(#[serde(borrow)] Cow<'a, str>);
 
 /// A set of indexes, of which the first 64 need no allocation.
 #[derive(Default)]
-struct Seen(u64, BTreeSet<usize>);
+struct IndexSet(u64, BTreeSet<usize>);
 
-impl Seen {
+impl IndexSet {
     fn insert(&mut self, index: usize) -> bool {
         if index >= 64 {
             return self.1.insert(index);
@@ -265,7 +303,11 @@ impl<'de> DeserializeSeed<'de> for Seed<'_, '_> {
                 Form::Object => json.deserialize_map(self),
                 Form::Unwrapped => Seed(self.0, Part::Present(&message.fields[0])).deserialize(json),
                 Form::Value => json.deserialize_any(self),
-                Form::Any => self.0.any(message, <&RawValue>::deserialize(json)?.get()).map_err(Error::custom),
+                Form::Any => self
+                    .0
+                    .any(message, <&RawValue>::deserialize(json)?.get())
+                    // A position within the `Any` would mislead. Without one, the error gets that of the outer text.
+                    .map_err(|error| Error::custom(problem(&error))),
                 Form::Timestamp | Form::Duration | Form::FieldMask => json.deserialize_str(self),
             },
         }
@@ -332,9 +374,9 @@ impl<'de> Visitor<'de> for Seed<'_, '_> {
             Part::Message(message) => message,
         };
         let out = &mut *self.0.out;
-        let time = |(seconds, nanos): well_known::Time, out: &mut Vec<u8>| {
-            prost::encoding::int64::encode(1, &seconds, out);
-            prost::encoding::int32::encode(2, &nanos, out);
+        let time = |time: well_known::Time, out: &mut Vec<u8>| {
+            prost::encoding::int64::encode(1, &time.seconds, out);
+            prost::encoding::int32::encode(2, &time.nanos, out);
         };
         let read = match message.form {
             Form::Timestamp => well_known::read_timestamp(text).map(|read| time(read, out)),

@@ -1,15 +1,27 @@
 use std::sync::LazyLock;
 
 use proptest::prelude::*;
+use prost_reflect::DescriptorPool;
 
-use super::{Api, Method, template::Template};
+use crate::{
+    api::Api, mapping::Mapping, method::Method, reader::UnknownNames, template::Template, writer::WriteOptions,
+};
 
 const PROTOS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../tests/proto");
 
-fn compile(folder: &std::path::Path, file: &str, service: &str) -> Api {
+fn descriptors(folder: &std::path::Path, file: &str) -> Vec<u8> {
     let mut compiler = protox::Compiler::new([folder, PROTOS.as_ref()]).unwrap();
-    let set = compiler.include_imports(true).open_file(file).unwrap().encode_file_descriptor_set();
-    Api::new(&[(service.to_owned(), &*set)].into())
+    compiler.include_imports(true).open_file(file).unwrap().encode_file_descriptor_set()
+}
+
+fn compile(folder: &std::path::Path, file: &str, service: &str) -> Api {
+    let set = descriptors(folder, file);
+    Api::new(&[(service.to_owned(), &*set)].into(), |set| Ok(DescriptorPool::decode(set).unwrap()))
+}
+
+fn book() -> Mapping {
+    let pool = DescriptorPool::decode(&*descriptors(PROTOS.as_ref(), "library/v1/library.proto")).unwrap();
+    Mapping::new(&pool.get_message_by_name("library.v1.Book").unwrap())
 }
 
 static API: LazyLock<Api> =
@@ -94,6 +106,51 @@ fn a_fault_names_its_field() {
     for (json, fault) in rows(table) {
         assert!(read(json).is_err_and(|error| error.starts_with(fault)), "{json}: {:?}", read(json));
     }
+}
+
+#[test]
+fn unknown_names_are_refused_on_request() {
+    let book = book();
+    let table = r#"
+        {"sequel":{"nmae":1}} => field `sequel.nmae`: there is no such field at line 1 column 17
+        {"@type":"x"} => field `@type`: there is no such field
+        {"colors":["RED","NEW"]} => field `colors[1]`: its enum has no value `NEW`
+        {"any":{"@type":"library.v1.Book","nmae":{}}} => field `any.nmae`: there is no such field at line 1 column 4"#;
+    for (json, fault) in rows(table) {
+        let error = book.read(json.as_bytes(), UnknownNames::Refuse).unwrap_err().to_string();
+        assert!(error.starts_with(fault), "{json}: {error}");
+        assert!(book.read(json.as_bytes(), UnknownNames::Ignore).is_ok(), "{json}");
+    }
+}
+
+#[test]
+fn defaults_are_written_on_request() {
+    let field = Mapping::new(&DescriptorPool::global().get_message_by_name("google.protobuf.Field").unwrap());
+    let bytes = field.read(br#"{"number":0,"name":"n"}"#, UnknownNames::Refuse).unwrap();
+    let text = field.write(&bytes, WriteOptions { emit_defaults: true, ..WriteOptions::default() }).unwrap();
+    let expected = r#"{"kind":"TYPE_UNKNOWN","cardinality":"CARDINALITY_UNKNOWN","number":0,"name":"n","typeUrl":"",
+        "oneofIndex":0,"packed":false,"options":[],"jsonName":"","defaultValue":""}"#;
+    assert_eq!(text.json, expected.replace([' ', '\n'], ""));
+}
+
+#[test]
+fn only_values_without_a_json_form_are_omitted() {
+    let book = book();
+    let mut part = read(r#"{"name":"n","values":[1]}"#).unwrap();
+    prost::encoding::message::encode(35, &prost_types::Value { kind: None }, &mut part);
+    prost::encoding::message::encode(37, &prost_types::Timestamp { seconds: 0, nanos: -1 }, &mut part);
+    let mut bytes = read(r#"{"parts":[{}]}"#).unwrap();
+    prost::encoding::bytes::encode(25, &part, &mut bytes);
+    assert!(book.write(&bytes, WriteOptions::default()).is_err());
+
+    let options = WriteOptions { omit_invalid: true, ..WriteOptions::default() };
+    let text = book.write(&bytes, options).unwrap();
+    assert_eq!(text.json, r#"{"parts":[{},{"name":"n","values":[1.0]}]}"#);
+    let paths: Vec<_> = text.omitted.iter().map(|note| note.split_once(": ").unwrap().0).collect();
+    assert_eq!(paths, ["parts[1].values[1]", "parts[1].time"]);
+
+    prost::encoding::bytes::encode(2, &vec![0xff], &mut bytes);
+    assert_eq!(book.write(&bytes, options).unwrap_err(), "the bytes are no `library.v1.Book`");
 }
 
 #[test]

@@ -5,6 +5,9 @@ use std::collections::HashMap;
 use prost::encoding::WireType;
 use prost_reflect::{DescriptorPool, EnumDescriptor, Kind as Described, MessageDescriptor};
 
+/// The most messages within one another. Decoders of protobuf have the same limit.
+pub(crate) const MAX_DEPTH: usize = 100;
+
 /// The index of a message in its schema.
 pub(crate) type MessageId = usize;
 
@@ -17,19 +20,19 @@ pub(crate) struct Schema {
 }
 
 #[derive(Debug)]
-pub(super) struct Message {
-    pub(super) name: String,
-    pub(super) form: Form,
+pub(crate) struct Message {
+    pub(crate) name: String,
+    pub(crate) form: Form,
     /// The fields and extensions, in the order of their numbers.
-    pub(super) fields: Vec<Field>,
-    pub(super) has_oneofs: bool,
+    pub(crate) fields: Vec<Field>,
+    pub(crate) has_oneofs: bool,
     /// The index of each field, by its name and by its JSON name.
     names: HashMap<String, usize, foldhash::fast::FixedState>,
 }
 
 /// The JSON of a message: an object, or the special form of a well-known type.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Form {
+pub(crate) enum Form {
     Object,
     /// The JSON of its only field: wrappers, `Struct` and `ListValue`.
     Unwrapped,
@@ -41,19 +44,19 @@ pub(super) enum Form {
 }
 
 #[derive(Debug, Clone)]
-pub(super) struct Field {
-    pub(super) json_name: String,
+pub(crate) struct Field {
+    pub(crate) json_name: String,
     /// The JSON name in quotes, with a colon.
-    pub(super) key: String,
-    pub(super) number: u32,
-    pub(super) kind: Kind,
-    pub(super) shape: Shape,
+    pub(crate) key: String,
+    pub(crate) number: u32,
+    pub(crate) kind: Kind,
+    pub(crate) shape: Shape,
     /// The index of the field's `oneof`, if that has other fields too.
-    pub(super) oneof: Option<usize>,
+    pub(crate) oneof: Option<usize>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Shape {
+pub(crate) enum Shape {
     /// A single value, whose default counts as not set.
     Implicit,
     Optional,
@@ -63,7 +66,7 @@ pub(super) enum Shape {
 }
 
 #[derive(Debug, Clone, PartialEq)]
-pub(super) enum Kind {
+pub(crate) enum Kind {
     Double,
     Float,
     Integer(Integer),
@@ -78,14 +81,14 @@ pub(super) enum Kind {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Integer {
-    pub(super) bits: u32,
-    pub(super) signed: bool,
-    pub(super) encoding: Encoding,
+pub(crate) struct Integer {
+    pub(crate) bits: u32,
+    pub(crate) signed: bool,
+    pub(crate) encoding: Encoding,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Encoding {
+pub(crate) enum Encoding {
     Varint,
     ZigZag,
     Fixed,
@@ -93,7 +96,7 @@ pub(super) enum Encoding {
 
 impl Schema {
     /// Adds all messages of a pool, and returns their ids by name.
-    pub(super) fn add(&mut self, pool: &DescriptorPool) -> HashMap<String, MessageId> {
+    pub(crate) fn add(&mut self, pool: &DescriptorPool) -> HashMap<String, MessageId> {
         let names = pool.all_messages().map(|message| message.full_name().to_owned());
         let ids: HashMap<_, _> = names.zip(self.messages.len()..).collect();
         for message in pool.all_messages() {
@@ -103,21 +106,21 @@ impl Schema {
         ids
     }
 
-    pub(super) fn get(&self, id: MessageId) -> &Message {
+    pub(crate) fn get(&self, id: MessageId) -> &Message {
         &self.messages[id]
     }
 
     /// Returns the message of an `Any`. Its name follows the last slash of the URL, or is all of it.
-    pub(super) fn of_url(&self, url: &str) -> Result<&Message, String> {
+    pub(crate) fn of_url(&self, url: &str) -> Result<&Message, String> {
         let id = url.rsplit('/').next().and_then(|name| self.named.get(name));
         id.map(|id| self.get(*id)).ok_or_else(|| format!("this program has no message `{url:.200}`"))
     }
 
     /// Returns the fields along a path such as `book.author.name`.
-    pub(super) fn path(&self, from: MessageId, path: &str) -> Option<Vec<&Field>> {
+    pub(crate) fn path(&self, from: MessageId, path: &str) -> Option<Vec<&Field>> {
         let mut next = Some(from);
         let step = |(depth, name)| {
-            let message = self.get(next.filter(|_| depth < super::MAX_DEPTH)?);
+            let message = self.get(next.filter(|_| depth < MAX_DEPTH)?);
             let field = &message.fields[message.find(name)?];
             next = if let (Kind::Message(id), Shape::Optional) = (&field.kind, field.shape) { Some(*id) } else { None };
             Some(field)
@@ -163,7 +166,7 @@ impl Message {
     }
 
     /// Returns the index of a field, by either of its names.
-    pub(super) fn find(&self, name: &str) -> Option<usize> {
+    pub(crate) fn find(&self, name: &str) -> Option<usize> {
         self.names.get(name).copied()
     }
 }
@@ -201,7 +204,7 @@ impl Kind {
         }
     }
 
-    pub(super) fn wire_type(&self) -> WireType {
+    pub(crate) fn wire_type(&self) -> WireType {
         match self {
             Self::Double | Self::Integer(Integer { bits: 64, encoding: Encoding::Fixed, .. }) => WireType::SixtyFourBit,
             Self::Float | Self::Integer(Integer { encoding: Encoding::Fixed, .. }) => WireType::ThirtyTwoBit,

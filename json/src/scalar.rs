@@ -6,10 +6,10 @@ use data_encoding::{BASE64, BASE64_NOPAD};
 use prost::encoding::{WireType, encode_key, encode_varint};
 use serde::Serialize;
 
-use super::schema::{Encoding, Field, Integer, Kind};
+use crate::schema::{Encoding, Field, Integer, Kind};
 
 /// Decodes base64 of either alphabet, with or without padding.
-pub(crate) fn from_base64(text: &[u8]) -> Option<Vec<u8>> {
+pub fn from_base64(text: &[u8]) -> Option<Vec<u8>> {
     static EITHER: LazyLock<data_encoding::Encoding> = LazyLock::new(|| {
         let mut either = BASE64_NOPAD.specification();
         (either.translate.from, either.translate.to) = ("-_".to_owned(), "+/".to_owned());
@@ -20,7 +20,7 @@ pub(crate) fn from_base64(text: &[u8]) -> Option<Vec<u8>> {
 }
 
 /// Appends a field whose value is `text`, without quotes. Returns `false` for an unknown name of an enum, which is left out.
-pub(super) fn read(field: &Field, text: &str, out: &mut Vec<u8>) -> Result<bool, String> {
+pub(crate) fn read(field: &Field, text: &str, out: &mut Vec<u8>) -> Result<bool, String> {
     let not = |what: &str| format!("`{text:.40}` is not {what}");
     let number = match &field.kind {
         Kind::String => {
@@ -50,13 +50,13 @@ pub(super) fn read(field: &Field, text: &str, out: &mut Vec<u8>) -> Result<bool,
     Ok(true)
 }
 
-pub(super) fn put_bytes(field: u32, bytes: &[u8], out: &mut Vec<u8>) {
+pub(crate) fn put_bytes(field: u32, bytes: &[u8], out: &mut Vec<u8>) {
     encode_key(field, WireType::LengthDelimited, out);
     encode_varint(bytes.len() as u64, out);
     out.extend_from_slice(bytes);
 }
 
-pub(super) fn put_number(field: &Field, bits: u64, out: &mut Vec<u8>) {
+pub(crate) fn put_number(field: &Field, bits: u64, out: &mut Vec<u8>) {
     let wire_type = field.kind.wire_type();
     encode_key(field.number, wire_type, out);
     match wire_type {
@@ -67,7 +67,7 @@ pub(super) fn put_number(field: &Field, bits: u64, out: &mut Vec<u8>) {
 }
 
 /// Appends the JSON of a value, which has `bits` or `bytes` on the wire.
-pub(super) fn write(kind: &Kind, bits: u64, bytes: &[u8], out: &mut Vec<u8>) -> Result<(), String> {
+pub(crate) fn write(kind: &Kind, bits: u64, bytes: &[u8], out: &mut Vec<u8>) -> Result<(), String> {
     match kind {
         Kind::String => put_json(text(bytes)?, out),
         Kind::Bytes => put_json(&BASE64.encode(bytes), out),
@@ -99,11 +99,11 @@ pub(super) fn write(kind: &Kind, bits: u64, bytes: &[u8], out: &mut Vec<u8>) -> 
     Ok(())
 }
 
-pub(super) fn text(bytes: &[u8]) -> Result<&str, String> {
+pub(crate) fn text(bytes: &[u8]) -> Result<&str, String> {
     str::from_utf8(bytes).map_err(|_| "a string is not UTF-8".to_owned())
 }
 
-pub(super) fn put_json(value: &(impl Serialize + ?Sized), out: &mut Vec<u8>) {
+pub(crate) fn put_json(value: &(impl Serialize + ?Sized), out: &mut Vec<u8>) {
     serde_json::to_writer(out, value).expect("memory takes each plain value");
 }
 
@@ -117,7 +117,7 @@ fn put_float(value: impl Serialize + Into<f64> + Copy, out: &mut Vec<u8>) {
 }
 
 /// Returns whether a text begins and ends as a number of JSON does.
-pub(super) fn is_number(text: &str) -> bool {
+pub(crate) fn is_number(text: &str) -> bool {
     let is_digit = |sign: char| sign.is_ascii_digit();
     text.strip_prefix('-').unwrap_or(text).starts_with(is_digit) && text.ends_with(is_digit)
 }
@@ -159,7 +159,7 @@ impl Integer {
     }
 
     /// Returns the value that has these bits on the wire.
-    pub(super) fn value(self, bits: u64) -> i128 {
+    pub(crate) fn value(self, bits: u64) -> i128 {
         let bits = bits & (u64::MAX >> (64 - self.bits));
         match (self.encoding, self.signed, self.bits) {
             (Encoding::ZigZag, ..) => i128::from(bits >> 1) ^ -i128::from(bits & 1),

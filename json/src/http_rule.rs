@@ -6,35 +6,36 @@ use std::sync::Arc;
 
 use prost_reflect::{DynamicMessage, MethodDescriptor, Value};
 
-use super::{
-    Method,
-    reader::{Part, Reader},
+use crate::{
+    method::Method,
+    reader::{Part, Reader, UnknownNames},
     schema::{Schema, Shape},
     template::Template,
 };
 
 /// A URL of a method.
 #[derive(Debug)]
-pub(crate) struct HttpRule {
-    pub(crate) method: Arc<Method>,
+pub struct HttpRule {
+    /// The method that the URL calls.
+    pub method: Arc<Method>,
     /// The HTTP method, such as `GET`; `*` stands for each.
-    pub(super) verb: String,
-    pub(super) template: Template,
-    pub(super) body: Body,
+    pub(crate) verb: String,
+    pub(crate) template: Template,
+    pub(crate) body: Body,
     /// The index of the response's field that is sent in place of the whole response.
-    pub(crate) response_field: Option<usize>,
+    pub response_field: Option<usize>,
 }
 
 /// The part of the request that the body has.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Body {
+pub(crate) enum Body {
     Nothing,
     All,
     Field(usize),
 }
 
 /// Returns the rule of a method and its additional bindings, as they are in the descriptors.
-pub(super) fn options(method: &MethodDescriptor) -> Vec<DynamicMessage> {
+pub(crate) fn options(method: &MethodDescriptor) -> Vec<DynamicMessage> {
     let options = method.options();
     let Some((_, Value::Message(rule))) = options.extensions().find(|(it, _)| it.full_name() == "google.api.http")
     else {
@@ -46,7 +47,7 @@ pub(super) fn options(method: &MethodDescriptor) -> Vec<DynamicMessage> {
 }
 
 impl HttpRule {
-    pub(super) fn new(schema: &Schema, method: &Arc<Method>, option: &DynamicMessage) -> Result<Self, String> {
+    pub(crate) fn new(schema: &Schema, method: &Arc<Method>, option: &DynamicMessage) -> Result<Self, String> {
         let text = |of: &DynamicMessage, name: &str| {
             Some(of.get_field_by_name(name)?.as_str()?.to_owned()).filter(|text| !text.is_empty())
         };
@@ -84,12 +85,16 @@ impl HttpRule {
     }
 
     /// Appends the request. The path's variables come last, so they replace what the body or the query says.
-    pub(super) fn read(&self, schema: &Schema, url: &http::Uri, body: &[u8], out: &mut Vec<u8>) -> Result<(), String> {
-        let (mut reader, input) = (Reader::new(schema, out), schema.get(self.method.input));
-        match self.body {
-            Body::All if !body.is_empty() => reader.read(Part::Message(input), body)?,
-            Body::Field(field) if !body.is_empty() => reader.read(Part::Field(&input.fields[field]), body)?,
-            _ => {}
+    pub(crate) fn read(&self, schema: &Schema, url: &http::Uri, body: &[u8], out: &mut Vec<u8>) -> Result<(), String> {
+        let mut reader = Reader::new(schema, UnknownNames::Ignore, out);
+        let input = schema.get(self.method.input);
+        let part = match self.body {
+            Body::Nothing => None,
+            Body::All => Some(Part::Message(input)),
+            Body::Field(field) => Some(Part::Field(&input.fields[field])),
+        };
+        if let Some(part) = part.filter(|_| !body.is_empty()) {
+            reader.read(part, body).map_err(|error| error.to_string())?;
         }
         let wrong = |name: &str, error| format!("parameter `{name}`: {error}");
         let query = url.query().filter(|_| self.body != Body::All).unwrap_or_default();

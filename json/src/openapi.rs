@@ -4,9 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::{Map, Value, json};
 
-use super::{
-    Api, HttpRule, Method, code_name,
-    http_rule::Body,
+use crate::{
+    api::Api,
+    code::CODE_NAMES,
+    http_rule::{Body, HttpRule},
+    method::Method,
     schema::{Field, Form, Integer, Kind, MessageId, Schema, Shape},
     template::Segment,
 };
@@ -17,7 +19,7 @@ const ERROR: &str = "connect.Error";
 const QUERY_DEPTH: usize = 3;
 
 /// Returns the document with each method that takes a single request.
-pub(crate) fn openapi(api: &Api, title: &str, version: &str) -> Value {
+pub fn openapi(api: &Api, title: &str, version: &str) -> Value {
     let mut document = Document { schema: &api.schema, paths: json!({}), components: Map::new(), ids: BTreeSet::new() };
     // Rules come first, and so get the plain names in generated clients.
     let mut shapes = BTreeMap::new();
@@ -25,7 +27,7 @@ pub(crate) fn openapi(api: &Api, title: &str, version: &str) -> Value {
     api.methods.values().filter(|method| !method.streams_requests).for_each(|method| document.connect(method));
     let detail = json!({"type": "object", "properties": {"type": {"type": "string"}, "value": bytes()}});
     let error = json!({"type": "object", "required": ["code"], "properties": {
-        "code": {"type": "string", "enum": (1..=16).map(code_name).collect::<Vec<_>>()},
+        "code": {"type": "string", "enum": CODE_NAMES[1..]},
         "message": {"type": "string"},
         "details": {"type": "array", "items": detail},
     }});

@@ -1,0 +1,89 @@
+//! The tool and the ingress have one JSON mapping. The cases are those that libraries of protobuf get wrong.
+
+use std::net::SocketAddr;
+
+use outpost::{Node, Sources};
+use outpost_tests::{Obedient, library};
+use tokio::{
+    io::{AsyncReadExt as _, AsyncWriteExt as _},
+    net::TcpStream,
+};
+
+use crate::tool::{HANG, Ran, outpost, ran};
+
+/// Starts a node whose method `Library/Get` answers with the bytes of its request.
+async fn start() -> Node {
+    library::app(Obedient::default()).start(&Sources::on_free_ports()).await.unwrap()
+}
+
+async fn by_tool(ingress: SocketAddr, json: &str) -> Ran {
+    ran(outpost(&["call", "Library/Get", json, "-o", "json", "--address", &ingress.to_string()]).spawn().unwrap()).await
+}
+
+/// Returns the HTTP status and the body.
+async fn by_ingress(ingress: SocketAddr, json: &str) -> (u16, String) {
+    let head = "POST /library.v1.Library/Get HTTP/1.0\r\ncontent-type: application/json";
+    let mut socket = TcpStream::connect(ingress).await.unwrap();
+    socket.write_all(format!("{head}\r\ncontent-length: {}\r\n\r\n{json}", json.len()).as_bytes()).await.unwrap();
+    let mut response = String::new();
+    tokio::time::timeout(HANG, socket.read_to_string(&mut response)).await.unwrap().unwrap();
+    let (head, body) = response.split_once("\r\n\r\n").unwrap();
+    (head.split(' ').nth(1).unwrap().parse().unwrap(), body.to_owned())
+}
+
+/// Returns the two sides of each line `LEFT => RIGHT`. A line without an arrow is both.
+fn rows(table: &str) -> impl Iterator<Item = (&str, &str)> {
+    table.trim().lines().map(str::trim).map(|line| line.split_once(" => ").unwrap_or((line, line)))
+}
+
+#[tokio::test]
+async fn tool_and_ingress_answer_with_the_same_json() {
+    let node = start().await;
+    let table = r#"
+        {"weight":"NaN"}
+        {"double":"-0","weight":-0.0} => {"double":-0.0,"weight":-0.0}
+        {"any":{"@type":"x/google.protobuf.Empty"}}
+        {"any":{"@type":"x/google.protobuf.Empty","value":{}}} => {"any":{"@type":"x/google.protobuf.Empty"}}
+        {"any":{}}
+        {"any":{"@type":"library.v1.Book","name":"n"}}
+        {"byName":{"d":1,"b":1,"c":1,"a":1}} => {"byName":{"a":"RED","b":"RED","c":"RED","d":"RED"}}
+        {"single":3.4028235e38} => {"single":3.4028235e+38}
+        {"int32":"1.0","int64":"1e3","uint32":"-0"} => {"int32":1,"int64":"1000"}
+        {"color":1.0,"nothing":0} => {"color":"RED","nothing":null}
+        {"values":null} => {}"#;
+    for (json, answer) in rows(table) {
+        assert_eq!(by_ingress(node.ingress_address(), json).await, (200, answer.to_owned()), "{json}");
+        assert_eq!(by_tool(node.ingress_address(), json).await.ok().trim_end(), answer, "{json}");
+    }
+}
+
+#[tokio::test]
+async fn tool_and_ingress_refuse_the_same_json() {
+    let node = start().await;
+    let table = r#"
+        {"name":"a","name":"b"} => field `name`: it is given twice
+        {"inPrint":true,"in_print":true} => field `in_print`: it is given twice
+        {"int64":9.223372036854775808e18} => field `int64`: `9.223372036854775808e18` is not a whole number
+        {"double":"1e400"} => field `double`: `1e400` is not a number
+        {"double":"inf"} => field `double`: `inf` is not a number
+        {"time":"2016-12-31T23:59:60Z"} => field `time`: invalid value
+        {"duration":"0.0000000001s"} => field `duration`: invalid value"#;
+    let deep = format!("{}{{}}{}", r#"{"sequel":"#.repeat(101), "}".repeat(101));
+    for (json, fault) in rows(table).chain([(&*deep, "nested more than 100 deep")]) {
+        let (status, body) = by_ingress(node.ingress_address(), json).await;
+        assert!(status == 400 && body.contains(fault), "{json}: {status} {body}");
+        let error = by_tool(node.ingress_address(), json).await.failed(2);
+        assert!(error.contains(fault), "{json}: {error}");
+    }
+}
+
+/// A program may be newer than the node. A person has made a typo.
+#[tokio::test]
+async fn only_the_tool_refuses_unknown_names() {
+    let node = start().await;
+    for json in [r#"{"nmae":"a"}"#, r#"{"color":"GREEN"}"#] {
+        assert_eq!(by_ingress(node.ingress_address(), json).await, (200, "{}".to_owned()));
+        let error = by_tool(node.ingress_address(), json).await.failed(2);
+        assert!(error.contains("the fields of `library.v1.Book` are name, sequel"), "{error}");
+    }
+}
