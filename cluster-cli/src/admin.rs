@@ -10,15 +10,15 @@ use outpost_proto::admin::v1::{
 use tonic::{Code, Response, Status, Streaming, service::interceptor::InterceptedService, transport::Channel};
 
 use crate::{
-    args::NodeArgs,
-    connect::{self, REQUEST_LIMIT, Shows, Target, not_grpc},
+    args::common::NodeArgs,
+    connect::{self, BearerToken, REQUEST_LIMIT, Target, not_grpc},
     error::CliError,
     status::Answer,
 };
 
 const WHAT_CLUSTER: &str = "the question what the cluster is";
 
-type Client = AdminClient<InterceptedService<Channel, Shows>>;
+type Client = AdminClient<InterceptedService<Channel, BearerToken>>;
 
 #[derive(Debug)]
 pub(crate) struct Admin {
@@ -32,7 +32,7 @@ impl Admin {
     }
 
     pub(crate) async fn at(node: Target) -> Result<Self, CliError> {
-        let client = AdminClient::with_interceptor(node.connect().await?, node.shows());
+        let client = AdminClient::with_interceptor(node.connect().await?, node.bearer());
         let client = client.max_decoding_message_size(usize::MAX);
         Ok(Self { node, client })
     }
@@ -102,7 +102,7 @@ impl Admin {
     }
 
     pub(crate) fn error(&self, status: &Status) -> CliError {
-        if let Some(unreachable) = not_grpc(&self.node.address, &connect::From::Node, status) {
+        if let Some(unreachable) = not_grpc(&self.node.address, &connect::AddressSource::Node, status) {
             return unreachable.into();
         }
         let answer = Answer::new(status, None);

@@ -1,42 +1,33 @@
 //! Defines the command line.
 
-mod call;
-mod change;
-mod compat;
-mod dev;
-mod look;
-mod moving;
-mod shards;
-mod traffic;
-mod trust;
+pub(crate) mod call;
+pub(crate) mod change;
+pub(crate) mod common;
+pub(crate) mod compat;
+pub(crate) mod dev;
+pub(crate) mod look;
+pub(crate) mod moving;
+pub(crate) mod shards;
+pub(crate) mod traffic;
+pub(crate) mod trust;
 
-use std::{path::PathBuf, time::Duration};
+use clap::{Parser, Subcommand};
 
-pub(crate) use call::{CallArgs, CallOutput, TlsArgs};
-pub(crate) use change::{
-    AdoptArgs, ApplyArgs, ChangeArgs, CordonArgs, ForgetArgs, PinArgs, RollbackArgs, ScaleArgs, UnpinArgs,
-    VotersWanted, WaitArgs,
+use self::{
+    call::CallArgs,
+    change::{AdoptArgs, ApplyArgs, CordonArgs, ForgetArgs, PinArgs, RollbackArgs, ScaleArgs, UnpinArgs},
+    compat::CompatArgs,
+    dev::DevArgs,
+    look::{
+        AuditArgs, EventsArgs, HistoryArgs, ModulesArgs, NodesArgs, PlanArgs, StatusArgs, TreeArgs, VotersArgs,
+        WhereArgs, WhyArgs,
+    },
+    moving::{DrainArgs, MoveArgs, MovesArgs},
+    shards::{RemindersArgs, SplitArgs, TopArgs, UnparkArgs},
+    traffic::{AdviseArgs, DashboardArgs, GraphArgs},
+    trust::{CaVerb, ContextVerb, KeyringVerb, TokenVerb},
 };
-use clap::{Args, Parser, Subcommand, ValueEnum};
-pub(crate) use compat::CompatArgs;
-pub(crate) use dev::{DevArgs, Setting};
-pub(crate) use look::{
-    AuditArgs, AuditVerb, DocumentArgs, DocumentFormat, EventsArgs, HistoryArgs, HistoryVerb, ModulesArgs,
-    ModulesOutput, NodesArgs, NodesOutput, PlanArgs, StatusArgs, TreeArgs, TreeOutput, VotersArgs, VotersVerb,
-    WhereArgs, WhyArgs,
-};
-pub(crate) use moving::{DrainArgs, MoveArgs, MovesArgs};
-pub(crate) use shards::{RemindersArgs, SplitArgs, TopArgs, UnparkArgs};
-pub(crate) use traffic::{AdviseArgs, DashboardArgs, GraphArgs, GraphOutput, PriceArgs};
-pub(crate) use trust::{
-    CaInitArgs, CaIssueArgs, CaRevokeArgs, CaVerb, ContextSetArgs, ContextVerb, KeyringVerb, TokenGenerateArgs,
-    TokenVerb,
-};
-
-use crate::{
-    address::{Address, node_address},
-    error::exit,
-};
+use crate::exit;
 
 const EXAMPLES: &str = "\
 Examples:
@@ -214,37 +205,6 @@ Examples:
   outpost completions zsh > ~/.zfunc/_outpost
   outpost completions fish > ~/.config/fish/completions/outpost.fish";
 
-#[derive(Debug, Args)]
-pub(crate) struct NodeArgs {
-    /// The admin API (`admin.listen`) of any node of the cluster; else that of the context, or 127.0.0.1:7001.
-    #[arg(long, env = "OUTPOST_NODE", value_name = "ADDRESS", global = true, value_parser = node_address)]
-    pub(crate) node: Option<Address>,
-    /// The context (see `outpost context`), if it is not the current one; `none` is none.
-    #[arg(long, env = "OUTPOST_CONTEXT", value_name = "NAME", global = true)]
-    pub(crate) context: Option<String>,
-    /// A file with the operator's token, if it is not that of the context. It is not sent in plain text to another machine.
-    #[arg(long, env = "OUTPOST_TOKEN_FILE", value_name = "FILE", global = true)]
-    pub(crate) token_file: Option<PathBuf>,
-}
-
-/// How to print what has two forms.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, ValueEnum)]
-pub(crate) enum DataOutput {
-    #[default]
-    Table,
-    Json,
-}
-
-/// Bounded, because gRPC can't say more on the wire than eight digits.
-fn duration(text: &str) -> Result<Duration, String> {
-    const LONGEST: Duration = Duration::from_secs(365 * 24 * 60 * 60);
-    let wanted = humantime::parse_duration(text).map_err(|error| format!("{error}; write it like 500ms, 10s or 1m"))?;
-    if wanted < Duration::from_millis(1) || wanted > LONGEST {
-        return Err("must be from 1ms to 365d".to_owned());
-    }
-    Ok(wanted)
-}
-
 #[cfg(test)]
 mod tests {
     use clap::CommandFactory as _;
@@ -274,14 +234,6 @@ mod tests {
             let (code, meaning) = line.trim().split_once(' ').unwrap();
             let row = format!("| {code} | {} |", meaning.trim());
             assert!(PAGE.contains(&row), "{row}");
-        }
-    }
-
-    #[test]
-    fn a_duration_has_a_unit_and_a_bound() {
-        assert_eq!(duration("1m 30s"), Ok(Duration::from_secs(90)));
-        for bad in ["10", "0s", "1us", "1000y", ""] {
-            assert!(duration(bad).is_err(), "{bad}");
         }
     }
 

@@ -20,8 +20,8 @@ use revoke::Revocations;
 use x509_parser::{extensions::GeneralName, pem::parse_x509_pem};
 
 use crate::{
-    args::{CaInitArgs, CaIssueArgs, CaVerb},
-    error::CliError,
+    args::trust::{CaInitArgs, CaIssueArgs, CaVerb},
+    error::{CliError, authority::BadAuthority},
     files,
     output::Output,
 };
@@ -29,21 +29,6 @@ use crate::{
 /// The time by which a certificate's validity begins before its creation, since clocks differ.
 const BEFORE: Duration = Duration::from_secs(5 * 60);
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
-
-/// The reason why an authority can't be used.
-#[derive(Debug, thiserror::Error)]
-pub(crate) enum BadAuthority {
-    #[error("{} exists; take another folder with --dir, or remove it: what it has signed is then believed no more", .0.display())]
-    Exists(PathBuf),
-    #[error("there is no authority in {}; make one with `outpost ca init --dir {}`", .0.display(), .0.display())]
-    Missing(PathBuf),
-    #[error("{}: {problem}", path.display())]
-    File { path: PathBuf, problem: String },
-    #[error("{0}")]
-    Name(String),
-    #[error("can't make a certificate: {0}")]
-    Make(#[from] rcgen::Error),
-}
 
 fn bad(path: &Path) -> impl Fn(io::Error) -> BadAuthority + '_ {
     |error| BadAuthority::File { path: path.to_owned(), problem: error.to_string() }
@@ -126,7 +111,7 @@ impl Authority {
     ///
     /// # Errors
     /// An invalid name, or a file that can't be read or written.
-    pub(crate) fn issue(&self, cluster: &str, role: Role, days: u32) -> Result<Issued, BadAuthority> {
+    pub(crate) fn issue(&self, cluster: &str, role: Role, days: u32) -> Result<IssuedCertificate, BadAuthority> {
         let name = match &role {
             Role::Node(name) | Role::Operator(name) => name.clone(),
         };
@@ -138,7 +123,7 @@ impl Authority {
         if uri.parse() != Ok(identity) || taken {
             return Err(BadAuthority::Name(format!("{uri} can't be a certificate's name; choose another")));
         }
-        let issued = Issued {
+        let issued = IssuedCertificate {
             certificate: self.folder.join(format!("{name}.pem")),
             key: self.folder.join(format!("{name}.key")),
             name: uri.clone(),
@@ -185,7 +170,7 @@ impl Authority {
 
 /// A certificate and its key.
 #[derive(Debug)]
-pub(crate) struct Issued {
+pub(crate) struct IssuedCertificate {
     pub(crate) certificate: PathBuf,
     pub(crate) key: PathBuf,
     pub(crate) name: String,
@@ -265,7 +250,7 @@ mod tests {
         now.duration_since(SystemTime::UNIX_EPOCH).unwrap()
     }
 
-    fn read(issued: &Issued, folder: &Path, at: Duration) -> Result<Credentials, BadCredentials> {
+    fn read(issued: &IssuedCertificate, folder: &Path, at: Duration) -> Result<Credentials, BadCredentials> {
         let [certificate, key, authorities] =
             [issued.certificate.clone(), issued.key.clone(), Authority::authorities(folder)]
                 .map(|path| fs::read(path).unwrap());
@@ -325,7 +310,7 @@ mod tests {
         let authority = Authority::open(dir).unwrap();
         let [first, second, third] =
             ["node-1", "node-2", "node-3"].map(|name| authority.issue("shop", Role::Node(name.to_owned()), 1).unwrap());
-        let read = |issued: &Issued| {
+        let read = |issued: &IssuedCertificate| {
             let [certificate, key, authorities, lists] =
                 [issued.certificate.clone(), issued.key.clone(), Authority::authorities(dir), Revocations::path(dir)]
                     .map(|path| fs::read(path).unwrap());

@@ -23,7 +23,7 @@ use tonic::{
 
 use crate::{
     address::Address,
-    args::{CallArgs, CallOutput},
+    args::call::{CallArgs, CallOutput},
     codec::BytesCodec,
     connect::{self, Target, connect},
     describe,
@@ -42,9 +42,9 @@ pub(crate) async fn run(args: &CallArgs, out: &mut Output) -> Result<(), CliErro
     // The tunnel stays open until the call is over.
     let (address, from, _tunnel, channel) = if args.internal {
         let node = Target::of(&args.node).await?;
-        node.shows().add_to(&mut metadata);
+        node.bearer().add_to(&mut metadata);
         let channel = node.connect().await?;
-        (node.address.clone(), connect::From::Node, node.into_tunnel(), channel)
+        (node.address.clone(), connect::AddressSource::Node, node.into_tunnel(), channel)
     } else {
         let (address, from, tunnel) = server(args).await?;
         let channel = connect(&address, &from, Some(&args.tls)).await?;
@@ -55,7 +55,7 @@ pub(crate) async fn run(args: &CallArgs, out: &mut Output) -> Result<(), CliErro
         return list(&mut reflection, &services, args.output, out).await;
     };
     let resolved = resolve(&address.to_string(), text, &services);
-    if let (Err(BadName::UnknownService { .. }), connect::From::Ingress(_)) = (&resolved, &from) {
+    if let (Err(BadName::UnknownService { .. }), connect::AddressSource::Ingress(_)) = (&resolved, &from) {
         let _ = writeln!(io::stderr(), "note: --internal also reaches modules that clients can't call");
     }
     let (service, method) = resolved?;
@@ -71,14 +71,14 @@ pub(crate) async fn run(args: &CallArgs, out: &mut Output) -> Result<(), CliErro
     }
 }
 
-async fn server(args: &CallArgs) -> Result<(Address, connect::From, Option<Tunnel>), CliError> {
+async fn server(args: &CallArgs) -> Result<(Address, connect::AddressSource, Option<Tunnel>), CliError> {
     let tls = args.tls.is_set();
     match &args.address {
-        Some(address) => Ok((address.clone().with_tls(tls), connect::From::Address, None)),
+        Some(address) => Ok((address.clone().with_tls(tls), connect::AddressSource::Address, None)),
         None => {
             let node = Target::of(&args.node).await?;
             let (ingress, tunnel) = node.reach(describe::ingress(&node).await?).await?;
-            Ok((ingress.with_tls(tls), connect::From::Ingress(node.address), tunnel))
+            Ok((ingress.with_tls(tls), connect::AddressSource::Ingress(node.address), tunnel))
         }
     }
 }

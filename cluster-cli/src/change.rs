@@ -20,10 +20,16 @@ use tonic::Streaming;
 
 use crate::{
     admin::Admin,
-    args::{ChangeArgs, DataOutput, NodeArgs},
+    args::{
+        change::ChangeArgs,
+        common::{DataOutput, NodeArgs},
+    },
     error::CliError,
     output::Output,
-    wait::{Outcome, Wait, follow},
+    wait::{
+        Wait,
+        follow::{Outcome, follow},
+    },
 };
 
 /// The class of a module whose state can't travel, as the admin API names it.
@@ -53,7 +59,7 @@ impl Operation {
     }
 
     async fn wait(self, wait: &Wait, began: Instant, limit: Duration) -> Result<Outcome, CliError> {
-        follow(self.admin.target(), self.before, self.after, wait, (began, limit)).await
+        follow(self.admin.target(), self.before, self.after, wait, began, limit).await
     }
 
     /// Waits for the change unless the user asked not to, and prints the result.
@@ -62,7 +68,7 @@ impl Operation {
         changed: Changed,
         wait: &Wait,
         limit: Option<Duration>,
-        printed: Printed<'_>,
+        printed: ResultText<'_>,
         out: &mut Output,
     ) -> Result<(), CliError> {
         let missing = match limit {
@@ -78,14 +84,14 @@ impl Operation {
 }
 
 /// The format and texts of a change's result.
-struct Printed<'a> {
+struct ResultText<'a> {
     output: DataOutput,
     /// The text after a change. `already` is the text if there was nothing to change.
     done: &'a str,
     already: &'a str,
 }
 
-impl Printed<'_> {
+impl ResultText<'_> {
     async fn print(&self, changed: Changed, more: &str, out: &mut Output) -> Result<(), CliError> {
         match (self.output, changed.changed) {
             (DataOutput::Json, _) => out.print_json(&json!(changed)).await,

@@ -15,28 +15,12 @@ use tonic::metadata::MetadataMap;
 
 use crate::{
     address::Address,
-    args::{CompatArgs, DataOutput, TlsArgs},
+    args::{call::TlsArgs, common::DataOutput, compat::CompatArgs},
     connect::{self, connect},
-    error::CliError,
+    error::{CliError, version::BadVersion},
     output::Output,
     reflect::Reflection,
 };
-
-/// The reason why a version can't be read.
-#[derive(Debug, thiserror::Error)]
-pub(crate) enum BadVersion {
-    #[error("`{text}` is no folder of .proto files, no file with descriptors, and no address of a server: {why}")]
-    Nothing { text: String, why: String },
-    #[error("{} has no .proto files", .0.display())]
-    Empty(PathBuf),
-    #[error("{0}")]
-    Proto(String),
-    #[error("{} holds no descriptors: {problem}; `buf build -o FILE` and `protoc --include_imports -o FILE` write such a file",
-        path.display())]
-    Descriptors { path: PathBuf, problem: String },
-    #[error("{0} has no services")]
-    NoServices(String),
-}
 
 pub(crate) async fn run(args: &CompatArgs, out: &mut Output) -> Result<(), CliError> {
     let old = services(&args.old, &args.tls).await?;
@@ -117,9 +101,9 @@ async fn by_reflection(address: Address, tls: &TlsArgs) -> Result<Vec<ServiceDes
     /// The prefix of services that every node has, whatever the program.
     const OWN: &str = "grpc.";
     let address = address.with_tls(tls.is_set());
-    let channel = connect(&address, &connect::From::Address, Some(tls)).await?;
+    let channel = connect(&address, &connect::AddressSource::Address, Some(tls)).await?;
     let (mut reflection, names) =
-        Reflection::begin(channel, MetadataMap::new(), &address, &connect::From::Address).await?;
+        Reflection::begin(channel, MetadataMap::new(), &address, &connect::AddressSource::Address).await?;
     let mut services = Vec::new();
     for name in names.iter().filter(|name| !name.starts_with(OWN)) {
         services.push(reflection.service(name).await?);

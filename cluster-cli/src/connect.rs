@@ -31,9 +31,10 @@ use tonic::{
 
 use crate::{
     address::{Address, node_address},
-    args::{NodeArgs, TlsArgs},
-    context::{Contexts, Files, Way},
-    error::CliError,
+    args::{call::TlsArgs, common::NodeArgs},
+    context::{Contexts, Files, Security},
+    error::{CliError, unreachable::Unreachable},
+    status::cause,
     token,
     tunnel::{Place, Tunnel},
 };
@@ -43,18 +44,9 @@ const CONNECT_LIMIT: Duration = Duration::from_secs(5);
 /// The time limit of the tool's own requests. Users set the limit of their calls themselves.
 pub(crate) const REQUEST_LIMIT: Duration = Duration::from_secs(10);
 
-/// A failure to reach a gRPC server.
-#[derive(Debug, thiserror::Error)]
-#[error("can't reach {address}: {cause}; {remedy}")]
-pub(crate) struct Unreachable {
-    pub(crate) address: Address,
-    pub(crate) cause: String,
-    pub(crate) remedy: String,
-}
-
 /// The origin of an address, for the remedy in an error.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum From {
+pub(crate) enum AddressSource {
     /// The flag `--node`, or its default.
     Node,
     /// The flag `--address`.
@@ -69,7 +61,7 @@ pub(crate) struct Target {
     pub(crate) address: Address,
     /// The TLS settings. Without them, the connection is plain text.
     tls: Option<Tls>,
-    shows: Shows,
+    bearer: BearerToken,
     /// The tunnel into Kubernetes, if one is needed.
     tunnel: Option<(Place, Tunnel)>,
 }
@@ -78,11 +70,11 @@ pub(crate) struct Target {
 #[derive(Debug, Clone)]
 struct Tls {
     config: Arc<ClientConfig>,
-    whom: Whom,
+    whom: ExpectedPeer,
 }
 
 #[derive(Debug, Clone)]
-enum Whom {
+enum ExpectedPeer {
     /// A node of the cluster that the operator's own certificate names.
     Beside(outpost_identity::Identity),
     /// A node of the cluster of this name.
@@ -90,18 +82,18 @@ enum Whom {
 }
 
 impl Tls {
-    fn of(way: &Way) -> Result<Option<Self>, CliError> {
+    fn of(way: &Security) -> Result<Option<Self>, CliError> {
         match way {
-            Way::Plain => Ok(None),
-            Way::Certificate(files) => {
+            Security::Plain => Ok(None),
+            Security::Certificate(files) => {
                 let Credentials { client, identity, .. } = credentials(files)?;
-                Ok(Some(Self { config: client, whom: Whom::Beside(identity) }))
+                Ok(Some(Self { config: client, whom: ExpectedPeer::Beside(identity) }))
             }
-            Way::Cluster { name, authorities: path } => {
+            Security::Cluster { name, authorities: path } => {
                 let authorities = fs::read(path).map_err(|error| CliError::File { path: path.clone(), error })?;
                 let config = mutual::without_certificate(&authorities);
                 let config = config.map_err(|problem| CliError::Refusal(format!("{}: {problem}", path.display())))?;
-                Ok(Some(Self { config, whom: Whom::Of(name.clone()) }))
+                Ok(Some(Self { config, whom: ExpectedPeer::Of(name.clone()) }))
             }
         }
     }
@@ -109,8 +101,8 @@ impl Tls {
     /// Checks that the peer is a node of the expected cluster, before any request is sent.
     fn check(&self, shown: Option<&[CertificateDer<'_>]>) -> Result<(), String> {
         let peer = match &self.whom {
-            Whom::Beside(own) => mutual::peer(shown, own)?,
-            Whom::Of(cluster) => mutual::peer_of(shown, cluster)?,
+            ExpectedPeer::Beside(own) => mutual::peer(shown, own)?,
+            ExpectedPeer::Of(cluster) => mutual::peer_of(shown, cluster)?,
         };
         match peer.node() {
             Some(_) => Ok(()),
@@ -121,9 +113,9 @@ impl Tls {
 
 /// The operator's token, which each request carries if there is one.
 #[derive(Debug, Clone)]
-pub(crate) struct Shows(Option<MetadataValue<Ascii>>);
+pub(crate) struct BearerToken(Option<MetadataValue<Ascii>>);
 
-impl Shows {
+impl BearerToken {
     fn of(token: Option<&Token>) -> Self {
         Self(token.map(|token| {
             let value = MetadataValue::try_from(format!("Bearer {}", token.secret()));
@@ -135,7 +127,7 @@ impl Shows {
     }
 }
 
-impl Shows {
+impl BearerToken {
     /// Adds the token to the metadata of a request.
     pub(crate) fn add_to(&self, metadata: &mut MetadataMap) {
         if let Some(token) = &self.0 {
@@ -144,7 +136,7 @@ impl Shows {
     }
 }
 
-impl Interceptor for Shows {
+impl Interceptor for BearerToken {
     fn call(&mut self, mut request: Request<()>) -> Result<Request<()>, Status> {
         self.add_to(request.metadata_mut());
         Ok(request)
@@ -160,7 +152,7 @@ impl Target {
             _ => Contexts::load()?,
         };
         let context = contexts.choose(args.context.as_deref())?;
-        let way = context.map_or(Way::Plain, |context| context.way().expect("a context that is chosen is whole"));
+        let way = context.map_or(Security::Plain, |context| context.way().expect("a context that is chosen is whole"));
         let tls = Tls::of(&way)?;
         let token = args.token_file.as_ref().or(context.and_then(|context| context.token_file.as_ref()));
         let token = token.map(|path| token::read(path)).transpose()?;
@@ -183,7 +175,7 @@ impl Target {
                  with authorities (`outpost context set --help`), or forward the port to this machine"
             )));
         }
-        Ok(Self { address, tls, shows: Shows::of(token.as_ref()), tunnel })
+        Ok(Self { address, tls, bearer: BearerToken::of(token.as_ref()), tunnel })
     }
 
     /// Returns the tunnel, which must stay open while a connection is used.
@@ -191,8 +183,8 @@ impl Target {
         self.tunnel.map(|(_, tunnel)| tunnel)
     }
 
-    pub(crate) fn shows(&self) -> Shows {
-        self.shows.clone()
+    pub(crate) fn bearer(&self) -> BearerToken {
+        self.bearer.clone()
     }
 
     /// Returns the address of another listener of the node, as reachable from here, and the tunnel that must stay open
@@ -209,7 +201,7 @@ impl Target {
 
     /// Connects within 5 seconds, or returns the reason for the failure.
     pub(crate) async fn connect(&self) -> Result<Channel, CliError> {
-        let Some(tls) = &self.tls else { return connect(&self.address, &From::Node, None).await };
+        let Some(tls) = &self.tls else { return connect(&self.address, &AddressSource::Node, None).await };
         let unreachable = |cause: String| {
             let remedy = match cause.contains("certificate") {
                 true => {
@@ -218,7 +210,7 @@ impl Target {
                         .to_owned()
                 }
                 false if cause.contains("TLS") => "--context none speaks to a node without certificates".to_owned(),
-                false => remedy(&self.address, &From::Node),
+                false => remedy(&self.address, &AddressSource::Node),
             };
             Unreachable { address: self.address.clone(), cause, remedy }
         };
@@ -290,7 +282,11 @@ fn too_slow() -> String {
 }
 
 /// Connects within 5 seconds, or returns the reason for the failure.
-pub(crate) async fn connect(address: &Address, from: &From, tls: Option<&TlsArgs>) -> Result<Channel, CliError> {
+pub(crate) async fn connect(
+    address: &Address,
+    from: &AddressSource,
+    tls: Option<&TlsArgs>,
+) -> Result<Channel, CliError> {
     let unreachable = |cause: String| {
         let remedy = match cause.contains("certificate") {
             true => "trust who signed it with --tls-ca, and if it is for another name, set that with --tls-name".into(),
@@ -331,57 +327,34 @@ fn client_tls(args: Option<&TlsArgs>) -> Result<ClientTlsConfig, CliError> {
     Ok(config)
 }
 
-fn remedy(address: &Address, from: &From) -> String {
+fn remedy(address: &Address, from: &AddressSource) -> String {
     let scheme = match address.tls {
         true => "and does it speak TLS?",
         false => "and does it speak gRPC without TLS (else use --tls)?",
     };
     match from {
-        From::Node if !address.is_loopback() => "an admin API without certificates listens on loopback only: name \
+        AddressSource::Node if !address.is_loopback() => "an admin API without certificates listens on loopback only: name \
              yours with `outpost context set`, or run this on the node's machine, or forward the port"
             .to_owned(),
-        From::Node => {
+        AddressSource::Node => {
             "is the application running, and is its admin.listen this address? set another with --node; one that asks for \
              certificates needs a context with one, or with a token that it knows: see `outpost context --help`"
                 .to_owned()
         }
-        From::Address => format!("is this the --address of a gRPC server, {scheme}"),
-        From::Ingress(node) => format!(
+        AddressSource::Address => format!("is this the --address of a gRPC server, {scheme}"),
+        AddressSource::Ingress(node) => format!(
             "node {node} says that its ingress is there; if it has another address from here, set it with --address"
         ),
     }
 }
 
 /// Returns an error if the status was made on this side because the connection failed.
-pub(crate) fn not_grpc(address: &Address, from: &From, status: &Status) -> Option<Unreachable> {
+pub(crate) fn not_grpc(address: &Address, from: &AddressSource, status: &Status) -> Option<Unreachable> {
     status.source().map(|error| Unreachable {
         address: address.clone(),
         cause: format!("it does not answer as a gRPC server ({})", cause(error)),
         remedy: remedy(address, from),
     })
-}
-
-/// Returns the root cause of an error, on one line. The text of the operating system says most: "connection refused".
-pub(crate) fn cause(error: &(dyn Error + 'static)) -> String {
-    let mut deepest = error;
-    while let Some(source) = deepest.source() {
-        if deepest.downcast_ref::<io::Error>().is_some_and(|error| error.raw_os_error().is_some()) {
-            break;
-        }
-        deepest = source;
-    }
-    let deepest = deepest.to_string();
-    let text = match deepest.rsplit_once(" (os error ") {
-        Some((text, _)) => text,
-        None => &deepest,
-    };
-    let mut characters = text.chars();
-    match characters.next() {
-        Some(first) if characters.clone().next().is_some_and(char::is_lowercase) => {
-            first.to_lowercase().chain(characters).collect()
-        }
-        _ => text.to_owned(),
-    }
 }
 
 #[cfg(test)]
@@ -398,8 +371,8 @@ mod tests {
     #[test]
     fn remedy_depends_on_origin_of_the_address() {
         let address = |text: &str| text.parse::<Address>().unwrap();
-        assert!(remedy(&address("127.0.0.1:1"), &From::Node).contains("admin.listen"));
-        assert!(remedy(&address("10.0.0.1:1"), &From::Node).contains("loopback only"));
-        assert!(remedy(&address("10.0.0.1:1"), &From::Ingress(address("127.0.0.1:1"))).contains("--address"));
+        assert!(remedy(&address("127.0.0.1:1"), &AddressSource::Node).contains("admin.listen"));
+        assert!(remedy(&address("10.0.0.1:1"), &AddressSource::Node).contains("loopback only"));
+        assert!(remedy(&address("10.0.0.1:1"), &AddressSource::Ingress(address("127.0.0.1:1"))).contains("--address"));
     }
 }

@@ -26,40 +26,16 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 use crate::{
-    args::{ContextSetArgs, ContextVerb, DataOutput},
-    error::CliError,
+    args::{
+        common::DataOutput,
+        trust::{ContextSetArgs, ContextVerb},
+    },
+    error::{CliError, context::BadContext},
     files,
     output::Output,
     text::table,
     tunnel::Place,
 };
-
-/// The reason why contexts can't be used.
-#[derive(Debug, thiserror::Error)]
-pub(crate) enum BadContext {
-    #[error("there is no context `{name}`{}", list_of(.known))]
-    Unknown { name: String, known: Vec<String> },
-    #[error("{}: {problem}", path.display())]
-    File { path: PathBuf, problem: String },
-    #[error("can't tell where contexts are kept: neither OUTPOST_CONTEXTS nor XDG_CONFIG_HOME nor HOME is set")]
-    NoHome,
-    #[error("`{0}` can't name a context; `none` is what no context is called")]
-    Name(String),
-    #[error(
-        "context `{0}` names some of what goes together, and not all: certificate, key and authorities; or, to show a token, \
-         authorities and cluster; `outpost context set` mends it"
-    )]
-    Half(String),
-    #[error("a context of the name `{0}` is there, and not a local cluster's")]
-    Taken(&'static str),
-}
-
-fn list_of(names: &[String]) -> String {
-    match names {
-        [] => "; `outpost context set` makes one".to_owned(),
-        names => format!("; there are {}", names.join(", ")),
-    }
-}
 
 /// All contexts of a user.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -106,7 +82,7 @@ pub(crate) struct Files {
 
 /// The way in which a context connects.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Way {
+pub(crate) enum Security {
     Plain,
     /// TLS with a client certificate.
     Certificate(Files),
@@ -223,14 +199,14 @@ impl Context {
     }
 
     /// Returns the way to connect, or `None` if the context is incomplete.
-    pub(crate) fn way(&self) -> Option<Way> {
+    pub(crate) fn way(&self) -> Option<Security> {
         let Self { certificate, key, authorities, cluster, .. } = self.clone();
         match (certificate, key, authorities, cluster) {
-            (None, None, None, None) => Some(Way::Plain),
+            (None, None, None, None) => Some(Security::Plain),
             (Some(certificate), Some(key), Some(authorities), None) => {
-                Some(Way::Certificate(Files { certificate, key, authorities }))
+                Some(Security::Certificate(Files { certificate, key, authorities }))
             }
-            (None, None, Some(authorities), Some(name)) => Some(Way::Cluster { name, authorities }),
+            (None, None, Some(authorities), Some(name)) => Some(Security::Cluster { name, authorities }),
             _ => None,
         }
     }
@@ -264,12 +240,12 @@ fn listed(contexts: &Contexts) -> String {
 /// The context of a running local cluster. Other contexts stay as they are: this one becomes the current one only if
 /// there is none.
 #[derive(Debug)]
-pub(crate) struct Local {
+pub(crate) struct LocalContext {
     context: Context,
     pub(crate) is_current: bool,
 }
 
-impl Local {
+impl LocalContext {
     /// The name of the context.
     pub(crate) const NAME: &'static str = "dev";
 
@@ -286,7 +262,7 @@ impl Local {
     }
 }
 
-impl Drop for Local {
+impl Drop for LocalContext {
     /// Removes the context, unless another cluster has replaced it.
     fn drop(&mut self) {
         let Ok(mut contexts) = Contexts::load() else { return };
@@ -328,7 +304,7 @@ mod tests {
         let mut contexts = two();
         let files = Files { certificate: "/c".into(), key: "/k".into(), authorities: "/a".into() };
         let whole = Context::local("127.0.0.1:3".to_owned(), files.clone());
-        assert_eq!(whole.way(), Some(Way::Certificate(files)));
+        assert_eq!(whole.way(), Some(Security::Certificate(files)));
         contexts.contexts.insert("c".to_owned(), whole);
         let cluster = Context {
             authorities: Some("/a".into()),
@@ -336,7 +312,7 @@ mod tests {
             token_file: Some("/t".into()),
             ..context("10.0.0.5:1")
         };
-        assert_eq!(cluster.way(), Some(Way::Cluster { name: "shop".to_owned(), authorities: "/a".into() }));
+        assert_eq!(cluster.way(), Some(Security::Cluster { name: "shop".to_owned(), authorities: "/a".into() }));
         contexts.contexts.insert("d".to_owned(), cluster);
         assert_eq!(toml::from_str::<Contexts>(&toml::to_string(&contexts).unwrap()).unwrap(), contexts);
     }

@@ -31,7 +31,7 @@ use serde_json::json;
 use subtle::ConstantTimeEq as _;
 use tokio::{net::TcpListener, task::JoinSet};
 
-use crate::{admin::Admin, args::DashboardArgs, error::CliError, output::Output};
+use crate::{admin::Admin, args::traffic::DashboardArgs, error::CliError, output::Output};
 use api::Api;
 
 type Body = UnsyncBoxBody<Bytes, Infallible>;

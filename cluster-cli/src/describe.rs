@@ -12,7 +12,10 @@ use serde_json::json;
 use crate::{
     address::Address,
     admin::Admin,
-    args::{DataOutput, ModulesArgs, ModulesOutput, StatusArgs},
+    args::{
+        common::DataOutput,
+        look::{ModulesArgs, ModulesOutput, StatusArgs},
+    },
     connect::Target,
     error::CliError,
     output::Output,

@@ -24,7 +24,7 @@ use std::{
     time::Duration,
 };
 
-use child::{Child, News};
+use child::{Child, ChildEvent};
 use flags::Flags;
 use fleet::{Action, Event, Fleet};
 use lines::Prefix;
@@ -39,44 +39,14 @@ use tokio::{
 };
 
 use crate::{
-    args::DevArgs,
-    ca::{Authority, BadAuthority, Issued},
-    context::{Context, Files, Local},
-    error::{CliError, exit},
+    args::dev::DevArgs,
+    ca::{Authority, IssuedCertificate},
+    context::{Context, Files, LocalContext},
+    error::{CliError, authority::BadAuthority, dev::BadDev},
+    exit,
     output::Output,
     text::{colours, count},
 };
-
-/// The reason why a local cluster can't start or go on.
-#[derive(Debug, thiserror::Error)]
-pub(crate) enum BadDev {
-    #[error("there is no program {program}{hint}")]
-    NoProgram { program: String, hint: String },
-    #[error("{program} is not a program: {why}")]
-    NotAProgram { program: String, why: &'static str },
-    #[error("no three free ports in a row are left from {from} on; choose others with --base-port")]
-    NoPorts { from: u16 },
-    #[error("can't make the folder {}: {error}", path.display())]
-    Folder { path: PathBuf, error: io::Error },
-    #[error("the path {} is not UTF-8, and can't be a setting", path.display())]
-    Path { path: PathBuf },
-    #[error("can't listen for signals: {0}")]
-    Signals(io::Error),
-    #[error("no node is left")]
-    NoneLeft,
-    #[error("the nodes were killed")]
-    Killed,
-}
-
-impl BadDev {
-    pub(crate) fn exit_code(&self) -> u8 {
-        match self {
-            Self::NoProgram { .. } | Self::NotAProgram { .. } | Self::NoPorts { .. } | Self::Path { .. } => exit::USAGE,
-            Self::Folder { .. } | Self::Signals(_) | Self::NoneLeft => exit::ANSWERED,
-            Self::Killed => exit::INTERRUPTED,
-        }
-    }
-}
 
 pub(crate) async fn run(args: &DevArgs, out: &mut Output) -> Result<(), CliError> {
     let program = program::find(args.command.first().map(AsRef::as_ref).unwrap_or_default())?;
@@ -131,7 +101,7 @@ impl Trust {
         Ok(Self { folder, authority, cluster: cluster.to_owned() })
     }
 
-    fn issue(&self, role: Role) -> Result<Issued, BadAuthority> {
+    fn issue(&self, role: Role) -> Result<IssuedCertificate, BadAuthority> {
         // A local cluster does not run for longer, and a restarted node gets a new certificate.
         const DAYS: u32 = 90;
         self.authority.issue(&self.cluster, role, DAYS)
@@ -174,12 +144,12 @@ impl Shell<'_> {
     }
 
     /// Adds a context with a certificate, so that the tool can reach the cluster while this command runs.
-    async fn context(&mut self) -> Result<Option<Local>, CliError> {
+    async fn context(&mut self) -> Result<Option<LocalContext>, CliError> {
         let (Some(trust), Some(first)) = (&self.trust, self.ports.first()) else { return Ok(None) };
         let issued = trust.issue(Role::Operator("dev".to_owned()))?;
         let authorities = Authority::authorities(Path::new(&trust.folder));
         let files = Files { certificate: issued.certificate, key: issued.key, authorities };
-        match Local::begin(Context::local(first.admin().to_string(), files)) {
+        match LocalContext::begin(Context::local(first.admin().to_string(), files)) {
             Ok(local) => Ok(Some(local)),
             Err(error) => {
                 self.say(&format!(
@@ -191,7 +161,7 @@ impl Shell<'_> {
         }
     }
 
-    async fn print_header(&mut self, known: &[String], context: Option<&Local>) -> Result<(), CliError> {
+    async fn print_header(&mut self, known: &[String], context: Option<&LocalContext>) -> Result<(), CliError> {
         let nodes = count(self.ports.len(), "node");
         let state = if self.is_new { "new" } else { "from an earlier run; remove the folder to begin anew" };
         let mut lines = vec![format!("{nodes} of {}; data in {} ({state})", self.program.display(), self.dir)];
@@ -215,8 +185,8 @@ impl Shell<'_> {
         }
         // The printed command reaches this cluster, whatever the tool's current context is.
         let node = match (context, self.ports.first()) {
-            (Some(Local { is_current: true, .. }), _) => String::new(),
-            (Some(_), _) => format!("export OUTPOST_CONTEXT={}; ", Local::NAME),
+            (Some(LocalContext { is_current: true, .. }), _) => String::new(),
+            (Some(_), _) => format!("export OUTPOST_CONTEXT={}; ", LocalContext::NAME),
             (None, Some(first)) if self.trust.is_none() => {
                 format!("export OUTPOST_CONTEXT=none OUTPOST_NODE={}; ", first.admin())
             }
@@ -235,7 +205,7 @@ impl Shell<'_> {
     /// Runs the nodes until all have ended, and returns the exit code.
     async fn run(&mut self, signals: &mut Signals) -> Result<u8, CliError> {
         let (news_tx, mut news) = mpsc::channel(Self::QUEUE);
-        let mut running = Running {
+        let mut running = Processes {
             fleet: Fleet::new(self.ports.len()),
             children: Vec::new(),
             tasks: JoinSet::new(),
@@ -253,11 +223,11 @@ impl Shell<'_> {
             }
             let event = tokio::select! {
                 Some(news) = news.recv() => match news {
-                    News::Line { node, line } => {
+                    ChildEvent::Line { node, line } => {
                         self.print(Some(node), &line).await?;
                         continue;
                     }
-                    News::Exited { node, how } => Event::Exited { node, how },
+                    ChildEvent::Exited { node, how } => Event::Exited { node, how },
                 },
                 Some(Ok((node, run))) = running.deadlines.join_next() => Event::DeadlinePassed { node, run },
                 () = signals.any() => Event::Interrupt,
@@ -279,7 +249,7 @@ impl Shell<'_> {
     }
 
     /// Performs an action. Returns the actions that follow from it.
-    async fn act(&mut self, action: Action, running: &mut Running) -> Result<Vec<Action>, CliError> {
+    async fn act(&mut self, action: Action, running: &mut Processes) -> Result<Vec<Action>, CliError> {
         match action {
             Action::Say(text) => self.say(&text).await?,
             Action::Start(node) => {
@@ -306,7 +276,7 @@ impl Shell<'_> {
     }
 
     /// Starts a node, or returns the reason why it can't start.
-    async fn start(&mut self, node: usize, running: &mut Running) -> Result<Result<(), String>, CliError> {
+    async fn start(&mut self, node: usize, running: &mut Processes) -> Result<Result<(), String>, CliError> {
         while self.ports.len() <= node {
             match self.next_ports().await {
                 Ok(()) => {}
@@ -358,13 +328,13 @@ impl Shell<'_> {
 }
 
 /// The nodes as processes.
-struct Running {
+struct Processes {
     fleet: Fleet,
     children: Vec<Option<Child>>,
     /// The tasks that own the processes. Dropping the tasks kills the processes.
     tasks: JoinSet<()>,
     deadlines: JoinSet<(usize, u64)>,
-    news: mpsc::Sender<News>,
+    news: mpsc::Sender<ChildEvent>,
 }
 
 /// Reads a typed line. Returns `None` at the end of stdin.

@@ -5,12 +5,12 @@ use prost_reflect::{DescriptorPool, Kind, MessageDescriptor};
 
 /// A position in the input. Lines and columns count from 1, and columns count characters.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Place {
+pub(crate) struct Position {
     line: usize,
     column: usize,
 }
 
-impl Place {
+impl Position {
     const START: Self = Self { line: 1, column: 1 };
 
     fn advance(&mut self, bytes: &[u8]) {
@@ -28,7 +28,7 @@ impl Place {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Document {
     text: Vec<u8>,
-    at: Place,
+    at: Position,
 }
 
 /// Splits a text into consecutive JSON values, and returns each one as soon as it is complete. The splitter only finds
@@ -40,7 +40,7 @@ pub(crate) struct Splitter {
     start: usize,
     /// The end of the text that was already scanned.
     scanned: usize,
-    at: Place,
+    at: Position,
     depth: usize,
     in_string: bool,
     escaped: bool,
@@ -48,7 +48,15 @@ pub(crate) struct Splitter {
 
 impl Splitter {
     pub(crate) fn new() -> Self {
-        Self { buffer: Vec::new(), start: 0, scanned: 0, at: Place::START, depth: 0, in_string: false, escaped: false }
+        Self {
+            buffer: Vec::new(),
+            start: 0,
+            scanned: 0,
+            at: Position::START,
+            depth: 0,
+            in_string: false,
+            escaped: false,
+        }
     }
 
     pub(crate) fn push(&mut self, bytes: &[u8]) {
@@ -131,7 +139,7 @@ pub(crate) fn split(text: &[u8]) -> Vec<Document> {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("bad JSON at line {}, column {}{}: {problem}{}", .at.line, .at.column, field(.path), known(.fields))]
 pub(crate) struct BadJson {
-    at: Place,
+    at: Position,
     path: String,
     problem: String,
     /// The name of the message with the fault, and its fields.
@@ -316,13 +324,16 @@ mod tests {
             seen.extend(splitter.next());
         }
         assert_eq!(texts(&seen), ["{\"a\":{}}"]);
-        assert_eq!(splitter.finish().map(|rest| rest.at), Some(Place { line: 1, column: 10 }));
+        assert_eq!(splitter.finish().map(|rest| rest.at), Some(Position { line: 1, column: 10 }));
     }
 
     #[test]
     fn places_count_lines_and_characters() {
-        let places: Vec<Place> = split("{\"ä\":1} {}\n  {}".as_bytes()).iter().map(|document| document.at).collect();
-        assert_eq!(places, [Place { line: 1, column: 1 }, Place { line: 1, column: 9 }, Place { line: 2, column: 3 }]);
+        let places: Vec<Position> = split("{\"ä\":1} {}\n  {}".as_bytes()).iter().map(|document| document.at).collect();
+        assert_eq!(
+            places,
+            [Position { line: 1, column: 1 }, Position { line: 1, column: 9 }, Position { line: 2, column: 3 }]
+        );
     }
 
     fn message(name: &str) -> MessageDescriptor {

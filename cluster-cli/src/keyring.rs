@@ -6,7 +6,7 @@ use serde_json::json;
 
 use crate::{
     admin::Admin,
-    args::{DataOutput, KeyringVerb},
+    args::{common::DataOutput, trust::KeyringVerb},
     error::CliError,
     output::Output,
     text::table,

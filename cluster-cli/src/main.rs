@@ -30,7 +30,7 @@ use outpost_proto::descriptors;
 
 use crate::{
     args::{Cli, Verb},
-    error::{CliError, exit},
+    error::CliError,
     output::Output,
 };
 
@@ -49,6 +49,7 @@ mod dashboard;
 mod describe;
 mod dev;
 mod error;
+mod exit;
 mod files;
 mod json;
 mod keyring;

@@ -51,7 +51,7 @@ impl Reflection {
         channel: Channel,
         metadata: MetadataMap,
         address: &Address,
-        from: &connect::From,
+        from: &connect::AddressSource,
     ) -> Result<(Self, Vec<String>), CliError> {
         let mut this = Self {
             channel,

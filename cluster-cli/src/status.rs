@@ -1,6 +1,6 @@
 //! Formats a gRPC status for people.
 
-use std::{error::Error as _, fmt};
+use std::{error::Error, fmt, io};
 
 use outpost_json::{Mapping, WriteOptions};
 use outpost_proto::codes::name;
@@ -27,7 +27,7 @@ impl Answer {
         let mut message = status.message().to_owned();
         // A status from the server has no source. A status that was made on this side has one.
         if let Some(cause) = status.source() {
-            let cause = crate::connect::cause(cause);
+            let cause = self::cause(cause);
             if !message.contains(&cause) {
                 message = if message.is_empty() { cause } else { format!("{message}: {cause}") };
             }
@@ -61,6 +61,29 @@ pub(crate) fn printable(text: &str) -> String {
         }
         shown
     })
+}
+
+/// Returns the root cause of an error, on one line. The text of the operating system says most: "connection refused".
+pub(crate) fn cause(error: &(dyn Error + 'static)) -> String {
+    let mut deepest = error;
+    while let Some(source) = deepest.source() {
+        if deepest.downcast_ref::<io::Error>().is_some_and(|error| error.raw_os_error().is_some()) {
+            break;
+        }
+        deepest = source;
+    }
+    let deepest = deepest.to_string();
+    let text = match deepest.rsplit_once(" (os error ") {
+        Some((text, _)) => text,
+        None => &deepest,
+    };
+    let mut characters = text.chars();
+    match characters.next() {
+        Some(first) if characters.clone().next().is_some_and(char::is_lowercase) => {
+            first.to_lowercase().chain(characters).collect()
+        }
+        _ => text.to_owned(),
+    }
 }
 
 fn details(bytes: &[u8], types: Option<&DescriptorPool>) -> Vec<String> {

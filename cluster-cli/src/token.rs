@@ -11,7 +11,10 @@ use outpost_identity::token::Token;
 use serde_json::json;
 
 use crate::{
-    args::{DataOutput, TokenGenerateArgs, TokenVerb},
+    args::{
+        common::DataOutput,
+        trust::{TokenGenerateArgs, TokenVerb},
+    },
     error::CliError,
     files,
     output::Output,

@@ -68,12 +68,12 @@ impl std::fmt::Display for Place {
 pub(crate) struct Tunnel {
     /// The local end of the tunnel.
     pub(crate) address: Address,
-    _open: Arc<Open>,
+    _open: Arc<Forwarder>,
 }
 
 /// The process and the task that reads its output. Dropping this value ends both.
 #[derive(Debug)]
-struct Open {
+struct Forwarder {
     _child: Child,
     _drain: JoinSet<()>,
 }
@@ -107,7 +107,7 @@ impl Tunnel {
         let mut drain = JoinSet::new();
         drain.spawn(async move { drop(tokio::io::copy(&mut rest, &mut tokio::io::sink()).await) });
         drain.spawn(async move { drop(tokio::io::copy(&mut errors, &mut tokio::io::sink()).await) });
-        Ok(Self { address, _open: Arc::new(Open { _child: child, _drain: drain }) })
+        Ok(Self { address, _open: Arc::new(Forwarder { _child: child, _drain: drain }) })
     }
 }
 

@@ -5,16 +5,14 @@
 //!            follow ◀──────┘  shows it, and ends at Done, Failed, a limit or Ctrl-C
 //! ```
 
-mod drain;
-mod follow;
-mod movement;
+pub(crate) mod drain;
+pub(crate) mod follow;
+pub(crate) mod movement;
 
-pub(crate) use drain::{Left, Rest, rest};
-pub(crate) use follow::{Outcome, follow, views};
-pub(crate) use movement::{Ending, Moved, cut, ending, phase};
 use outpost_proto::admin::v1::{Cluster, ClusterModule, Movement};
 use outpost_proto::external::TARGET;
 
+use self::{drain::rest, movement::phase};
 use crate::{status::printable, text::count};
 
 /// A condition to wait for, after the entry `index` of the placement log.
@@ -53,7 +51,7 @@ pub(crate) enum Goal {
     },
     /// Every module serves, and no module is moving.
     Settled {
-        targets: Vec<Target>,
+        targets: Vec<WantedHosts>,
         /// Whether the targets must be met. A planned placement may still change when nodes join or leave.
         firm: bool,
     },
@@ -72,7 +70,7 @@ pub(crate) enum Goal {
 
 /// The hosts that one module should have.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Target {
+pub(crate) struct WantedHosts {
     pub(crate) module: String,
     pub(crate) hosts: Hosts,
 }
@@ -161,7 +159,7 @@ pub(crate) fn goes_on(look: &str) -> String {
     format!("it goes on, and `{look}` tells how it stands")
 }
 
-fn settled(cluster: &Cluster, targets: &[Target], firm: bool) -> Progress {
+fn settled(cluster: &Cluster, targets: &[WantedHosts], firm: bool) -> Progress {
     let busy: Vec<String> = cluster.modules.iter().filter(|module| !is_settled(module)).map(standing).collect();
     if !busy.is_empty() {
         let all = count(cluster.modules.len(), "module");
@@ -188,7 +186,7 @@ fn standing(module: &ClusterModule) -> String {
 }
 
 /// Explains how a module misses its target. Returns `None` if the target is met.
-fn miss(cluster: &Cluster, target: &Target) -> Option<String> {
+fn miss(cluster: &Cluster, target: &WantedHosts) -> Option<String> {
     let Some(module) = cluster.modules.iter().find(|module| module.name == target.module) else {
         return Some(format!("{} is not in the cluster", target.module));
     };
@@ -294,7 +292,7 @@ mod tests {
 
     #[test]
     fn planned_host_may_differ_but_requested_host_may_not() {
-        let target = Target { module: "cart".to_owned(), hosts: Hosts::Nodes(vec!["node-2".to_owned()]) };
+        let target = WantedHosts { module: "cart".to_owned(), hosts: Hosts::Nodes(vec!["node-2".to_owned()]) };
         let here = cluster(10, vec![module("cart", "serving", 2, "", &[("node-1", "serving")])]);
         let goal = |firm| Goal::Settled { targets: vec![target.clone()], firm };
         let missed = "cart is on node-1, not on node-2".to_owned();
@@ -306,7 +304,7 @@ mod tests {
     fn scaling_is_done_when_rule_and_hosts_match_the_count() {
         let counted = |count, replicas, hosts: &[(&str, &str)]| {
             let module = ClusterModule { replicas, ..module("cart", "serving", 2, "", hosts) };
-            let target = Target { module: "cart".to_owned(), hosts: Hosts::Count(count) };
+            let target = WantedHosts { module: "cart".to_owned(), hosts: Hosts::Count(count) };
             wait(10, Goal::Settled { targets: vec![target], firm: true }).on_cluster(&cluster(10, vec![module]))
         };
         let (one, two) = (&[("a", "serving")][..], &[("a", "serving"), ("b", "serving")][..]);

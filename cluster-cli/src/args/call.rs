@@ -4,7 +4,7 @@ use std::{path::PathBuf, time::Duration};
 
 use clap::{Args, ValueEnum};
 
-use super::{NodeArgs, duration};
+use super::common::{NodeArgs, duration};
 use crate::{address::Address, metadata::Header};
 
 pub(super) const EXAMPLES: &str = "\

@@ -4,7 +4,10 @@ use std::{str::FromStr, time::Duration};
 
 use clap::Args;
 
-use super::{DataOutput, DocumentArgs, NodeArgs, duration};
+use super::{
+    common::{DataOutput, NodeArgs, duration},
+    look::DocumentArgs,
+};
 
 /// What every change has.
 #[derive(Debug, Args)]

@@ -2,7 +2,7 @@
 
 use clap::Args;
 
-use super::{DataOutput, TlsArgs};
+use super::{call::TlsArgs, common::DataOutput};
 
 pub(super) const EXAMPLES: &str = "\
 Examples:

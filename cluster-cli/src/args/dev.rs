@@ -4,7 +4,7 @@ use std::{ffi::OsString, path::PathBuf, str::FromStr, time::Duration};
 
 use clap::Args;
 
-use super::duration;
+use super::common::duration;
 
 pub(super) const EXAMPLES: &str = "\
 Examples:

@@ -4,7 +4,11 @@ use std::path::PathBuf;
 
 use clap::{Args, Subcommand, ValueEnum};
 
-use super::{DataOutput, NodeArgs, VotersWanted, WaitArgs};
+use super::{
+    change::{VotersWanted, WaitArgs},
+    common::{DataOutput, NodeArgs},
+    traffic::PriceArgs,
+};
 
 pub(super) const STATUS_EXAMPLES: &str = "\
 Examples:
@@ -207,7 +211,7 @@ pub(crate) struct PlanArgs {
     #[command(flatten)]
     pub(crate) document: DocumentArgs,
     #[command(flatten)]
-    pub(crate) price: super::PriceArgs,
+    pub(crate) price: PriceArgs,
     #[command(flatten)]
     pub(crate) node: NodeArgs,
     /// How to print it.

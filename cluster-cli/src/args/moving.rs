@@ -5,9 +5,8 @@ use std::time::Duration;
 use clap::{ArgGroup, Args};
 
 use super::{
-    DataOutput, NodeArgs,
     change::{ChangeArgs, ReasonArgs, WaitArgs},
-    duration,
+    common::{DataOutput, NodeArgs, duration},
 };
 
 pub(super) const MOVE_EXAMPLES: &str = "\

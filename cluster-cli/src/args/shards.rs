@@ -4,7 +4,10 @@ use std::time::Duration;
 
 use clap::{ArgGroup, Args, builder::NonEmptyStringValueParser, value_parser};
 
-use super::{ChangeArgs, DataOutput, NodeArgs, duration};
+use super::{
+    change::ChangeArgs,
+    common::{DataOutput, NodeArgs, duration},
+};
 
 pub(super) const SPLIT_EXAMPLES: &str = "\
 Examples:

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use clap::{Args, ValueEnum};
 
-use super::{DataOutput, NodeArgs, duration};
+use super::common::{DataOutput, NodeArgs, duration};
 
 pub(super) const GRAPH_EXAMPLES: &str = "\
 Examples:

@@ -4,7 +4,7 @@ use std::{path::PathBuf, time::Duration};
 
 use clap::{Args, Subcommand};
 
-use super::{DataOutput, NodeArgs};
+use super::common::{DataOutput, NodeArgs};
 use crate::address::{Address, node_address};
 
 pub(super) const CA_EXAMPLES: &str = "\

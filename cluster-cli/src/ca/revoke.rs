@@ -18,10 +18,10 @@ use rcgen::{CertificateRevocationListParams, KeyIdMethod, RevocationReason, Revo
 use serde_json::{Value, json};
 use x509_parser::{pem::Pem, x509::ReasonCode};
 
-use super::{Authority, BadAuthority, DAY, bad, uri_of};
+use super::{Authority, DAY, bad, uri_of};
 use crate::{
-    args::{CaRevokeArgs, DataOutput},
-    error::CliError,
+    args::{common::DataOutput, trust::CaRevokeArgs},
+    error::{CliError, authority::BadAuthority},
     files,
     output::Output,
 };
@@ -92,7 +92,7 @@ fn known(reason: ReasonCode) -> Option<RevocationReason> {
 
 /// A certificate that is to be revoked.
 #[derive(Debug)]
-pub(super) struct Named {
+pub(super) struct Revocation {
     file: PathBuf,
     /// The identity in the certificate's URI, if it has one.
     name: Option<String>,
@@ -103,11 +103,11 @@ pub(super) struct Named {
 
 /// The result of writing a list.
 #[derive(Debug)]
-pub(super) struct Written {
+pub(super) struct ListSummary {
     pub(super) number: u64,
     pub(super) entries: usize,
     next_update: SystemTime,
-    pub(super) named: Vec<Named>,
+    pub(super) named: Vec<Revocation>,
 }
 
 impl Authority {
@@ -116,7 +116,7 @@ impl Authority {
     ///
     /// # Errors
     /// A certificate of another authority, or a file that can't be read or written.
-    pub(super) fn revoke(&self, names: &[String], days: u32) -> Result<Written, BadAuthority> {
+    pub(super) fn revoke(&self, names: &[String], days: u32) -> Result<ListSummary, BadAuthority> {
         let mut list = Revocations::read(&self.folder)?;
         #[expect(clippy::disallowed_methods, reason = "lists are of the wall clock's time")]
         let now = SystemTime::now();
@@ -132,7 +132,7 @@ impl Authority {
                     invalidity_date: None,
                 });
             }
-            named.push(Named { file, name: uri_of(&certificate), serial, before });
+            named.push(Revocation { file, name: uri_of(&certificate), serial, before });
         }
         let path = Revocations::path(&self.folder);
         let number = list.number.checked_add(1).ok_or_else(|| BadAuthority::File {
@@ -151,7 +151,7 @@ impl Authority {
         };
         let list = list.signed_by(&self.issuer)?.pem()?;
         files::replace(&path, list.as_bytes()).map_err(bad(&path))?;
-        Ok(Written { number, entries, next_update, named })
+        Ok(ListSummary { number, entries, next_update, named })
     }
 
     /// Returns the file, text and serial number of a certificate that this authority has signed.
@@ -196,7 +196,7 @@ pub(super) async fn run(args: &CaRevokeArgs, out: &mut Output) -> Result<(), Cli
     let written = Authority::open(dir)?.revoke(names, *days)?;
     let (path, until) = (Revocations::path(dir), humantime::format_rfc3339_seconds(written.next_update).to_string());
     if *output == DataOutput::Json {
-        let revoked = written.named.iter().map(|Named { file, name, serial, before }| {
+        let revoked = written.named.iter().map(|Revocation { file, name, serial, before }| {
             json!({ "file": file, "name": name, "serial": HEXLOWER.encode(serial), "was_revoked": before })
         });
         let (number, entries) = (written.number, written.entries);
@@ -205,11 +205,11 @@ pub(super) async fn run(args: &CaRevokeArgs, out: &mut Output) -> Result<(), Cli
             json!({ "list": path, "number": number, "entries": entries, "next_update": until, "revoked": revoked });
         return out.print_json(&list).await;
     }
-    for Named { file, name, before, .. } in &written.named {
+    for Revocation { file, name, before, .. } in &written.named {
         let name = name.as_deref().unwrap_or_default();
         let what = if *before { "was revoked before" } else { "revoked" };
         out.print(&format!("{}  {name}  {what}", file.display())).await?;
     }
-    let Written { number, entries, .. } = written;
+    let ListSummary { number, entries, .. } = written;
     out.print(&format!("{}  number {number}, {entries} revoked, to be renewed by {until}", path.display())).await
 }

@@ -2,9 +2,9 @@
 
 use outpost_proto::admin::v1::{AdoptRequest, ClusterModule};
 
-use super::{Operation, Printed, by};
+use super::{Operation, ResultText, by};
 use crate::{
-    args::AdoptArgs,
+    args::change::AdoptArgs,
     error::CliError,
     names,
     output::Output,
@@ -34,6 +34,6 @@ pub(crate) async fn run(args: &AdoptArgs, out: &mut Output) -> Result<(), CliErr
         opening: None,
         goes_on: goes_on("outpost status"),
     };
-    let printed = Printed { output: args.change.output, done: &done, already: &already };
+    let printed = ResultText { output: args.change.output, done: &done, already: &already };
     operation.finish(changed, &wait, args.wait.limit(), printed, out).await
 }

@@ -1,6 +1,6 @@
 //! Changes of the whole placement document: `plan`, `apply`, `rollback`.
 
-use std::{fs, path::PathBuf};
+use std::fs;
 
 use outpost_proto::admin::v1::{
     ApplyRequest, Changed, Document, HistoryRequest, PlacementVersion, PlanRequest, PlanResponse, RollbackRequest,
@@ -8,29 +8,20 @@ use outpost_proto::admin::v1::{
 use serde_json::json;
 use tokio::io::AsyncReadExt as _;
 
-use super::{Operation, Printed, by};
+use super::{Operation, ResultText, by};
 use crate::{
     admin::Admin,
-    args::{ApplyArgs, DataOutput, DocumentArgs, DocumentFormat, PlanArgs, RollbackArgs},
-    error::CliError,
+    args::{
+        change::{ApplyArgs, RollbackArgs},
+        common::DataOutput,
+        look::{DocumentArgs, DocumentFormat, PlanArgs},
+    },
+    error::{CliError, document::BadDocument},
     output::Output,
     text::{Colour, colours, list, paint, table},
     traffic::{self, price::Price},
-    wait::{Goal, Hosts, Target, Wait, goes_on},
+    wait::{Goal, Hosts, Wait, WantedHosts, goes_on},
 };
-
-/// A document that can't be sent.
-#[derive(Debug, thiserror::Error)]
-pub(crate) enum BadDocument {
-    #[error("what is {path} written in? end its name in .toml or .json, or say so with --format")]
-    Format { path: PathBuf },
-    #[error("what is stdin written in? say so with --format toml or --format json")]
-    StdinFormat,
-    #[error("{name} is not UTF-8 text")]
-    NotText { name: String },
-    #[error("{name} is empty; did the command fail that wrote it? To remove all rules, write a comment into it")]
-    Empty { name: String },
-}
 
 pub(crate) async fn plan(args: &PlanArgs, out: &mut Output) -> Result<(), CliError> {
     let document = read(&args.document).await?;
@@ -76,7 +67,7 @@ pub(crate) async fn apply(args: &ApplyArgs, out: &mut Output) -> Result<(), CliE
     let (wait, already) = (settle(&plan, changed), format!("{name} is in force already"));
     let done = in_force(&name, changed);
     operation
-        .finish(changed, &wait, limit, Printed { output: args.change.output, done: &done, already: &already }, out)
+        .finish(changed, &wait, limit, ResultText { output: args.change.output, done: &done, already: &already }, out)
         .await
 }
 
@@ -99,7 +90,7 @@ pub(crate) async fn rollback(args: &RollbackArgs, out: &mut Output) -> Result<()
     let changed = operation.admin.ask("the request to roll back", operation.admin.client().rollback(request)).await?;
     let (wait, already) = (settle(&plan, changed), format!("what {name} says is in force already"));
     let done = in_force(&name, changed);
-    let printed = Printed { output: args.change.output, done: &done, already: &already };
+    let printed = ResultText { output: args.change.output, done: &done, already: &already };
     operation.finish(changed, &wait, args.wait.limit(), printed, out).await
 }
 
@@ -141,11 +132,11 @@ fn in_force(name: &str, changed: Changed) -> String {
 fn settle(plan: &PlanResponse, changed: Changed) -> Wait {
     // Shards go where the load is lowest by then, so any host will do.
     let target = |change: &outpost_proto::admin::v1::PlannedChange| match change.module.split_once('/') {
-        Some((module, _)) => Target { module: module.to_owned(), hosts: Hosts::Shards },
+        Some((module, _)) => WantedHosts { module: module.to_owned(), hosts: Hosts::Shards },
         None => {
             let mut nodes = change.to.clone();
             nodes.sort();
-            Target { module: change.module.clone(), hosts: Hosts::Nodes(nodes) }
+            WantedHosts { module: change.module.clone(), hosts: Hosts::Nodes(nodes) }
         }
     };
     Wait {
@@ -262,7 +253,7 @@ mod tests {
         assert_eq!(wait.index, 9);
         let Goal::Settled { targets, firm: false } = wait.goal else { panic!("{wait:?}") };
         let hosts = Hosts::Nodes(vec!["node-2".to_owned(), "node-3".to_owned()]);
-        assert_eq!(targets, [Target { module: "cart".to_owned(), hosts }]);
+        assert_eq!(targets, [WantedHosts { module: "cart".to_owned(), hosts }]);
     }
 
     #[test]

@@ -7,13 +7,18 @@ use tokio::time::Instant;
 use super::{FIXED, Operation, by};
 use crate::{
     admin::Admin,
-    args::{DataOutput, DrainArgs},
+    args::{common::DataOutput, moving::DrainArgs},
     ask::agrees,
     error::CliError,
     names,
     output::Output,
     text::count,
-    wait::{Goal, Left, Outcome, Rest, Wait, cut, rest},
+    wait::{
+        Goal, Wait,
+        drain::{Remainder, RemainingModule, rest},
+        follow::Outcome,
+        movement::cut,
+    },
 };
 
 pub(crate) async fn run(args: &DrainArgs, out: &mut Output) -> Result<(), CliError> {
@@ -94,8 +99,8 @@ async fn print(
     }
 }
 
-fn object(node: &str, changed: Changed, rest: &Rest, cut: &[CutOff]) -> Value {
-    let one = |left: &Left| json!({"module": left.module, "standing": left.standing, "why": left.why});
+fn object(node: &str, changed: Changed, rest: &Remainder, cut: &[CutOff]) -> Value {
+    let one = |left: &RemainingModule| json!({"module": left.module, "standing": left.standing, "why": left.why});
     let left: Vec<Value> = rest.leaving.iter().map(one).collect();
     let mut value = json!(changed);
     value["node"] = json!(node);
@@ -107,7 +112,7 @@ fn object(node: &str, changed: Changed, rest: &Rest, cut: &[CutOff]) -> Value {
     value
 }
 
-fn text(node: &str, rest: &Rest, cut: &[CutOff]) -> String {
+fn text(node: &str, rest: &Remainder, cut: &[CutOff]) -> String {
     let mut text = match rest.is_done() {
         true if rest.votes_on => {
             format!("{node} is drained: it hosts nothing, and votes on, since no other node can in its place\n")
@@ -128,14 +133,17 @@ mod tests {
 
     use super::*;
 
-    fn left(module: &str) -> Left {
-        Left { module: module.to_owned(), standing: "serving".to_owned(), why: String::new() }
+    fn left(module: &str) -> RemainingModule {
+        RemainingModule { module: module.to_owned(), standing: "serving".to_owned(), why: String::new() }
     }
 
     #[test]
     fn drain_reports_remaining_modules_and_vote() {
-        assert_eq!(text("node-1", &Rest::default(), &[]), "node-1 is drained: it hosts nothing, and does not vote\n");
-        let begun = Rest { leaving: vec![left("cart")], vote: Some("it votes".to_owned()), votes_on: false };
+        assert_eq!(
+            text("node-1", &Remainder::default(), &[]),
+            "node-1 is drained: it hosts nothing, and does not vote\n"
+        );
+        let begun = Remainder { leaving: vec![left("cart")], vote: Some("it votes".to_owned()), votes_on: false };
         assert_eq!(text("node-1", &begun, &[]), "node-1 is to give away 1 module and its vote\n");
         let shown = object("node-1", Changed::default(), &begun, &[]);
         assert_eq!((&shown["done"], &shown["left"][0]["module"]), (&json!(false), &json!("cart")));
@@ -158,9 +166,9 @@ mod tests {
         let events =
             [moved("cart", ": 2 calls were cut off"), moved("orders", ""), moved("other", ": 1 call was cut off")];
         let cut = cut_off(&events, &there);
-        let shown = text("node-1", &Rest::default(), &cut);
+        let shown = text("node-1", &Remainder::default(), &cut);
         assert!(shown.ends_with("does not vote\n  cart: 2 calls were cut off\n"), "{shown}");
-        let shown = object("node-1", Changed::default(), &Rest::default(), &cut);
+        let shown = object("node-1", Changed::default(), &Remainder::default(), &cut);
         assert_eq!(shown["cut"], json!([{"module": "cart", "what": "2 calls were cut off"}]));
     }
 }

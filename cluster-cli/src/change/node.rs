@@ -2,9 +2,9 @@
 
 use outpost_proto::admin::v1::{CordonRequest, ForgetRequest};
 
-use super::{Operation, Printed, by};
+use super::{Operation, ResultText, by};
 use crate::{
-    args::{CordonArgs, ForgetArgs},
+    args::change::{CordonArgs, ForgetArgs},
     error::CliError,
     names,
     output::Output,
@@ -29,7 +29,7 @@ pub(crate) async fn cordon(args: &CordonArgs, cordoned: bool, out: &mut Output) 
         }
         false => (format!("{name} is not cordoned any more"), format!("{name} is not cordoned")),
     };
-    Printed { output: args.change.output, done: &done, already: &already }.print(changed, "", out).await
+    ResultText { output: args.change.output, done: &done, already: &already }.print(changed, "", out).await
 }
 
 pub(crate) async fn forget(args: &ForgetArgs, out: &mut Output) -> Result<(), CliError> {
@@ -46,6 +46,6 @@ pub(crate) async fn forget(args: &ForgetArgs, out: &mut Output) -> Result<(), Cl
         goes_on: goes_on("outpost nodes"),
     };
     let (done, already) = (format!("{name} is forgotten"), format!("{name} is forgotten already"));
-    let printed = Printed { output: args.change.output, done: &done, already: &already };
+    let printed = ResultText { output: args.change.output, done: &done, already: &already };
     operation.finish(changed, &wait, args.wait.limit(), printed, out).await
 }

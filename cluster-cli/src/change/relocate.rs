@@ -16,18 +16,23 @@ use outpost_proto::admin::v1::{AbortMoveRequest, Changed, ClusterModule, ModuleH
 use outpost_proto::external::TARGET;
 use tokio::time::Instant;
 
-use self::report::{Course, Ended};
-use super::{FIXED, Operation, Printed, by};
+use self::report::{Course, MoveEnd};
+use super::{FIXED, Operation, ResultText, by};
 use crate::{
     admin::Admin,
-    args::MoveArgs,
+    args::moving::MoveArgs,
     ask::agrees,
     error::CliError,
     look::moves,
     names,
     output::Output,
     text::time,
-    wait::{Ending, Goal, Outcome, Wait, ending, faults, host_names, is_switching},
+    wait::{
+        Goal, Wait, faults,
+        follow::Outcome,
+        host_names, is_switching,
+        movement::{Ending, ending},
+    },
 };
 
 pub(crate) async fn run(args: &MoveArgs, out: &mut Output) -> Result<(), CliError> {
@@ -149,7 +154,11 @@ async fn follow_external(
     }
     let course = Course::new(before, &host_names(before), &host_names(now), changed);
     course
-        .has_moved(output, Ended { epoch: now.epoch, elapsed: Some(began.elapsed()), movement: None, moved: None }, out)
+        .has_moved(
+            output,
+            MoveEnd { epoch: now.epoch, elapsed: Some(began.elapsed()), movement: None, moved: None },
+            out,
+        )
         .await
 }
 
@@ -167,7 +176,7 @@ async fn follow_shards(
     let wait =
         Wait { what, goal: Goal::Gathered { module, to: to.to_owned() }, index: changed.index, opening: None, goes_on };
     operation
-        .finish(changed, &wait, limit, Printed { output: args.change.output, done: &done, already: &done }, out)
+        .finish(changed, &wait, limit, ResultText { output: args.change.output, done: &done, already: &done }, out)
         .await
 }
 
@@ -280,7 +289,7 @@ async fn follow(
                     return course.has_failed(output, "unknown", &why, out).await;
                 }
             };
-            course.has_moved(output, Ended { epoch: now.epoch, elapsed, movement, moved }, out).await
+            course.has_moved(output, MoveEnd { epoch: now.epoch, elapsed, movement, moved }, out).await
         }
     }
 }

@@ -2,13 +2,13 @@
 
 use outpost_proto::admin::v1::{PinRequest, ScaleRequest, UnpinRequest};
 
-use super::{Operation, Printed, by};
+use super::{Operation, ResultText, by};
 use crate::{
-    args::{PinArgs, ScaleArgs, UnpinArgs},
+    args::change::{PinArgs, ScaleArgs, UnpinArgs},
     error::CliError,
     names,
     output::Output,
-    wait::{Goal, Hosts, Target, Wait, goes_on},
+    wait::{Goal, Hosts, Wait, WantedHosts, goes_on},
 };
 
 pub(crate) async fn scale(args: &ScaleArgs, out: &mut Output) -> Result<(), CliError> {
@@ -33,7 +33,7 @@ pub(crate) async fn scale(args: &ScaleArgs, out: &mut Output) -> Result<(), CliE
     let limit = args.wait.limit();
     let done = if limit.is_some() { done } else { begun };
     let wait = wait_for(&args.module, Hosts::Count(args.count.0), changed.index);
-    let printed = Printed { output: args.change.output, done: &done, already: &already };
+    let printed = ResultText { output: args.change.output, done: &done, already: &already };
     operation.finish(changed, &wait, limit, printed, out).await
 }
 
@@ -54,7 +54,7 @@ pub(crate) async fn pin(args: &PinArgs, out: &mut Output) -> Result<(), CliError
     let done = format!("{} is pinned to {}{until}", args.module, args.to);
     let already = format!("{} is pinned to {} already", args.module, args.to);
     let wait = wait_for(&args.module, Hosts::Nodes(vec![args.to.clone()]), changed.index);
-    let printed = Printed { output: args.change.output, done: &done, already: &already };
+    let printed = ResultText { output: args.change.output, done: &done, already: &already };
     operation.finish(changed, &wait, args.wait.limit(), printed, out).await
 }
 
@@ -70,12 +70,12 @@ pub(crate) async fn unpin(args: &UnpinArgs, out: &mut Output) -> Result<(), CliE
     let changed = operation.admin.ask("the request to unpin", operation.admin.client().unpin(request)).await?;
     let done = format!("{} is not pinned any more; the cluster may move it again", args.module);
     let already = format!("{} is not pinned", args.module);
-    Printed { output: args.change.output, done: &done, already: &already }.print(changed, "", out).await
+    ResultText { output: args.change.output, done: &done, already: &already }.print(changed, "", out).await
 }
 
 fn wait_for(module: &str, hosts: Hosts, index: u64) -> Wait {
     Wait {
-        goal: Goal::Settled { targets: vec![Target { module: module.to_owned(), hosts }], firm: true },
+        goal: Goal::Settled { targets: vec![WantedHosts { module: module.to_owned(), hosts }], firm: true },
         index,
         what: format!("the new placement of {module}"),
         opening: None,

@@ -6,7 +6,7 @@ use serde_json::json;
 use super::by;
 use crate::{
     admin::Admin,
-    args::{DataOutput, SplitArgs},
+    args::{common::DataOutput, shards::SplitArgs},
     error::CliError,
     names,
     output::Output,

@@ -6,7 +6,7 @@ use serde_json::json;
 use super::by;
 use crate::{
     admin::Admin,
-    args::{DataOutput, UnparkArgs},
+    args::{common::DataOutput, shards::UnparkArgs},
     error::CliError,
     names,
     output::Output,

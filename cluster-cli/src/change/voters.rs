@@ -7,11 +7,14 @@ use tokio::time::Instant;
 use super::{Operation, asker};
 use crate::{
     admin::Admin,
-    args::{DataOutput, VotersArgs, VotersVerb},
+    args::{
+        common::DataOutput,
+        look::{VotersArgs, VotersVerb},
+    },
     error::CliError,
     output::Output,
     text::{count, table},
-    wait::{Goal, Outcome, Wait, goes_on},
+    wait::{Goal, Wait, follow::Outcome, goes_on},
 };
 
 pub(crate) async fn run(args: &VotersArgs, out: &mut Output) -> Result<(), CliError> {

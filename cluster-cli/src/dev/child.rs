@@ -33,7 +33,7 @@ pub(super) struct Program {
 }
 
 #[derive(Debug)]
-pub(super) enum News {
+pub(super) enum ChildEvent {
     Line { node: usize, line: String },
     Exited { node: usize, how: String },
 }
@@ -49,7 +49,7 @@ impl Child {
     pub(super) fn start(
         program: &Program,
         node: usize,
-        news: mpsc::Sender<News>,
+        news: mpsc::Sender<ChildEvent>,
         tasks: &mut JoinSet<()>,
     ) -> io::Result<Self> {
         let mut command = Command::new(&program.path);
@@ -80,7 +80,12 @@ impl Child {
 }
 
 /// Forwards the node's output, and then reports how the node ended.
-async fn own(mut child: process::Child, node: usize, mut signals: mpsc::Receiver<Signal>, news: mpsc::Sender<News>) {
+async fn own(
+    mut child: process::Child,
+    node: usize,
+    mut signals: mpsc::Receiver<Signal>,
+    news: mpsc::Sender<ChildEvent>,
+) {
     let outputs = (child.stdout.take(), child.stderr.take());
     let (Some(stdout), Some(stderr)) = outputs else { return };
     let read = async { tokio::join!(forward(stdout, node, &news), forward(stderr, node, &news)) };
@@ -103,19 +108,19 @@ async fn own(mut child: process::Child, node: usize, mut signals: mpsc::Receiver
         let _ = time::timeout(LAST_WORDS, read).await;
     }
     let how = status.map_or_else(|error| format!("lost: {error}"), how);
-    let _ = news.send(News::Exited { node, how }).await;
+    let _ = news.send(ChildEvent::Exited { node, how }).await;
 }
 
-async fn forward(mut output: impl AsyncRead + Unpin, node: usize, news: &mpsc::Sender<News>) {
+async fn forward(mut output: impl AsyncRead + Unpin, node: usize, news: &mpsc::Sender<ChildEvent>) {
     let mut buffer = vec![0; 16 * 1024];
     let mut lines = Lines::default();
     while let Ok(read @ 1..) = output.read(&mut buffer).await {
         for line in lines.push(&buffer[..read]) {
-            let _ = news.send(News::Line { node, line }).await;
+            let _ = news.send(ChildEvent::Line { node, line }).await;
         }
     }
     if let Some(line) = lines.finish() {
-        let _ = news.send(News::Line { node, line }).await;
+        let _ = news.send(ChildEvent::Line { node, line }).await;
     }
 }
 

@@ -1,7 +1,7 @@
 //! Builds the command line of a node, from flags that every application has.
 
 use super::ports::Block;
-use crate::args::Setting;
+use crate::args::dev::Setting;
 
 /// The number of nodes that begin a cluster together. Three nodes survive the loss of one.
 const FIRST_VOTERS: usize = 3;

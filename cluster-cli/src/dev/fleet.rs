@@ -1,7 +1,7 @@
 //! Decides what to do with the nodes after each event: a pure state machine.
 
 use super::{command::Command, flags::name};
-use crate::error::exit;
+use crate::exit;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Event {

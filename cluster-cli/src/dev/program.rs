@@ -8,7 +8,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use super::BadDev;
+use crate::error::dev::BadDev;
 
 /// Returns the program that a shell would run.
 pub(super) fn find(program: &OsStr) -> Result<PathBuf, BadDev> {

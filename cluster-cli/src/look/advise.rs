@@ -6,7 +6,7 @@ use toml::Table;
 
 use crate::{
     admin::Admin,
-    args::{AdviseArgs, DataOutput},
+    args::{common::DataOutput, traffic::AdviseArgs},
     change::document::{ask_plan, history},
     error::CliError,
     output::Output,

@@ -8,7 +8,10 @@ use serde_json::json;
 
 use crate::{
     admin::Admin,
-    args::{AuditArgs, AuditVerb, DataOutput},
+    args::{
+        common::DataOutput,
+        look::{AuditArgs, AuditVerb},
+    },
     error::CliError,
     output::Output,
     text::time,

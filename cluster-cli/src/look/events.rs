@@ -5,7 +5,7 @@ use serde_json::json;
 
 use crate::{
     admin::Admin,
-    args::{DataOutput, EventsArgs},
+    args::{common::DataOutput, look::EventsArgs},
     error::CliError,
     output::{self, Output},
     text::time,

@@ -4,7 +4,7 @@ use serde_json::json;
 
 use crate::{
     admin::Admin,
-    args::{GraphArgs, GraphOutput},
+    args::traffic::{GraphArgs, GraphOutput},
     error::CliError,
     names,
     output::Output,

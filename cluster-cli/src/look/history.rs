@@ -5,7 +5,10 @@ use serde_json::json;
 
 use crate::{
     admin::Admin,
-    args::{DataOutput, HistoryArgs, HistoryVerb},
+    args::{
+        common::DataOutput,
+        look::{HistoryArgs, HistoryVerb},
+    },
     change::document,
     error::CliError,
     output::Output,

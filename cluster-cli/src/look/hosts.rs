@@ -11,7 +11,7 @@ use serde_json::json;
 use super::modules::{kind, pin, state};
 use crate::{
     admin::Admin,
-    args::{DataOutput, WhereArgs},
+    args::{common::DataOutput, look::WhereArgs},
     error::CliError,
     names,
     output::Output,

@@ -5,7 +5,7 @@ use serde_json::json;
 
 use crate::{
     admin::Admin,
-    args::{ModulesArgs, ModulesOutput},
+    args::look::{ModulesArgs, ModulesOutput},
     describe,
     error::CliError,
     output::Output,

@@ -8,11 +8,11 @@ use serde_json::{Value, json};
 
 use crate::{
     admin::Admin,
-    args::{DataOutput, MovesArgs},
+    args::{common::DataOutput, moving::MovesArgs},
     error::CliError,
     output::{self, Output},
     text::{bytes, dash, table, time},
-    wait::{host_names, is_switching, phase, views},
+    wait::{follow::views, host_names, is_switching, movement::phase},
 };
 
 pub(crate) async fn run(args: &MovesArgs, out: &mut Output) -> Result<(), CliError> {

@@ -5,7 +5,7 @@ use serde_json::json;
 
 use crate::{
     admin::Admin,
-    args::{NodesArgs, NodesOutput},
+    args::look::{NodesArgs, NodesOutput},
     error::CliError,
     output::Output,
     text::{dash, list, table},

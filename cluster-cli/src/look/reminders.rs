@@ -7,7 +7,7 @@ use serde_json::json;
 
 use crate::{
     admin::Admin,
-    args::{DataOutput, RemindersArgs},
+    args::{common::DataOutput, shards::RemindersArgs},
     error::CliError,
     names,
     output::Output,

@@ -8,7 +8,7 @@ use serde_json::json;
 use super::nodes;
 use crate::{
     admin::Admin,
-    args::{DataOutput, StatusArgs},
+    args::{common::DataOutput, look::StatusArgs},
     change::voters,
     describe,
     error::CliError,

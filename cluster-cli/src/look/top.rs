@@ -7,7 +7,7 @@ use serde_json::json;
 
 use crate::{
     admin::Admin,
-    args::{DataOutput, TopArgs},
+    args::{common::DataOutput, shards::TopArgs},
     error::CliError,
     names,
     output::Output,

@@ -7,7 +7,7 @@ use serde_json::json;
 
 use crate::{
     admin::Admin,
-    args::{TreeArgs, TreeOutput},
+    args::look::{TreeArgs, TreeOutput},
     error::CliError,
     names,
     output::{self, Output},

@@ -10,7 +10,7 @@ use super::{
 };
 use crate::{
     admin::Admin,
-    args::{DataOutput, WhyArgs},
+    args::{common::DataOutput, look::WhyArgs},
     error::CliError,
     names,
     output::Output,

@@ -40,12 +40,12 @@ pub(crate) struct EdgePrice {
 
 /// The hosts of a module, each with its number of shards.
 #[derive(Debug, Clone, PartialEq)]
-struct Hosts<'a> {
+struct HostShares<'a> {
     is_sharded: bool,
     shards: BTreeMap<&'a str, f64>,
 }
 
-impl<'a> Hosts<'a> {
+impl<'a> HostShares<'a> {
     fn of(module: &'a ClusterModule) -> Self {
         let shards = module.hosts.iter().map(|host| (&*host.node, module.shards_on(&host.node).count().max(1) as f64));
         Self { is_sharded: !module.shards.is_empty(), shards: shards.collect() }
@@ -71,7 +71,8 @@ impl<'a> Hosts<'a> {
 impl Price {
     /// Prices changes at the measured rates. `call_cost` is the CPU time of a call between nodes.
     pub(crate) fn of(changes: &[PlannedChange], cluster: &Cluster, rates: &Rates, call_cost: Duration) -> Self {
-        let before: BTreeMap<&str, Hosts<'_>> = cluster.modules.iter().map(|it| (&*it.name, Hosts::of(it))).collect();
+        let before: BTreeMap<&str, HostShares<'_>> =
+            cluster.modules.iter().map(|it| (&*it.name, HostShares::of(it))).collect();
         let mut after = before.clone();
         for change in changes {
             after.entry(module_of(change)).and_modify(|hosts| hosts.change(change));

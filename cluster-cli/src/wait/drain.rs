@@ -19,9 +19,9 @@ pub(super) fn on_cluster(cluster: &Cluster, node: &str) -> Progress {
 
 /// The modules and the vote that are left on a node.
 #[derive(Debug, Default, Clone, PartialEq, Eq)]
-pub(crate) struct Rest {
+pub(crate) struct Remainder {
     /// The modules that have not left the node yet.
-    pub(crate) leaving: Vec<Left>,
+    pub(crate) leaving: Vec<RemainingModule>,
     /// The state of the node's vote, if the drain waits for another voter.
     pub(crate) vote: Option<String>,
     /// Whether the node keeps its vote: no other node can become a voter, and the other voters are a majority without
@@ -31,7 +31,7 @@ pub(crate) struct Rest {
 
 /// A module that is left on a node.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Left {
+pub(crate) struct RemainingModule {
     pub(crate) module: String,
     /// The module's state on the node.
     pub(crate) standing: String,
@@ -39,7 +39,7 @@ pub(crate) struct Left {
     pub(crate) why: String,
 }
 
-impl Rest {
+impl Remainder {
     /// Returns whether the drain is complete.
     pub(crate) fn is_done(&self) -> bool {
         self.leaving.is_empty() && self.vote.is_none()
@@ -63,10 +63,10 @@ impl Rest {
     }
 }
 
-pub(crate) fn rest(cluster: &Cluster, node: &str) -> Rest {
+pub(crate) fn rest(cluster: &Cluster, node: &str) -> Remainder {
     let votes_on = votes_on(cluster, node);
     let vote = if votes_on { None } else { vote(cluster, node) };
-    let mut rest = Rest { vote, votes_on, ..Rest::default() };
+    let mut rest = Remainder { vote, votes_on, ..Remainder::default() };
     let known = cluster.nodes.iter().find(|it| it.name == node);
     for module in &cluster.modules {
         let Some(standing) = standing(module, node, known.is_some_and(|it| it.modules.contains(&module.name))) else {
@@ -75,7 +75,7 @@ pub(crate) fn rest(cluster: &Cluster, node: &str) -> Rest {
         let errors = module.hosts.iter().filter(|host| !host.error.is_empty());
         let errors = errors.map(|host| format!("{}: {}", host.node, host.error));
         let why: Vec<String> = module.problems.iter().cloned().chain(errors).collect();
-        rest.leaving.push(Left { module: module.name.clone(), standing, why: why.join("; ") });
+        rest.leaving.push(RemainingModule { module: module.name.clone(), standing, why: why.join("; ") });
     }
     rest
 }

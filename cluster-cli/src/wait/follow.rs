@@ -37,7 +37,8 @@ pub(crate) async fn follow(
     first: Cluster,
     rest: Streaming<Cluster>,
     wait: &Wait,
-    (began, limit): (Instant, Duration),
+    began: Instant,
+    limit: Duration,
 ) -> Result<Outcome, CliError> {
     let mut screen = Screen::stderr();
     let mut views = std::pin::pin!(stream::iter([first]).chain(views(node.clone(), rest)));

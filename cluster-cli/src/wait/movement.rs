@@ -61,7 +61,7 @@ pub(crate) fn phase(movement: &Movement, epoch: u64) -> String {
 /// The outcome of a move.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Ending {
-    Moved(Moved),
+    Moved(FinishedMove),
     /// The move was ended by another change.
     Otherwise {
         /// The kind of that change: "aborted", "taken-over" or "replicated".
@@ -73,7 +73,7 @@ pub(crate) enum Ending {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Moved {
+pub(crate) struct FinishedMove {
     /// The text of the event that ended the move.
     pub(crate) text: String,
     /// The time from the move's begin until the target served, in milliseconds, by the clocks of the nodes that
@@ -81,7 +81,7 @@ pub(crate) struct Moved {
     pub(crate) took_ms: Option<u64>,
 }
 
-impl Moved {
+impl FinishedMove {
     /// Returns how long callers had to wait.
     pub(crate) fn waited(&self) -> Option<&str> {
         let (_, rest) = self.text.split_once("calls waited for ")?;
@@ -118,7 +118,7 @@ pub(crate) fn ending(events: &[Event], module: &str, id: u64) -> Ending {
             "move-aborted" => return otherwise("aborted", event),
             "moved" => {
                 let took_ms = begun_ms.map(|begun_ms| event.at_ms.saturating_sub(begun_ms));
-                return Ending::Moved(Moved { text: event.text.clone(), took_ms });
+                return Ending::Moved(FinishedMove { text: event.text.clone(), took_ms });
             }
             "assigned" => return otherwise("taken-over", event),
             "replicated" => return otherwise("replicated", event),
@@ -136,16 +136,19 @@ mod tests {
 
     use super::*;
 
-    fn view(movement: Option<(u64, &str, u64)>, epoch: u64, host: (&str, &str)) -> Cluster {
-        let movement = movement.map(|(id, phase, bytes)| Movement {
+    fn moving(id: u64, phase: &str, bytes: u64) -> Option<Movement> {
+        Some(Movement {
             id,
             phase: phase.to_owned(),
             bytes,
             from: "node-1".to_owned(),
             to: "node-2".to_owned(),
             ..Movement::default()
-        });
-        let host = ModuleHost { node: host.0.to_owned(), state: host.1.to_owned(), error: "no database".to_owned() };
+        })
+    }
+
+    fn view(movement: Option<Movement>, epoch: u64, node: &str, state: &str) -> Cluster {
+        let host = ModuleHost { node: node.to_owned(), state: state.to_owned(), error: "no database".to_owned() };
         let cart =
             ClusterModule { name: "cart".to_owned(), epoch, movement, hosts: vec![host], ..ClusterModule::default() };
         Cluster { modules: vec![cart], ..Cluster::default() }
@@ -158,7 +161,7 @@ mod tests {
     #[test]
     fn move_progress_shows_each_phase() {
         let mib = 1024 * 1024;
-        for (phase, size, epoch, host, text) in [
+        for (phase, size, epoch, (node, state), text) in [
             ("starting", 0, 2, ("node-1", "serving"), "starting on node-2"),
             ("copying", 0, 2, ("node-1", "serving"), "copying"),
             ("copying", 123 * mib / 10, 2, ("node-1", "serving"), "copying 12.3 MiB"),
@@ -168,26 +171,26 @@ mod tests {
             ("a later release's", 0, 2, ("node-1", "serving"), "a later release's"),
         ] {
             let step = Progress::Step { phase: phase.to_owned(), text: text.to_owned() };
-            assert_eq!(progress(&view(Some((7, phase, size)), epoch, host)), step);
+            assert_eq!(progress(&view(moving(7, phase, size), epoch, node, state)), step);
         }
-        assert_eq!(progress(&view(None, 3, ("node-2", "serving"))), Progress::Done);
+        assert_eq!(progress(&view(None, 3, "node-2", "serving")), Progress::Done);
     }
 
     #[test]
     fn stateless_move_lasts_until_its_target_serves() {
         let text = "activating on node-2 (epoch 3)".to_owned();
         let step = Progress::Step { phase: "activating".to_owned(), text };
-        assert_eq!(progress(&view(None, 3, ("node-2", "unknown"))), step);
+        assert_eq!(progress(&view(None, 3, "node-2", "unknown")), step);
     }
 
     #[test]
     fn move_has_ended_when_another_or_none_is_under_way() {
-        assert_eq!(progress(&view(Some((9, "starting", 0)), 2, ("node-1", "serving"))), Progress::Done);
-        assert_eq!(progress(&view(None, 2, ("node-1", "serving"))), Progress::Done);
+        assert_eq!(progress(&view(moving(9, "starting", 0), 2, "node-1", "serving")), Progress::Done);
+        assert_eq!(progress(&view(None, 2, "node-1", "serving")), Progress::Done);
         assert!(matches!(progress(&Cluster::default()), Progress::Failed(_)));
         let failed = Progress::Failed("it failed on node-2 after the handover: node-2: no database".to_owned());
-        assert_eq!(progress(&view(None, 3, ("node-2", "failed"))), failed);
-        assert_eq!(progress(&view(Some((7, "activating", 1)), 3, ("node-2", "failed"))), failed);
+        assert_eq!(progress(&view(None, 3, "node-2", "failed")), failed);
+        assert_eq!(progress(&view(moving(7, "activating", 1), 3, "node-2", "failed")), failed);
     }
 
     fn event(index: u64, kind: &str, text: &str) -> Event {

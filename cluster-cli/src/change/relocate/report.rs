@@ -7,12 +7,12 @@ use serde_json::{Value, json};
 use tokio::time::Instant;
 
 use crate::{
-    args::DataOutput,
+    args::common::DataOutput,
     error::CliError,
     output::Output,
     status::printable,
     text::{bytes, elapsed},
-    wait::{Moved, host_names},
+    wait::{host_names, movement::FinishedMove},
 };
 
 /// The move that a report is about.
@@ -30,13 +30,13 @@ pub(super) struct Course {
 
 /// The end of a move.
 #[derive(Debug)]
-pub(super) struct Ended {
+pub(super) struct MoveEnd {
     pub(super) epoch: u64,
     pub(super) elapsed: Option<Duration>,
     /// The last state of the move while it was under way.
     pub(super) movement: Option<Movement>,
     /// The facts from the move's events.
-    pub(super) moved: Option<Moved>,
+    pub(super) moved: Option<FinishedMove>,
 }
 
 impl Course {
@@ -91,9 +91,9 @@ impl Course {
         }
     }
 
-    pub(super) async fn has_moved(&self, output: DataOutput, ended: Ended, out: &mut Output) -> Result<(), CliError> {
-        let Ended { epoch, movement, moved, .. } = &ended;
-        let waited = moved.as_ref().and_then(Moved::waited);
+    pub(super) async fn has_moved(&self, output: DataOutput, ended: MoveEnd, out: &mut Output) -> Result<(), CliError> {
+        let MoveEnd { epoch, movement, moved, .. } = &ended;
+        let waited = moved.as_ref().and_then(FinishedMove::waited);
         // For a move that somebody else began, only the log knows the start time.
         let took = ended.elapsed.or_else(|| moved.as_ref()?.took_ms.map(Duration::from_millis));
         let size = movement.as_ref().map(|movement| movement.bytes).filter(|bytes| *bytes > 0);
@@ -104,17 +104,17 @@ impl Course {
                     "elapsed_ms": took.map(|took| took.as_millis()),
                     "bytes": size,
                     "waited": waited,
-                    "cut": moved.as_ref().and_then(Moved::cut),
+                    "cut": moved.as_ref().and_then(FinishedMove::cut),
                     "event": moved.as_ref().map(|moved| &moved.text),
                 });
                 out.print_json(&self.json("moved", *epoch, more)).await
             }
             DataOutput::Table => {
                 let took = took.map(|took| format!(" in {}", elapsed(took))).unwrap_or_default();
-                let state = moved.as_ref().and_then(Moved::state).map(str::to_owned).or(size.map(bytes));
+                let state = moved.as_ref().and_then(FinishedMove::state).map(str::to_owned).or(size.map(bytes));
                 let state = state.map(|size| format!(", {size} of state")).unwrap_or_default();
                 let waited = waited.map(|waited| format!(", callers waited {waited}")).unwrap_or_default();
-                let cut = moved.as_ref().and_then(Moved::cut).map(|cut| format!("; {cut}")).unwrap_or_default();
+                let cut = moved.as_ref().and_then(FinishedMove::cut).map(|cut| format!("; {cut}")).unwrap_or_default();
                 let (module, from, to) = (&self.module, self.from(), &self.to);
                 let text = format!("{module} moved{from} to {to}{took}{state}{waited} (epoch {epoch}){cut}");
                 out.print_told(&text).await

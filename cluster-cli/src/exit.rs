@@ -1,0 +1,26 @@
+//! The codes that the tool exits with. Scripts depend on them.
+
+pub(crate) const OK: u8 = 0;
+/// The code for a call or request that was answered with an error, and for a change that failed.
+pub(crate) const ANSWERED: u8 = 1;
+/// The code for bad arguments. Clap uses the same one.
+pub(crate) const USAGE: u8 = 2;
+pub(crate) const TIMED_OUT: u8 = 3;
+pub(crate) const UNREACHABLE: u8 = 4;
+pub(crate) const CHANGED: u8 = 5;
+/// The code of `plan` if something would change. An error must never pass for that.
+pub(crate) const WOULD_CHANGE: u8 = 6;
+/// The code after Ctrl-C: 128 and the number of the signal, as shells do it.
+pub(crate) const INTERRUPTED: u8 = 130;
+
+/// The description of the exit codes in the help text.
+pub(crate) const HELP: &str = "\
+Exit codes:
+  0    done; of `plan`: nothing would change
+  1    the answer was an error, or the change failed
+  2    wrong arguments, names, JSON or placement document
+  3    the wait timed out, and the change goes on
+  4    the server can't be reached
+  5    refused: something changed since --check-index
+  6    of `plan`: something would change
+  130  ended by Ctrl-C; a change that was begun goes on";
