@@ -54,7 +54,6 @@ mod node;
 mod observe;
 #[cfg(feature = "simulation")]
 mod observer;
-mod placement;
 mod security;
 mod server;
 mod supervision;
@@ -79,6 +78,7 @@ pub use module::{
 pub use node::testing;
 pub use node::{App, Failure, NoService, Node, Stopped};
 pub use observe::interceptor::{CallInfo, Interceptor};
+use outpost_placement as placement;
 pub use outpost_proto::{
     id::{BadModuleName, BadNodeId, ModuleName, NodeId},
     shard::{AsKey, HashRange, Key},

@@ -18,8 +18,9 @@ mod transport;
 
 use std::{collections::BTreeMap, net::SocketAddr, sync::Arc};
 
+use outpost_placement::peer::Peer;
 use outpost_proto::{
-    id::{Epoch, ModuleName, NodeId, RaftId, Timestamp},
+    id::{ModuleName, NodeId, RaftId},
     protocol::ProtocolLevel,
 };
 use serde::{Deserialize, Serialize};
@@ -30,6 +31,7 @@ pub(crate) use discovery::Seeds;
 pub(crate) use discovery::kubernetes::connect as kubernetes_client;
 pub(crate) use gossip::{Membership, Options};
 pub(crate) use identity::Identity;
+pub(crate) use outpost_placement::peer::{Hosted, Inside, Instance, Lifecycle};
 
 /// The members as one node sees them: the newest process of each name. A new view shares the members that have not
 /// changed.
@@ -107,6 +109,32 @@ impl Member {
     }
 }
 
+impl Peer for Member {
+    fn generation(&self) -> u64 {
+        self.generation
+    }
+
+    fn is_same_process(&self, other: &Self) -> bool {
+        self.generation == other.generation && self.address == other.address
+    }
+
+    fn is_alive(&self) -> bool {
+        self.alive
+    }
+
+    fn lifecycle(&self) -> Lifecycle {
+        self.lifecycle
+    }
+
+    fn label(&self, label: &str) -> Option<&str> {
+        self.labels.get(label).map(String::as_str)
+    }
+
+    fn serves(&self, module: &ModuleName) -> bool {
+        self.hosting.get(module).is_some_and(|hosted| hosted.state == Instance::Serving)
+    }
+}
+
 /// Names each live node whose protocol level does not work with this node's, as texts for people. The log refuses such a
 /// node, but the node may be unable to read the refusal.
 pub(crate) fn protocol_problems(members: &Members) -> impl Iterator<Item = String> {
@@ -119,37 +147,6 @@ pub(crate) fn protocol_problems(members: &Members) -> impl Iterator<Item = Strin
             member.protocol
         )
     })
-}
-
-/// The stages in the life of a node.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "lowercase")]
-pub(crate) enum Lifecycle {
-    Ready,
-    /// The node moves its modules to other nodes.
-    Draining,
-    /// The node is about to end. Nothing should be sent to it.
-    Leaving,
-    /// The node has started, and does not serve yet. A stage that only newer versions know is read as this one.
-    #[default]
-    #[serde(other)] // has to be the last
-    Joining,
-}
-
-/// An instance of a module, as its node reports it.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Hosted {
-    pub(crate) epoch: Epoch,
-    pub(crate) state: Instance,
-    /// The reason why the instance failed to start.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) error: Option<String>,
-    /// The bytes of state that the instance has received so far.
-    #[serde(default, skip_serializing_if = "is_zero")]
-    pub(crate) bytes: u64,
-    /// The calls that keep the instance from being moved, if it is about to be.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) inside: Option<Inside>,
 }
 
 /// The trouble that a node has with a module.
@@ -166,51 +163,6 @@ pub(crate) struct Trouble {
     pub(crate) avoid: Option<String>,
     /// Whether the module keeps failing, and has not left.
     pub(crate) exhausted: bool,
-}
-
-/// The calls inside an instance that is about to be moved.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
-pub(crate) struct Inside {
-    pub(crate) calls: u64,
-    /// The calls that are in the middle of a response stream.
-    pub(crate) streams: u64,
-    /// The time since which new calls wait at the closed gate; 0 while the gate is open.
-    pub(crate) closed: Timestamp,
-}
-
-#[expect(clippy::trivially_copy_pass_by_ref, reason = "as serde wants it")]
-fn is_zero(bytes: &u64) -> bool {
-    *bytes == 0
-}
-
-/// The states of an instance.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "lowercase")]
-pub(crate) enum Instance {
-    /// The instance could serve, and waits for its node to become the owner.
-    Ready,
-    Serving,
-    /// The instance finishes its calls, and admits no new ones.
-    Draining,
-    /// The module's factory has failed.
-    Failed,
-    /// The module's factory runs. A state that only newer versions know is read as this one, since nothing is expected of
-    /// it.
-    #[serde(other)] // has to be the last
-    Starting,
-}
-
-impl Instance {
-    pub(crate) fn as_str(self) -> &'static str {
-        match self {
-            Self::Starting => "starting",
-            Self::Ready => "ready",
-            Self::Serving => "serving",
-            Self::Draining => "draining",
-            Self::Failed => "failed",
-        }
-    }
 }
 
 /// The health of an external module's address, as one node sees it.

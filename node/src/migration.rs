@@ -12,15 +12,14 @@
 //! (`transfer`).
 
 pub(crate) mod checkpoint;
-pub(crate) mod core;
-pub(crate) mod destination;
 pub(crate) mod driver;
 mod error;
 pub(crate) mod transfer;
 mod trial;
 
 pub(crate) use checkpoint::Checkpoints;
-pub(crate) use destination::Preference;
 pub(crate) use driver::{Deps, Driver, Order, Runnable};
+pub(crate) use outpost_placement::destination::Preference;
+use outpost_placement::{destination, migration as core};
 pub(crate) use transfer::{Offers, Source};
 pub(crate) use trial::Trial;

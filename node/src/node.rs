@@ -735,7 +735,7 @@ fn declared(app: &App, facts: &Facts, reflection: &Reflection, max_message: usiz
         if !descriptors.is_empty() {
             let (digest, interface) = Interface::pack(&descriptors);
             interface.services().map_err(|error| StartError::Descriptors(error.to_string()))?;
-            match left.checked_sub(interface.len()) {
+            match left.checked_sub(interface.packed_size()) {
                 Some(rest) => {
                     left = rest;
                     declared.interface = Some(digest.clone());
@@ -744,7 +744,7 @@ fn declared(app: &App, facts: &Facts, reflection: &Reflection, max_message: usiz
                 None => {
                     tracing::warn!(
                         module = %name,
-                        bytes = interface.len(),
+                        bytes = interface.packed_size(),
                         left,
                         "can't check the compatibility of this module's versions, because the program's compressed \
                          descriptors are larger than 512 KiB; import fewer files"

@@ -2,7 +2,7 @@
 
 use std::{net::SocketAddr, str::FromStr};
 
-use tonic::codegen::http::uri::Authority;
+use http::uri::Authority;
 
 /// The target of `outpost move` that stands for a service outside the program.
 pub const TARGET: &str = "external";

@@ -10,6 +10,7 @@
 //! release must understand this one while a rollout is half done.
 
 pub mod audit;
+#[cfg(feature = "grpc")]
 pub mod codes;
 pub mod compat;
 pub mod describe;
@@ -35,7 +36,7 @@ pub mod admin {
         reason = "generated from the commented .proto file"
     )]
     pub mod v1 {
-        tonic::include_proto!("outpost.admin.v1");
+        include!(concat!(env!("OUT_DIR"), "/outpost.admin.v1.rs"));
     }
 }
 
@@ -51,7 +52,7 @@ pub mod cluster {
         reason = "generated from the commented .proto file"
     )]
     pub mod v1 {
-        tonic::include_proto!("outpost.cluster.v1");
+        include!(concat!(env!("OUT_DIR"), "/outpost.cluster.v1.rs"));
     }
 }
 
@@ -66,5 +67,5 @@ pub const OPTIONS: &str = include_str!("../proto/outpost/v1/options.proto");
     reason = "generated from the commented .proto file"
 )]
 pub mod v1 {
-    tonic::include_proto!("outpost.v1");
+    include!(concat!(env!("OUT_DIR"), "/outpost.v1.rs"));
 }

@@ -29,13 +29,6 @@ fn pure_cores_do_no_io() {
         "node/src/host/dedupe/book.rs",
         "node/src/consensus/log/clocks/majority.rs",
         "node/src/consensus/view.rs",
-        "node/src/migration/core.rs",
-        "node/src/migration/destination.rs",
-        "node/src/placement/document.rs",
-        "node/src/placement/scheduler.rs",
-        "node/src/placement/spec.rs",
-        "node/src/placement/state.rs",
-        "node/src/placement/budget.rs",
         "node/src/supervision/escalation.rs",
         "node/src/supervision/history.rs",
         "node/src/supervision/stalls.rs",
@@ -50,8 +43,8 @@ fn pure_cores_do_no_io() {
     ]
     .map(str::to_owned)
     .to_vec();
-    for folder in ["cluster-cli/src/traffic", "json/src", "node/src/placement/document", "node/src/placement/scheduler"]
-    {
+    files.extend(self::files(&[".rs"]).into_iter().filter(|file| file.starts_with("placement/")));
+    for folder in ["cluster-cli/src/traffic", "json/src"] {
         let entries = fs::read_dir(root().join(folder)).unwrap();
         files.extend(entries.map(|entry| format!("{folder}/{}", entry.unwrap().file_name().into_string().unwrap())));
     }
@@ -114,6 +107,16 @@ fn cluster_cli_does_not_depend_on_the_node() {
     let names = |name: &str| dependencies.lines().any(|line| line.split([' ', '=', '.']).next() == Some(name));
     assert!(names("outpost-proto"));
     assert!(!names("outpost"), "cluster-cli depends on the node");
+}
+
+#[test]
+fn placement_depends_on_no_runtime_and_no_random_source() {
+    let manifest = read("placement/Cargo.toml");
+    let dependencies = manifest.split("[dev-dependencies]").next().unwrap();
+    for line in dependencies.lines() {
+        assert!(!["tokio", "tonic", "rand"].iter().any(|name| line.starts_with(name)), "{line}");
+        assert!(!line.starts_with("outpost-proto") || line.contains("default-features = false"), "{line}");
+    }
 }
 
 #[test]
@@ -316,9 +319,9 @@ fn doc_comments_begin_with_their_subject() {
         "What", "Who", "Whom", "It", "One", "Ones", "Of", "As", "Those", "That", "These", "Or", "And", "But", "So",
         "See", "...",
     ];
-    let sources = files(&[".rs"])
-        .into_iter()
-        .filter(|file| ["node/src", "identity/", "json/", "proto/src"].iter().any(|it| file.starts_with(it)));
+    let sources = files(&[".rs"]).into_iter().filter(|file| {
+        ["node/src", "identity/", "json/", "placement/", "proto/src"].iter().any(|it| file.starts_with(it))
+    });
     let (mut all, mut without) = (0, Vec::new());
     for file in sources {
         let text = read(&file);

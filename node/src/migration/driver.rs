@@ -56,7 +56,10 @@ pub(crate) use crate::{
         Links,
         external::{Externals, Upstream},
     },
-    machine::{LeaseEnd, clock},
+    machine::{
+        LeaseEnd, clock,
+        probes::{self, Rule},
+    },
     membership::{Hosted, Inside, Instance as Stage, Lifecycle, Member, Members, Membership},
     module::{Built, Context, ErasedFactory, Held, Limits, Ownership, StartError, Supply, Throttles, start},
     observe::counters::Durations,
@@ -236,7 +239,8 @@ impl Driver {
         let classes = modules.iter().map(|(name, runnable)| (name.clone(), runnable.class)).collect();
         let links = Arc::new(Links::new(deps.trust.clone(), deps.log.cluster().borrow().clone()));
         Self {
-            core: Core::new(deps.me.clone(), classes, deps.handover_timeout),
+            core: Core::new(deps.me.clone(), classes, deps.handover_timeout)
+                .serving_copies(probes::is_broken(Rule::CopyIsNamed)),
             state: deps.log.state(),
             members: deps.membership.members(),
             deps,

@@ -60,7 +60,7 @@ pub(super) struct Instance {
     pub(super) heirs: Vec<Heir>,
 }
 
-/// The values of [`Command::Open`](crate::migration::core::Command::Open).
+/// The values of [`Command::Open`](outpost_placement::migration::Command::Open).
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Opened {
     pub(super) epoch: Epoch,

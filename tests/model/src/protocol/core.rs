@@ -1,4 +1,4 @@
-//! Defines what a host does with its instance, like `node/src/migration/core.rs`.
+//! Defines what a host does with its instance, like `placement/src/migration.rs`.
 
 use super::{Class, Next, Protocol, believes, changed, end_instance, index};
 use crate::{

@@ -1,0 +1,154 @@
+//! Tests the placement of shards, and their entries in the log.
+
+use proptest::prelude::*;
+
+use super::{
+    world::{World, declared, module, node},
+    *,
+};
+use crate::{Command, Hosting, Keys, Kind, MoveCause, Sharding, Split, StateClass};
+
+fn sharding(count: u16) -> Sharding {
+    Sharding { count, keys: Keys::default() }
+}
+
+/// Returns nodes with the module `cart` in `count` shards, and the module `orders`.
+fn world(nodes: &[&str], count: u16, state: StateClass) -> World {
+    let mut world = World::new(&[], &["orders"]);
+    let cart = Declared { state, sharding: Some(sharding(count)), ..declared(Kind::Exclusive, false) };
+    world.program.insert(module("cart"), cart);
+    nodes.iter().for_each(|name| world.join(name, &[]));
+    world.command(Command::Split(world.state.first_split().unwrap()));
+    settle(&mut world, &[]);
+    world
+}
+
+/// Carries plans out until one is empty. `calls` has the calls a second of the first shards. Returns the number of moves.
+fn settle(world: &mut World, calls: &[u32]) -> usize {
+    let mut moves = 0;
+    for _ in 0..100 {
+        let cart = module("cart");
+        let loads = cart.shards(u16::MAX).zip(calls.iter().map(|&calls| ShardLoad { calls, kibibytes: 0 })).collect();
+        let Plan { changes, .. } = plan(&Facts { loads, ..world.facts() });
+        if changes.is_empty() {
+            return moves;
+        }
+        let begun = changes.iter().filter(|it| matches!(it.change, AssignmentChange::BeginMove { .. })).count();
+        assert!(begun <= world.limits.max_moves);
+        moves += begun;
+        let commands = changes.into_iter().map(|it| Command::Assignment {
+            module: it.module,
+            expect: it.expect,
+            change: it.change,
+            why: it.reason,
+        });
+        Command::batched(commands.collect()).into_iter().for_each(|batch| world.command(batch));
+        finish(world);
+    }
+    panic!("the moves do not end");
+}
+
+/// Lets the nodes finish what the log asks of them.
+fn finish(world: &mut World) {
+    for _ in 0..2 {
+        let steps = world.state.assignments.iter().filter_map(|(module, assignment)| {
+            let change = match &assignment.hosting {
+                Hosting::Exclusive { moving: Some(it), .. } if it.split.is_some() => AssignmentChange::Split,
+                Hosting::Exclusive { moving: Some(_), .. } => AssignmentChange::Handover,
+                Hosting::Exclusive { from: Some(_), .. } => AssignmentChange::Moved { bytes: 0, waited_us: 0 },
+                Hosting::Exclusive { active: false, .. } => AssignmentChange::Activated,
+                _ => return None,
+            };
+            Some(Command::Assignment { module: module.clone(), expect: assignment.version, change, why: String::new() })
+        });
+        Command::batched(steps.collect()).into_iter().for_each(|batch| world.command(batch));
+    }
+}
+
+fn on(world: &World, name: &str) -> usize {
+    world.state.assignments.iter().filter(|(shard, it)| shard.is_shard() && it.hosts() == [&node(name)]).count()
+}
+
+fn host(world: &World, name: &str) -> String {
+    world.state.assignments[name].hosts()[0].to_string()
+}
+
+#[test]
+fn new_node_gets_its_share_with_the_fewest_moves() {
+    let mut world = world(&["a", "b", "c"], 256, StateClass::Ephemeral);
+    assert!(world.state.events.iter().any(|it| it.text.starts_with("a serves cart/0-8")), "{:#?}", world.state.events);
+    world.join("d", &[]);
+    assert_eq!(settle(&mut world, &[]), 64);
+    assert_eq!(["a", "b", "c", "d"].map(|node| on(&world, node)), [64; 4]);
+}
+
+/// INV-11.
+#[test]
+fn shards_whose_state_cannot_travel_stay() {
+    let mut world = world(&["a"], 8, StateClass::Fixed);
+    world.join("b", &[]);
+    assert_eq!(settle(&mut world, &[]), 0);
+}
+
+#[test]
+fn busy_shard_gets_room_and_noise_moves_nothing() {
+    let mut world = world(&["a", "b"], 8, StateClass::Ephemeral);
+    assert_eq!(settle(&mut world, &[1100, 1150, 1100, 1050, 900, 950, 900, 850]), 0);
+    assert_eq!(settle(&mut world, &[20]), 0);
+    settle(&mut world, &[50_000]);
+    assert!(on(&world, &host(&world, "cart/0")) <= 2);
+}
+
+#[test]
+fn shards_give_way_to_a_module_that_keeps_apart() {
+    let (mut world, mut spec) = (world(&["a", "b", "c"], 9, StateClass::Ephemeral), Spec::default());
+    spec.modules.entry(module("orders")).or_default().apart = Some([module("cart")].into());
+    world.command(Command::SetSpec { expect: 0, spec, why: String::new() });
+    assert_eq!((settle(&mut world, &[]), on(&world, &host(&world, "orders"))), (3, 0));
+}
+
+#[test]
+fn shards_that_stay_have_a_reason() {
+    let mut world = world(&["a"], 2, StateClass::Ephemeral);
+    world.join("b", &[]);
+    world.assignment("cart/1", AssignmentChange::BeginMove { to: world.incarnation("b"), cause: MoveCause::Operator });
+    finish(&mut world);
+    assert_eq!(
+        explain(&world.facts(), &module("cart")).unwrap().rules[1],
+        "no balance for cart/1 (an operator's move)"
+    );
+    world.ask("module.cart.pin = { node = 'a', reason = 'disk' }");
+    world.stand("a", Standing::Draining);
+    let reasons = world.misplaced("cart/0").join("; ");
+    assert!(reasons.contains("pinned"), "{reasons}");
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig::with_cases(24))]
+
+    /// INV-6 for shards.
+    #[test]
+    fn each_hash_has_one_live_owner_after_any_splits_loads_and_a_crash(
+        splits in prop::collection::vec((any::<prop::sample::Index>(), 2_u16..5), 0..4),
+        calls in prop::collection::vec(0_u32..9000, 0..7),
+    ) {
+        let mut world = world(&["a", "b", "c"], 7, StateClass::Ephemeral);
+        for (which, count) in splits {
+            let module = which.get(&world.state.shards.of("cart")).0.clone();
+            let expect = world.state.assignments[&module].version;
+            world.command(Command::Split(Split { module, expect, count }));
+            finish(&mut world);
+            settle(&mut world, &calls);
+        }
+        world.stand("c", Standing::Silent);
+        world.ended.insert(world.incarnation("c"));
+        settle(&mut world, &calls);
+        let mut next = 0;
+        for (shard, range) in world.state.shards.of("cart") {
+            prop_assert_eq!(u32::from(range.first()), next);
+            prop_assert_ne!(host(&world, shard.as_str()), "c");
+            next += range.size();
+        }
+        prop_assert_eq!(next, 1 << 16);
+    }
+}

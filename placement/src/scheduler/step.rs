@@ -1,0 +1,445 @@
+//! Finds the next change that brings each assignment closer to its target, and reports what stands against it.
+
+use std::collections::BTreeSet;
+
+use outpost_proto::id::{Incarnation, ModuleName, NodeId};
+
+use super::{NodeFacts, Obstacle, Plan, Planned, Standing, Unmet, survey::Survey, targets::Targets};
+use crate::{
+    assignment::{Assignment, AssignmentChange, Hosting, Move, MoveCause, Outside},
+    spec::{Count, Kind, StateClass},
+};
+
+/// The number of nodes that are named if no node can host a module.
+const NAMED: usize = 20;
+
+pub(crate) fn steps(survey: &Survey<'_>, targets: &Targets<'_>) -> Plan {
+    let mut plan = Plan::default();
+    for (module, rules) in &survey.rules {
+        let mut step = Step { survey, targets, module, plan: &mut plan };
+        match rules.kind {
+            _ if step.has_returned() => step.change(AssignmentChange::External(None), ""),
+            Kind::Exclusive => step.exclusive(),
+            Kind::Replicated(count) => step.replicated(count),
+        }
+    }
+    for (module, address) in
+        survey.external.iter().filter_map(|(module, rules)| Some((*module, rules.external.as_ref()?)))
+    {
+        Step { survey, targets, module, plan: &mut plan }.external(address);
+    }
+    plan.misplaced.extend(
+        survey
+            .facts
+            .reports
+            .unreached
+            .iter()
+            .map(|(module, reasons)| Unmet { module: module.clone(), reasons: reasons.clone() }),
+    );
+    for (module, _) in survey.sharded.keys().flat_map(|module| survey.facts.shards.of(module.as_str())) {
+        Step { survey, targets, module, plan: &mut plan }.exclusive();
+    }
+    for module in survey.facts.assignments.keys().filter(|module| survey.rules_of(module).is_none()) {
+        let reasons = vec!["no program in the cluster has this module any more; its record is kept".to_owned()];
+        plan.misplaced.push(Unmet { module: module.clone(), reasons });
+    }
+    plan
+}
+
+/// The search for the next change of a module's assignment.
+struct Step<'a, 's> {
+    survey: &'s Survey<'a>,
+    targets: &'s Targets<'a>,
+    module: &'s ModuleName,
+    plan: &'s mut Plan,
+}
+
+impl Step<'_, '_> {
+    fn change(&mut self, change: AssignmentChange, reason: impl Into<String>) {
+        let expect = self.survey.assignment(self.module).map_or(0, |assignment| assignment.version);
+        self.plan.changes.push(Planned { module: self.module.clone(), expect, change, reason: reason.into() });
+    }
+
+    fn unplaced(&mut self, reasons: Vec<String>) {
+        self.plan.unplaced.push(Unmet { module: self.module.clone(), reasons });
+    }
+
+    fn misplaced(&mut self, reasons: Vec<String>) {
+        self.plan.misplaced.push(Unmet { module: self.module.clone(), reasons });
+    }
+
+    fn objection(&self, node: &NodeId) -> Option<String> {
+        self.targets.objection(self.survey, self.module, node)
+    }
+
+    /// Returns, for each node where the module does not belong, the reason why.
+    fn objections(&self) -> Vec<String> {
+        let pin = self.survey.rules_of(self.module).and_then(|rules| rules.pin.as_ref());
+        let counts = |(node, facts): &(&NodeId, &NodeFacts)| {
+            let left = facts.standing == Standing::Left && pin.is_none_or(|pin| pin.node != **node);
+            !left && !self.targets.has(self.module, node)
+        };
+        let others: Vec<&NodeId> = self.survey.facts.nodes.iter().filter(counts).map(|(node, _)| node).collect();
+        if others.is_empty() {
+            return vec!["there is no other node".to_owned()];
+        }
+        let because = |node: &&NodeId| {
+            let because = self.objection(node);
+            let because = because.as_deref().unwrap_or("the modules that must be there as well can't all be");
+            format!("{node}: {because}")
+        };
+        let mut reasons: Vec<String> = others.iter().take(NAMED).map(because).collect();
+        if others.len() > NAMED {
+            reasons.push(format!("and {} other nodes", others.len() - NAMED));
+        }
+        reasons
+    }
+
+    /// Returns the node where an exclusive module belongs, if a node is right for it.
+    fn target(&self) -> Option<Incarnation> {
+        let node = self.targets.of(self.module).next().filter(|_| !self.targets.is_homeless(self.module))?;
+        self.survey.facts.incarnation(node)
+    }
+
+    /// Sends a module's calls to its address. An earlier address keeps them until each node reaches the new one.
+    fn external(&mut self, address: &str) {
+        let assignment = self.survey.assignment(self.module);
+        let is_there = assignment
+            .is_some_and(|it| it.hosts().is_empty() && it.external.as_ref().is_some_and(|it| it.address == address));
+        if !is_there && (assignment.is_none() || !self.survey.facts.reports.unreached.contains_key(self.module)) {
+            let has_state =
+                self.survey.facts.declared.get(self.module).is_some_and(|declared| declared.state.is_some());
+            let loses = has_state && assignment.is_some_and(|it| it.served().is_some());
+            let reason = if loses { "it is external now, and its state is lost" } else { "it is external now" };
+            self.change(
+                AssignmentChange::External(Some(Outside { address: address.to_owned(), returns_to: None })),
+                reason,
+            );
+        }
+    }
+
+    /// Returns whether nodes are ready for the calls of a module that was external.
+    fn has_returned(&self) -> bool {
+        self.survey.assignment(self.module).filter(|it| it.external.is_some()).is_some_and(|assignment| {
+            match &assignment.hosting {
+                Hosting::Exclusive { .. } => assignment.is_settled(),
+                Hosting::Replicated { hosts } => {
+                    self.all_serve(hosts) || self.survey.rules[self.module].kind == Kind::Replicated(Count::Exactly(0))
+                }
+            }
+        })
+    }
+
+    fn is_pool(&self) -> bool {
+        self.survey.rules_of(self.module).is_some_and(|rules| rules.pool.is_some())
+    }
+
+    fn exclusive(&mut self) {
+        let Some(assignment) = self.survey.assignment(self.module) else {
+            match self.target() {
+                Some(to) => self.change(AssignmentChange::Assign(to), "nobody hosts it yet"),
+                None => self.unplaced(self.objections()),
+            }
+            return;
+        };
+        if self.is_passed_on(assignment) {
+            return;
+        }
+        match &assignment.hosting {
+            Hosting::Replicated { hosts } => self.narrow(assignment, hosts),
+            Hosting::Exclusive { owner, .. }
+                if self.survey.facts.has_ended(owner) && !self.survey.facts.runs(owner) =>
+            {
+                self.take_over(owner);
+            }
+            Hosting::Exclusive { owner, moving, .. } if !self.survey.facts.runs(owner) => {
+                self.wait_for(owner, moving.as_ref());
+            }
+            Hosting::Exclusive { moving: Some(moving), .. } => self.moving(moving),
+            Hosting::Exclusive { owner, moving: None, .. } => self.at_rest(owner, assignment.is_settled()),
+        }
+    }
+
+    /// Handles a module that is being handed over. Returns `false` if there is no handover, or if both of its nodes are
+    /// gone.
+    fn is_passed_on(&mut self, assignment: &Assignment) -> bool {
+        let (facts, Hosting::Exclusive { owner, from: Some(from), .. }) = (self.survey.facts, &assignment.hosting)
+        else {
+            return false;
+        };
+        if let Some(heir) = self.survey.heir(assignment) {
+            let lost = if heir == owner { &from.who } else { owner };
+            let reason = format!("{} serves no more, and {} has what there is of it", lost.node, heir.node);
+            self.change(AssignmentChange::Assign(heir.clone()), reason);
+            return true;
+        }
+        let silent: Vec<&Incarnation> = [owner, &from.who].into_iter().filter(|who| !facts.runs(who)).collect();
+        if silent.iter().any(|who| !facts.has_ended(who)) {
+            let silent: Vec<String> = silent.iter().map(ToString::to_string).collect();
+            let text =
+                "it was on its way, and nobody else gets it before the leases have ended of those that don't answer";
+            self.unplaced(vec![format!("{text}: {}", silent.join(", "))]);
+        }
+        // If both nodes are gone, the module is taken over, as from any owner.
+        silent.len() < 2 || silent.iter().any(|who| !facts.has_ended(who))
+    }
+
+    /// Assigns a new owner, since the old one no longer serves.
+    fn take_over(&mut self, owner: &Incarnation) {
+        if let Some(reason) = self.awaited_keeper() {
+            return self.unplaced(vec![reason]);
+        }
+        // If the module belongs on another node, it moves there afterwards, with its state.
+        let may_host = |keeper: &Incarnation| {
+            let obstacle = self.survey.obstacle(self.module, &keeper.node, true);
+            self.survey.facts.runs(keeper) && matches!(obstacle, None | Some(Obstacle::Draining | Obstacle::Avoided(_)))
+        };
+        let Some(to) = self.keeper().filter(may_host).or_else(|| self.target()) else {
+            let mut reasons = vec![format!("{} had it, and serves no more", owner.node)];
+            reasons.extend(self.objections());
+            return self.unplaced(reasons);
+        };
+        let reason = if to.node == owner.node {
+            format!("{} has started again", owner.node)
+        } else {
+            format!("{} serves no more", owner.node)
+        };
+        self.change(AssignmentChange::Assign(to), reason);
+    }
+
+    /// Returns the node whose disk alone has the module's newest checkpoint, as its process in force.
+    fn keeper(&self) -> Option<Incarnation> {
+        let assignment = self.survey.assignment(self.module)?;
+        let last = assignment.last_owner().filter(|_| self.survey.state(self.module) == StateClass::Checkpointed)?.who;
+        let since = self.survey.facts.nodes.get(&last.node)?.checkpoints_since?;
+        self.survey.facts.incarnation(&last.node).filter(|_| last.generation >= since)
+    }
+
+    /// Returns why the module waits, if the node with its newest checkpoint is away, and was not seen to crash.
+    fn awaited_keeper(&self) -> Option<String> {
+        let node = self.keeper()?.node;
+        let facts = self.survey.facts.nodes.get(&node)?;
+        let is_expected = match facts.standing {
+            Standing::Left => true,
+            Standing::Silent => !facts.is_known,
+            Standing::Ready | Standing::Draining => false,
+        };
+        is_expected.then(|| {
+            format!(
+                "it waits for {node}, whose disk alone has its newest checkpoint; start that node, or give the state up with \
+                 `outpost drain {node} --lose-state`"
+            )
+        })
+    }
+
+    /// Waits for the lease of an owner that may still serve, and can't be asked.
+    fn wait_for(&mut self, owner: &Incarnation, moving: Option<&Move>) {
+        if let Some(moving) = moving
+            && !self.survey.target_is_good(self.module, &moving.to)
+        {
+            let reason = self.no_good(moving);
+            self.change(AssignmentChange::AbortMove, reason);
+        }
+        let generation = self.survey.facts.nodes.get(&owner.node).map(|node| node.generation);
+        let why = if generation == Some(owner.generation) { "does not answer" } else { "has started again" };
+        let mut reasons =
+            vec![format!("{} {why}; nobody else gets it before the lease of {owner} has ended", owner.node)];
+        // Only the leader sees a lease end, and an operator may ask any node.
+        reasons.extend(self.awaited_keeper());
+        self.unplaced(reasons);
+    }
+
+    fn no_good(&self, moving: &Move) -> String {
+        let to = &moving.to;
+        if self.survey.facts.incarnation(&to.node).as_ref() != Some(to) {
+            return format!("{} has started again", to.node);
+        }
+        match (self.objection(&to.node), self.targets.of(self.module).next()) {
+            (Some(objection), _) => format!("not to {}: {objection}", to.node),
+            (None, Some(node)) => format!("it belongs on {node} now"),
+            (None, None) => format!("not to {}", to.node),
+        }
+    }
+
+    /// Checks a move that is under way, while the owner serves.
+    fn moving(&mut self, moving: &Move) {
+        let good = self.survey.target_is_good(self.module, &moving.to);
+        if !good || !self.targets.has(self.module, &moving.to.node) {
+            let reason = self.no_good(moving);
+            return self.change(AssignmentChange::AbortMove, reason);
+        }
+        if let Some(objection) = self.objection(&moving.to.node) {
+            self.misplaced(vec![format!("it is on its way to {}, but {objection}", moving.to.node)]);
+        }
+    }
+
+    /// Checks the place of a module whose owner serves, or is about to.
+    fn at_rest(&mut self, owner: &Incarnation, settled: bool) {
+        let objection = self.objection(&owner.node);
+        let Some(to) = self.target() else {
+            let objection = objection.unwrap_or_else(|| "its rules are not met".to_owned());
+            let mut reasons = vec![format!("it is on {}, but {objection}", owner.node)];
+            reasons.extend(self.objections());
+            return self.misplaced(reasons);
+        };
+        let failed = self.survey.failed(self.module, &owner.node);
+        let objection = match objection {
+            Some(objection) => objection,
+            None if to.node == owner.node => return,
+            None => format!("it belongs on {}", to.node),
+        };
+        if to.node != owner.node {
+            match (settled, failed) {
+                (true, _) => self.change(
+                    AssignmentChange::BeginMove { to, cause: MoveCause::Rules },
+                    format!("{}: {objection}", owner.node),
+                ),
+                // The owner serves nothing, so there is nothing to hand over.
+                (false, true) => self.change(AssignmentChange::Assign(to), format!("{}: {objection}", owner.node)),
+                (false, false) => self.misplaced(vec![format!(
+                    "it goes to {} as soon as {} has begun to serve it: {objection}",
+                    to.node, owner.node
+                )]),
+            }
+            return;
+        }
+        self.misplaced(if self.survey.state(self.module) == StateClass::Fixed {
+            vec![format!(
+                "it would have to leave {} ({objection}), but its state can't travel; move it by hand with `outpost move \
+                 --lose-state`, or register it with `.stateless()` if it has none",
+                owner.node
+            )]
+        } else {
+            vec![format!("it is on {}, but {objection}", owner.node)]
+        });
+    }
+
+    /// Makes a replicated module exclusive. It first gets a single host, and an owner once every node knows that host.
+    fn narrow(&mut self, assignment: &Assignment, hosts: &BTreeSet<NodeId>) {
+        let Some(to) = self.target() else {
+            let mut reasons = vec!["it should be exclusive, and no node is right for it".to_owned()];
+            reasons.extend(self.objections());
+            return self.misplaced(reasons);
+        };
+        let facts = self.survey.facts;
+        if hosts.is_empty() {
+            // The last owner must know that the module has left, or have no lease (INV-1).
+            if facts.applied_by_all.max(facts.reports.applied_by_leased) >= assignment.version {
+                self.change(AssignmentChange::Assign(to), "it returns to a node");
+            }
+        } else if hosts.len() != 1 || !hosts.contains(&to.node) {
+            let reason = "it is exclusive now; the other hosts end first";
+            self.change(AssignmentChange::Replicate([to.node].into()), reason);
+        } else if self.survey.facts.applied_by_all >= assignment.version {
+            self.change(AssignmentChange::Assign(to), "it is exclusive now");
+        } else {
+            self.misplaced(vec!["it becomes exclusive as soon as every node knows its only host".to_owned()]);
+        }
+    }
+
+    fn replicated(&mut self, count: Count) {
+        let wanted: BTreeSet<NodeId> = self.targets.of(self.module).cloned().collect();
+        let facts = self.survey.facts;
+        let assignment = self.survey.assignment(self.module);
+        if assignment.is_some_and(|assignment| self.is_passed_on(assignment)) {
+            return;
+        }
+        match assignment.map(|assignment| &assignment.hosting) {
+            None if wanted.is_empty() => {}
+            None => self.change(AssignmentChange::Replicate(wanted.clone()), "nobody hosts it yet"),
+            Some(Hosting::Exclusive { owner, moving: Some(moving), .. }) if facts.runs(owner) => {
+                // A move that may continue ends first.
+                if !self.survey.target_is_good(self.module, &moving.to) {
+                    let reason = self.no_good(moving);
+                    self.change(AssignmentChange::AbortMove, reason);
+                }
+            }
+            Some(Hosting::Exclusive { owner, .. }) => {
+                let mut hosts = wanted.clone();
+                if !facts.has_ended(owner) || facts.runs(owner) {
+                    hosts.insert(owner.node.clone());
+                }
+                if !hosts.is_empty() || self.is_pool() {
+                    let reason = if self.is_pool() { "it is a pool now" } else { "it is replicated now" };
+                    self.change(AssignmentChange::Replicate(hosts), reason);
+                }
+            }
+            Some(Hosting::Replicated { hosts }) => self.rehost(hosts, &wanted),
+        }
+        self.tell_shortage(count, &wanted);
+    }
+
+    /// Changes the hosts of a replicated module. New hosts are added first. Others are removed once the new ones serve.
+    fn rehost(&mut self, hosts: &BTreeSet<NodeId>, wanted: &BTreeSet<NodeId>) {
+        let facts = self.survey.facts;
+        if wanted.is_empty() && !self.is_pool() {
+            return;
+        }
+        let gone = |node: &NodeId| match (facts.incarnation(node), facts.nodes.get(node)) {
+            (Some(incarnation), Some(node)) => {
+                matches!(node.standing, Standing::Silent | Standing::Left) && facts.has_ended(&incarnation)
+            }
+            _ => true,
+        };
+        let there: BTreeSet<NodeId> = hosts.iter().filter(|node| !gone(node)).cloned().collect();
+        let names = |nodes: Vec<&NodeId>| nodes.iter().map(|node| node.as_str()).collect::<Vec<_>>().join(", ");
+        let lost: Vec<&NodeId> = hosts.difference(&there).collect();
+        let more: Vec<&NodeId> = wanted.difference(hosts).collect();
+        // A pool that shrinks waits for the calls of a host, however long they take.
+        let works = |node: &NodeId| facts.reports.is_busy(self.module, node) && self.objection(node).is_none();
+        let (stay, fewer): (Vec<&NodeId>, Vec<&NodeId>) =
+            there.iter().partition(|node| wanted.contains(*node) || works(node));
+        if !lost.is_empty() || !more.is_empty() {
+            let reason = match (lost.is_empty(), more.is_empty()) {
+                (true, _) => format!("{} more", names(more)),
+                (false, true) => format!("{} serve no more", names(lost)),
+                (false, false) => format!("{} in place of {}", names(more), names(lost)),
+            };
+            self.change(AssignmentChange::Replicate(there.union(wanted).cloned().collect()), reason);
+        } else if !fewer.is_empty() && (wanted.is_empty() || self.all_serve(wanted)) {
+            let objection = fewer.first().and_then(|node| self.objection(node));
+            let reason = match objection {
+                Some(objection) => format!("without {}: {objection}", names(fewer)),
+                None => format!("without {}", names(fewer)),
+            };
+            self.change(AssignmentChange::Replicate(stay.into_iter().cloned().collect()), reason);
+        }
+    }
+
+    /// Returns whether all hosts that can serve the module do so.
+    fn all_serve(&self, hosts: &BTreeSet<NodeId>) -> bool {
+        let facts = hosts.iter().filter_map(|node| self.survey.facts.nodes.get(node));
+        let (mut some, mut all) = (false, true);
+        for node in facts {
+            let serves = node.serves.contains(self.module);
+            some |= serves;
+            all &= serves || node.standing != Standing::Ready || node.failed.contains_key(self.module);
+        }
+        some && all
+    }
+
+    fn tell_shortage(&mut self, count: Count, wanted: &BTreeSet<NodeId>) {
+        let well: Vec<&NodeId> = wanted.iter().filter(|node| self.objection(node).is_none()).collect();
+        let enough = match count {
+            Count::Every => !well.is_empty(),
+            Count::Exactly(count) => well.len() >= usize::from(count),
+        };
+        let unwell: Vec<String> = wanted
+            .iter()
+            .filter_map(|node| self.objection(node).map(|objection| format!("{node}: {objection}")))
+            .collect();
+        if enough {
+            if !unwell.is_empty() {
+                self.misplaced(unwell);
+            }
+            return;
+        }
+        let mut reasons = vec![match count {
+            Count::Every => "no node can host it".to_owned(),
+            Count::Exactly(count) => format!("{} of {count} hosts", well.len()),
+        }];
+        reasons.extend(unwell);
+        reasons.extend(self.objections());
+        self.unplaced(reasons);
+    }
+}

@@ -1,0 +1,288 @@
+//! Simulates a cluster without processes, for tests: a state, the observations of its nodes, and what the nodes would do.
+#![expect(clippy::unwrap_used, reason = "only tests use this")]
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use outpost_proto::{
+    id::{Incarnation, ModuleName, NodeId, Timestamp},
+    protocol::ProtocolLevel,
+};
+
+use super::{Facts, Limits, Observed, Plan, Reports, Standing, plan};
+use crate::{
+    assignment::{Assignment, AssignmentChange, Hosting},
+    document::{Format, parse},
+    spec::{Kind, Spec, StateClass},
+    state::{Command, Declared, Node, Proposal, Registration, State},
+};
+
+pub fn module(name: &str) -> ModuleName {
+    ModuleName::parse_shard(name).unwrap()
+}
+
+pub fn node(name: &str) -> NodeId {
+    NodeId::parse(name).unwrap()
+}
+
+pub fn declared(kind: Kind, stateful: bool) -> Declared {
+    let state = if stateful { StateClass::Fixed } else { StateClass::None };
+    Declared { external: false, kind, state, services: Vec::new(), interface: None, sharding: None }
+}
+
+#[derive(Debug, Clone)]
+pub struct World {
+    pub state: State,
+    pub observed: BTreeMap<NodeId, Observed>,
+    pub ended: BTreeSet<Incarnation>,
+    pub limits: Limits,
+    pub now: Timestamp,
+    /// The modules of the program that nodes run from now on.
+    pub program: BTreeMap<ModuleName, Declared>,
+    /// The version of the program on nodes that join next.
+    pub version: String,
+    /// The index up to which every node has applied the log, if that is not all of it.
+    pub applied: Option<u64>,
+    pub reports: Reports,
+}
+
+impl World {
+    /// Creates nodes without labels. Each has all of these modules, which are exclusive.
+    pub fn new(nodes: &[&str], modules: &[&str]) -> Self {
+        let program = modules.iter().map(|name| (module(name), declared(Kind::Exclusive, false))).collect();
+        let mut world = Self {
+            state: State::default(),
+            observed: BTreeMap::new(),
+            ended: BTreeSet::new(),
+            limits: Limits { max_rebalancing: 2, max_moves: 32 },
+            now: Timestamp(0),
+            program,
+            version: "1".to_owned(),
+            applied: None,
+            reports: Reports::default(),
+        };
+        for name in nodes {
+            world.join(name, &[]);
+        }
+        world
+    }
+
+    pub fn command(&mut self, command: Command) {
+        let proposal = Proposal::new(self.now, "test".into(), command);
+        let index = self.state.index + 1;
+        self.state.apply(index, &proposal).unwrap_or_else(|refused| panic!("{refused}: {proposal:?}"));
+    }
+
+    /// Lets a node join, or start again.
+    pub fn join(&mut self, name: &str, labels: &[(&str, &str)]) {
+        let name = node(name);
+        let generation = self.state.nodes.get(&name).map_or(1, |node| node.generation + 1);
+        let record = Node {
+            generation,
+            marker: String::new(),
+            marker_since: 0,
+            raft_id: self.state.nodes.get(&name).map_or(self.state.index + 1, |node| node.raft_id),
+            persistent: true,
+            start: String::new(),
+            epochs_above: outpost_proto::id::Epoch::default(),
+            lease_ms: 0,
+            labels: labels.iter().map(|(label, value)| ((*label).to_owned(), (*value).to_owned())).collect(),
+            application: "shop".into(),
+            version: self.version.clone(),
+            version_since: 0,
+            modules: self.program.clone().into(),
+            cordoned: false,
+            draining: false,
+            lets_go: false,
+            left: false,
+            left_at: Timestamp(0),
+            protocol: ProtocolLevel::CURRENT,
+            keeps_checkpoints: false,
+            build: String::new(),
+        };
+        self.command(Command::Register(Registration {
+            node: name.clone(),
+            record,
+            brings: BTreeMap::new(),
+            compared: 0,
+            before: Vec::new(),
+        }));
+        let observed = Observed {
+            avoids: BTreeMap::new(),
+            standing: Standing::Ready,
+            ends: false,
+            is_known: true,
+            serves: BTreeSet::new(),
+            failed: BTreeMap::new(),
+            unfit: BTreeMap::new(),
+        };
+        self.observed.insert(name, observed);
+    }
+
+    pub fn stand(&mut self, name: &str, standing: Standing) {
+        self.observed.get_mut(&node(name)).unwrap().standing = standing;
+    }
+
+    /// Asks a node to end, so that it drains.
+    pub fn ends(&mut self, name: &str) {
+        let observed = self.observed.get_mut(&node(name)).unwrap();
+        (observed.standing, observed.ends) = (Standing::Draining, true);
+    }
+
+    pub fn fail(&mut self, name: &str, of: &str) {
+        let observed = self.observed.get_mut(&node(name)).unwrap();
+        observed.failed.insert(module(of), "module `cart` did not start: no database".to_owned());
+        observed.serves.remove(&module(of));
+    }
+
+    pub fn cordon(&mut self, name: &str, cordoned: bool) {
+        self.command(Command::Cordon { node: node(name), cordoned });
+    }
+
+    pub fn incarnation(&self, name: &str) -> Incarnation {
+        Incarnation { node: node(name), generation: self.state.nodes[&node(name)].generation }
+    }
+
+    /// Ends the lease of the node's incarnation in force.
+    pub fn end(&mut self, name: &str) {
+        let incarnation = self.incarnation(name);
+        self.ended.insert(incarnation);
+    }
+
+    /// Lets a node crash, and ends its lease.
+    pub fn lose(&mut self, name: &str) {
+        self.stand(name, Standing::Silent);
+        self.observed.get_mut(&node(name)).unwrap().serves.clear();
+        self.end(name);
+    }
+
+    pub fn leave(&mut self, name: &str) {
+        let incarnation = self.incarnation(name);
+        self.command(Command::Leave(incarnation));
+        self.observed.get_mut(&node(name)).unwrap().serves.clear();
+    }
+
+    pub fn ask(&mut self, text: &str) {
+        let document = parse(text, Format::Toml, "placement.toml").unwrap_or_else(|faults| panic!("{faults:?}"));
+        self.ask_spec(document.spec);
+    }
+
+    pub fn ask_spec(&mut self, spec: Spec) {
+        let (expect, _) = self.state.spec();
+        self.command(Command::SetSpec { expect, spec, why: String::new() });
+    }
+
+    pub fn assignment(&mut self, name: &str, change: AssignmentChange) {
+        let module = module(name);
+        let expect = self.state.assignments.get(&module).map_or(0, |assignment| assignment.version);
+        self.command(Command::Assignment { module, expect, change, why: String::new() });
+    }
+
+    pub fn facts(&self) -> Facts<'_> {
+        let applied = self.applied.unwrap_or(self.state.index);
+        let (_, spec) = self.state.spec();
+        let facts = Facts::new(&self.state, spec, self.now, &self.observed, self.ended.clone(), applied, self.limits);
+        Facts { reports: self.reports.clone(), ..facts }
+    }
+
+    pub fn plan(&self) -> Plan {
+        plan(&self.facts())
+    }
+
+    /// Returns the planned changes as text: "cart: assign to node-1#1".
+    pub fn changes(&self) -> Vec<String> {
+        let text = |planned: &super::Planned| match &planned.change {
+            AssignmentChange::Replicate(hosts) => {
+                let hosts: Vec<&str> = hosts.iter().map(NodeId::as_str).collect();
+                format!("{}: replicate on {}", planned.module, hosts.join(", "))
+            }
+            change => format!("{}: {change}", planned.module),
+        };
+        self.plan().changes.iter().map(text).collect()
+    }
+
+    /// Applies the changes of a plan.
+    pub fn carry_out(&mut self, plan: &Plan) {
+        for planned in &plan.changes {
+            let (module, expect, change) = (planned.module.clone(), planned.expect, planned.change.clone());
+            self.command(Command::Assignment { module, expect, change, why: planned.reason.clone() });
+        }
+    }
+
+    fn runs(&self, incarnation: &Incarnation) -> bool {
+        let facts = self.facts();
+        facts.runs(incarnation)
+    }
+
+    /// Lets the nodes do their work: targets get ready, owners hand over, hosts serve. Returns whether the nodes did
+    /// anything.
+    pub fn act(&mut self) -> bool {
+        let mut acted = false;
+        for (name, assignment) in self.state.assignments.clone() {
+            let failed = |node: &NodeId| self.observed[node].failed.contains_key(&name);
+            let moved = AssignmentChange::Moved { bytes: 0, waited_us: 0 };
+            let change = match &assignment.hosting {
+                // A module that is being handed over goes to its target. If the target fails, the module stays.
+                Hosting::Exclusive { owner, from: Some(from), .. } if self.runs(owner) && self.runs(&from.who) => {
+                    Some(if failed(&owner.node) { AssignmentChange::TakeBack } else { moved })
+                }
+                Hosting::Exclusive { owner, from: None, active: false, .. }
+                    if self.runs(owner) && !failed(&owner.node) =>
+                {
+                    Some(AssignmentChange::Activated)
+                }
+                Hosting::Exclusive { active: true, moving: Some(moving), .. } if self.runs(&moving.to) => {
+                    (!failed(&moving.to.node)).then_some(AssignmentChange::Handover)
+                }
+                _ => None,
+            };
+            if let Some(change) = change {
+                self.assignment(name.as_str(), change);
+                acted = true;
+            }
+            let hosts: BTreeSet<NodeId> = self.state.assignments[&name].hosts().into_iter().cloned().collect();
+            for (node, observed) in &mut self.observed {
+                let up = matches!(observed.standing, Standing::Ready | Standing::Draining);
+                let should = up && hosts.contains(node) && !observed.failed.contains_key(&name);
+                let changed = if should { observed.serves.insert(name.clone()) } else { observed.serves.remove(&name) };
+                acted |= changed;
+            }
+        }
+        acted
+    }
+
+    /// Plans, and lets the nodes act, until there is nothing to do. Returns all changes.
+    pub fn settle(&mut self) -> Vec<super::Planned> {
+        let mut changes = Vec::new();
+        let bound = 60 + 6 * self.state.assignments.len().max(self.program.len());
+        for _ in 0..bound {
+            let plan = self.plan();
+            self.carry_out(&plan);
+            let acted = self.act();
+            if plan.changes.is_empty() && !acted {
+                return changes;
+            }
+            changes.extend(plan.changes);
+        }
+        panic!("it does not settle: {:#?}", self.plan());
+    }
+
+    /// Returns the hosts of a module as text: "node-1" or "node-1, node-2".
+    pub fn hosts(&self, name: &str) -> String {
+        let assignment = self.state.assignments.get(&module(name));
+        let hosts: Vec<&str> =
+            assignment.map(Assignment::hosts).unwrap_or_default().into_iter().map(NodeId::as_str).collect();
+        hosts.join(", ")
+    }
+
+    pub fn unplaced(&self, name: &str) -> Vec<String> {
+        reasons(&self.plan().unplaced, name)
+    }
+
+    pub fn misplaced(&self, name: &str) -> Vec<String> {
+        reasons(&self.plan().misplaced, name)
+    }
+}
+
+fn reasons(unmet: &[super::Unmet], name: &str) -> Vec<String> {
+    unmet.iter().filter(|unmet| unmet.module.as_str() == name).flat_map(|unmet| unmet.reasons.clone()).collect()
+}

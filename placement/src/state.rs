@@ -1,0 +1,505 @@
+//! The state machine of the placement log. Pure: nodes that apply the same commands in the same order have the same state.
+//!
+//! Each module has an assignment with a version. A change names the version that it was made for. If the assignment has
+//! another version by now, the change does nothing. So a delayed change can never undo a later one, even where the epoch is
+//! the same again, for example after a move that was given up.
+//!
+//! ```text
+//!                        ┌───── AbortMove ─────┐
+//!                        ▼                     │
+//! (none) ─ Assign ─▶ settled ─ BeginMove ─▶ moving ─ Handover ─▶ handed over, epoch + 1 ─ Moved ─▶ settled
+//!                        ▲                                            │
+//!                        └── TakeBack, or Assign (take-over), epoch + 1
+//! ```
+//!
+//! **The log does not decide who serves a module that is being handed over.** The two nodes settle this between themselves.
+//! The source serves until it releases the module, which it can't take back. Then the target serves, and reports so. So
+//! nobody waits for a log entry while no node serves.
+//!
+//! `TakeBack` is for a source that has not released the module, or for a target that has never served. If these nodes can't
+//! be asked, the module is taken over, as from any owner.
+
+mod adoption;
+mod assignments;
+mod batch;
+mod copy_on_write;
+mod event_draft;
+mod external;
+mod nodes;
+mod programs;
+mod split;
+
+use std::{
+    collections::{BTreeMap, BTreeSet, VecDeque},
+    sync::Arc,
+};
+
+use outpost_proto::{
+    admin::v1::AuditEntry,
+    id::{Epoch, Incarnation, ModuleName, NodeId, RaftId, Timestamp},
+    protocol::ProtocolLevel,
+};
+use serde::{Deserialize, Serialize};
+
+use super::{
+    assignment::{Assignment, AssignmentChange, Loss, Version},
+    audit::Audit,
+    interface::Interface,
+    shards::{Sharding, Shards},
+    spec::{Kind, Spec, StateClass},
+};
+pub use adoption::Claim;
+use copy_on_write::CopyOnWrite;
+use event_draft::EventDraft;
+pub use nodes::Registration;
+pub use programs::Packed;
+pub use split::Split;
+
+/// The number of spec versions that are kept for a rollback.
+const HISTORY: usize = 20;
+/// The number of events that are kept.
+const EVENTS: usize = 256;
+/// The number of operators' requests that are remembered. A node repeats a request for ten seconds at most.
+const REQUESTS: usize = 256;
+
+/// All decisions of the cluster.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+pub struct State {
+    /// The index of the last entry that was applied.
+    pub index: u64,
+    /// The cluster's identity, made up by the first entry. Empty before.
+    pub cluster: String,
+    pub nodes: CopyOnWrite<BTreeMap<NodeId, Node>>,
+    /// The interfaces of the modules on nodes that have not left, by digest.
+    pub interfaces: CopyOnWrite<BTreeMap<String, Known>>,
+    /// The index of the entry that brought the last new interface, or the last new version of the program.
+    pub interfaces_since: u64,
+    /// The assignments of the modules.
+    pub assignments: BTreeMap<ModuleName, Assignment>,
+    #[serde(default, skip_serializing_if = "Shards::is_empty")]
+    pub shards: Shards,
+    /// The kept versions of the spec, the newest last. Never empty once a spec was set.
+    pub specs: CopyOnWrite<VecDeque<SpecVersion>>,
+    /// The highest epoch that an earlier cluster has used. Each new epoch is above it.
+    pub epochs_above: Epoch,
+    /// The claims of the modules whose data an operator has adopted from another cluster.
+    pub adoptions: BTreeMap<ModuleName, Claim>,
+    /// The last loss that a node has reported for each module, apart from those of take-overs.
+    pub losses: BTreeMap<ModuleName, Loss>,
+    /// Members that must never come back, since a log may name them.
+    pub retired: BTreeSet<RaftId>,
+    /// The number of members that an operator wants to vote; 0 leaves it to the cluster.
+    pub voters_set: u32,
+    pub events: VecDeque<Arc<Event>>,
+    /// The audit log of the operators' changes.
+    pub audit: CopyOnWrite<Audit>,
+    /// The ids of the operators' last changes, each with the index of its entry.
+    pub requests: CopyOnWrite<VecDeque<(u64, u64)>>,
+}
+
+/// The modules of a program.
+pub type Declarations = Arc<BTreeMap<ModuleName, Declared>>;
+
+/// A node that has joined.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct Node {
+    pub generation: u64,
+    /// The identity of the node's data directory: 128 random bits in hexadecimal.
+    pub marker: String,
+    /// The generation of the node's first process with that data directory.
+    pub marker_since: u64,
+    pub raft_id: RaftId,
+    /// The random number of the node's last start. Empty if the node has no data directory.
+    pub start: String,
+    /// Whether the node's log outlives its process. Only then may the node vote beside others.
+    pub persistent: bool,
+    /// The highest epoch that the node knows of an earlier cluster.
+    pub epochs_above: Epoch,
+    /// The time for which the node believes that nobody takes over from it, in milliseconds.
+    pub lease_ms: u64,
+    pub labels: BTreeMap<String, String>,
+    pub application: String,
+    pub version: String,
+    /// The index of the entry with which the first node of this version registered.
+    pub version_since: u64,
+    /// The modules of the node's program. Nodes with equal programs share one map, since each entry of the log copies the state.
+    pub modules: Declarations,
+    /// Whether the node gets no new modules.
+    pub cordoned: bool,
+    /// Whether the node also gives away what it hosts, and does not vote.
+    pub draining: bool,
+    /// Whether the node gives away even modules whose state can't move. An operator has asked for this.
+    pub lets_go: bool,
+    /// Whether the node has left. It then hosts nothing any more.
+    pub left: bool,
+    /// The time at which the node left.
+    pub left_at: Timestamp,
+    /// The protocol level of the node's version of Outpost.
+    pub protocol: ProtocolLevel,
+    /// Whether the node keeps checkpoints in its data directory, where no other node finds them.
+    pub keeps_checkpoints: bool,
+    /// Tells apart two programs of one version, by their files. Empty if that is not possible.
+    pub build: String,
+}
+
+/// A module as its registration declares it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Declared {
+    /// The kind that the module has if the spec names none.
+    pub kind: Kind,
+    /// The class of the module's state.
+    pub state: StateClass,
+    /// Full names of the module's services.
+    pub services: Vec<String>,
+    /// The digest of the services' descriptors, if the program has some.
+    pub interface: Option<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub sharding: Option<Sharding>,
+    /// Whether the program has no code for the module.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub external: bool,
+}
+
+/// An interface that a module has on some nodes.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Known {
+    /// The index of the entry with which the first of these nodes registered.
+    pub since: u64,
+    pub interface: Interface,
+}
+
+/// A version of the spec.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SpecVersion {
+    /// The number of the version, from 1. Version 0 is the empty spec of a new cluster, and is never in the list.
+    pub version: u64,
+    pub spec: Spec,
+    pub by: String,
+    pub at: Timestamp,
+    pub why: String,
+}
+
+/// An event that an operator may want to know.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Event {
+    /// The index of the entry that the event is about.
+    pub index: u64,
+    pub at: Timestamp,
+    /// The kind of the event, such as "node-joined" or "move-begun". Scripts may rely on these words.
+    pub kind: String,
+    pub module: Option<ModuleName>,
+    pub node: Option<NodeId>,
+    /// The name of who asked for the change, or the leader's name if nobody did.
+    pub by: String,
+    /// The whole event as text, for people.
+    pub text: String,
+}
+
+impl Event {
+    /// Returns whether the event comes from a [`Notice`].
+    pub fn is_notice(&self) -> bool {
+        ["task-", "module-", "entity-", "problem-", "reminders-", "state-lost"]
+            .iter()
+            .any(|prefix| self.kind.starts_with(prefix))
+    }
+}
+
+/// A command, with its author and its time.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct Proposal {
+    pub at: Timestamp,
+    /// The operator or the node that proposes the command.
+    pub by: String,
+    /// The operator's request. `None` if no operator asked for the command.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub asked: Option<Asked>,
+    pub command: Command,
+}
+
+impl Proposal {
+    /// Returns a proposal that no operator has asked for.
+    pub fn new(at: Timestamp, by: String, command: Command) -> Self {
+        Self { at, by, asked: None, command }
+    }
+
+    /// Returns a node's proposal that only adds an event.
+    pub fn of_notice(at: Timestamp, node: &NodeId, notice: Notice) -> Self {
+        Self::new(at, node.to_string(), Command::Notice(notice))
+    }
+}
+
+/// An event of supervision on the node that proposes it. No decision depends on a notice.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Notice {
+    pub module: ModuleName,
+    pub kind: String,
+    pub text: String,
+}
+
+impl Notice {
+    /// The kind of a notice that `outpost status` shows as a loss.
+    pub const STATE_LOST: &str = "state-lost";
+}
+
+/// A request of an operator, in the words of the node that received it. So all versions of the program write the same audit
+/// log.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Asked {
+    /// A random number. It stays the same if the node proposes the request again, since it has lost the answer.
+    pub id: u64,
+    pub node: String,
+    /// The address that the operator called from.
+    pub from: String,
+    /// The name of the method that the operator called.
+    pub kind: String,
+    pub text: String,
+}
+
+/// A change of the state.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Command {
+    /// Founds the cluster. This is the first entry of its log.
+    Found { cluster: String },
+    /// Registers a node that has started, for the first time or again.
+    Register(Registration),
+    /// Marks a node as left. It has stopped, and has handed over what it hosted.
+    Leave(Incarnation),
+    /// Removes a node that has left, unless it is cordoned or an assignment names it. If the node comes back, it joins as it
+    /// did the first time, with or without its data.
+    Expire(Incarnation),
+    /// Removes a node that will not come back.
+    Forget(NodeId),
+    /// Sets whether a node may get new modules. If it may, this also ends a drain of the node.
+    Cordon { node: NodeId, cordoned: bool },
+    /// Lets a node give away everything that others can host, and get nothing new.
+    Drain {
+        node: NodeId,
+        why: String,
+        /// Whether the node also gives away modules whose state can't move.
+        lose_state: bool,
+    },
+    /// Sets how many members should vote: 1, 3 or 5; 0 leaves it to the cluster.
+    SetVoters { count: u32 },
+    /// Replaces version `expect` of the spec.
+    SetSpec { expect: u64, spec: Spec, why: String },
+    /// Changes a module's assignment, if it still has version `expect`; 0 stands for no assignment.
+    Assignment { module: ModuleName, expect: Version, change: AssignmentChange, why: String },
+    /// Lets a module take its database over from another cluster.
+    Adopt { module: ModuleName, from: String },
+    /// Begins to split a module or a shard.
+    Split(Split),
+    /// Changes the assignments of many shards. Each change is accepted or refused by itself.
+    Batch(Vec<Command>),
+    /// Adds an event of supervision.
+    Notice(Notice),
+}
+
+/// The reason why a command changed nothing.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
+#[serde(rename_all = "snake_case")]
+pub enum CommandRejected {
+    #[error("the cluster was founded already")]
+    Founded,
+    #[error("`{0}` is not a node of this cluster")]
+    NoNode(NodeId),
+    #[error("node `{node}` has started again since: generation {known} is newer than {seen}")]
+    Superseded { node: NodeId, known: u64, seen: u64 },
+    #[error(
+        "the data directory of node `{0}` belonged to a node that was forgotten or replaced; delete the directory, so that it joins as a new one"
+    )]
+    Retired(NodeId),
+    #[error(
+        "the data directory of node `{node}` is a copy of the directory of node `{of}`, or an old backup of it, and \
+         that node has started since; delete the directory, so that the node joins as a new one"
+    )]
+    Copied { node: NodeId, of: NodeId },
+    #[error("nodes with another version have joined since node `{node}` compared itself with them, by entry {index}")]
+    Uncompared { node: NodeId, index: u64 },
+    #[error("node `{0}` still hosts modules; stop it, and wait until other nodes host them")]
+    StillThere(NodeId),
+    #[error(
+        "node `{node}` has protocol level {level}, and node `{other}` is registered with level {other_level}; the levels \
+         in a cluster may differ by one: change the version of Outpost by one level at a time, or remove `{other}` with \
+         `outpost forget` if it is gone"
+    )]
+    Protocol { node: NodeId, level: ProtocolLevel, other: NodeId, other_level: ProtocolLevel },
+    #[error("the number of voters is {0}; it must be 1, 3 or 5, or 0 for automatic")]
+    Voters(u32),
+    #[error("the placement is at version {current}, not {expected}: somebody has changed it; look at it again")]
+    SpecChanged { expected: u64, current: u64 },
+    #[error("module `{module}` was changed in between: its record is at version {current}, not {expected}")]
+    AssignmentChanged { module: ModuleName, expected: Version, current: Version },
+    #[error("can't make this change to module `{module}`: {problem}")]
+    Phase { module: ModuleName, problem: String },
+    #[error(
+        "this version would give a key of module `{module}` two owners: {problem}; keep the key, or rename the module"
+    )]
+    OtherKey { module: ModuleName, problem: String },
+}
+
+/// The result of a command: the index of its entry, or the reason why the command changed nothing.
+pub type Outcome = Result<u64, CommandRejected>;
+
+impl State {
+    /// Returns the spec in force, with its version.
+    pub fn spec(&self) -> (u64, &Spec) {
+        static NONE: std::sync::LazyLock<Spec> = std::sync::LazyLock::new(Spec::default);
+        self.specs.back().map_or((0, &*NONE), |current| (current.version, &current.spec))
+    }
+
+    /// Returns the incarnation of a node that is in force, if the node has not left.
+    pub fn incarnation(&self, node: &NodeId) -> Option<Incarnation> {
+        let record = self.nodes.get(node).filter(|record| !record.left)?;
+        Some(Incarnation { node: node.clone(), generation: record.generation })
+    }
+
+    /// Returns the incarnation in force of each node that has not left.
+    pub fn incarnations(&self) -> impl Iterator<Item = Incarnation> {
+        self.nodes.keys().filter_map(|node| self.incarnation(node))
+    }
+
+    /// Applies the log entry with this index. An operator's request is applied once: a copy gets the first one's outcome.
+    ///
+    /// # Errors
+    /// The command does not fit the state. Only the index has changed then.
+    pub fn apply(&mut self, index: u64, proposal: &Proposal) -> Outcome {
+        self.index = index;
+        if let Some(asked) = &proposal.asked
+            && let Some((_, first)) = self.requests.iter().find(|(id, _)| *id == asked.id)
+        {
+            return Ok(*first);
+        }
+        let events = match &proposal.command {
+            Command::Batch(_) => self.apply_batch(proposal)?,
+            command => vec![self.change(proposal, command)?],
+        };
+        let Proposal { at, by, asked, .. } = proposal;
+        if let Some(Asked { id, node, from, kind, text }) = asked {
+            self.requests.push_back((*id, index));
+            if self.requests.len() > REQUESTS {
+                self.requests.pop_front();
+            }
+            self.audit.add(AuditEntry {
+                index,
+                at_ms: at.0,
+                by: by.clone(),
+                from: format!("{from} at {node}"),
+                kind: kind.clone(),
+                text: text.clone(),
+                hash: String::new(),
+            });
+        }
+        for EventDraft { kind, module, node, text } in events {
+            let event = Event { index, at: *at, kind: kind.into_owned(), module, node, by: by.clone(), text };
+            self.events.push_back(Arc::new(event));
+            if self.events.len() > EVENTS {
+                // A module that keeps failing must not push all other events out.
+                let crowded = self.events.iter().filter(|event| event.is_notice()).count() > EVENTS / 2;
+                let oldest = self.events.iter().position(|event| !crowded || event.is_notice());
+                self.events.remove(oldest.unwrap_or_default());
+            }
+        }
+        Ok(index)
+    }
+
+    /// Checks that an assignment has a version. A module that was split has none, and never gets one again.
+    fn is_at(&self, module: &ModuleName, expected: Version) -> Result<(), CommandRejected> {
+        let current = self.assignments.get(module).map_or(0, |assignment| assignment.version);
+        let exists = if module.is_shard() { self.shards.has(module) } else { !self.shards.is_split(module.as_str()) };
+        if exists && current == expected {
+            Ok(())
+        } else {
+            Err(CommandRejected::AssignmentChanged { module: module.clone(), expected, current })
+        }
+    }
+
+    fn change(&mut self, proposal: &Proposal, command: &Command) -> Result<EventDraft, CommandRejected> {
+        match command {
+            Command::Batch(_) => unreachable!("a batch is applied by its members"),
+            Command::Found { cluster } => self.found(cluster),
+            Command::Register(registration) => self.register(registration),
+            Command::Leave(incarnation) => self.leave(incarnation, proposal.at),
+            Command::Expire(incarnation) => self.expire(incarnation),
+            Command::Forget(node) => self.forget(node),
+            Command::Cordon { node, cordoned } => self.cordon(node, *cordoned),
+            Command::Drain { node, why, lose_state } => Ok(self.drain(node, *lose_state)?.because(why)),
+            Command::SetVoters { count } => self.set_voters(*count),
+            Command::SetSpec { expect, spec, why } => self.set_spec(proposal, *expect, spec, why),
+            Command::Assignment { module, expect, change, why } => {
+                self.is_at(module, *expect)?;
+                Ok(self.change_assignment(proposal, module, change, why)?.about(module).because(why))
+            }
+            Command::Adopt { module, from } => Ok(self.adopt(self.index, module, from)),
+            Command::Split(split) => Ok(self.begin_split(proposal, split)?.about(&split.module)),
+            Command::Notice(notice) => Ok(self.note(proposal, notice)),
+        }
+    }
+
+    fn found(&mut self, cluster: &str) -> Result<EventDraft, CommandRejected> {
+        if !self.cluster.is_empty() {
+            return Err(CommandRejected::Founded);
+        }
+        cluster.clone_into(&mut self.cluster);
+        Ok(EventDraft::new("cluster-founded", format!("cluster {cluster} was founded")))
+    }
+
+    fn set_voters(&mut self, count: u32) -> Result<EventDraft, CommandRejected> {
+        let text = match count {
+            0 => "the cluster chooses how many members vote".to_owned(),
+            1 | 3 | 5 => format!("{count} members are to vote"),
+            _ => return Err(CommandRejected::Voters(count)),
+        };
+        self.voters_set = count;
+        Ok(EventDraft::new("voters-set", text))
+    }
+
+    fn set_spec(
+        &mut self,
+        proposal: &Proposal,
+        expect: u64,
+        spec: &Spec,
+        why: &str,
+    ) -> Result<EventDraft, CommandRejected> {
+        let (current, _) = self.spec();
+        if current != expect {
+            return Err(CommandRejected::SpecChanged { expected: expect, current });
+        }
+        let version = current + 1;
+        self.specs.push_back(SpecVersion {
+            version,
+            spec: spec.clone(),
+            by: proposal.by.clone(),
+            at: proposal.at,
+            why: why.to_owned(),
+        });
+        if self.specs.len() > HISTORY {
+            self.specs.pop_front();
+        }
+        Ok(EventDraft::new("spec-changed", format!("the placement is now version {version}")).because(why))
+    }
+
+    fn note(&mut self, proposal: &Proposal, notice: &Notice) -> EventDraft {
+        let Notice { module, kind, text } = notice.clone();
+        if kind == Notice::STATE_LOST {
+            self.losses.insert(module.clone(), self.loss(proposal, text.clone()));
+        }
+        EventDraft { kind: kind.into(), module: Some(module), node: NodeId::parse(&proposal.by).ok(), text }
+    }
+
+    /// Returns a loss that the entry in hand reports.
+    fn loss(&self, proposal: &Proposal, text: String) -> Loss {
+        Loss { index: self.index, at: proposal.at, text }
+    }
+
+    /// Returns the epoch that follows that of an assignment.
+    fn next_epoch(&self, assignment: &Assignment) -> Epoch {
+        assignment.epoch.max(self.epochs_above).next()
+    }
+}
+
+#[cfg(test)]
+mod tests;
+
+#[cfg(test)]
+mod request_tests;

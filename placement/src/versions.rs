@@ -1,0 +1,134 @@
+//! Decides which nodes' versions of a module are compatible. Their interfaces are in the log: state in, verdicts out.
+//!
+//! A caller may be on any node, and was compiled with the interfaces of that node's version. So a node may host a module
+//! only if its interface fits the earlier ones, on each node that calls. The earlier interface wins: a node with an
+//! incompatible newer one has to wait until the other nodes are gone.
+
+use std::{
+    collections::{BTreeMap, HashMap},
+    sync::{Mutex, MutexGuard, PoisonError},
+};
+
+use outpost_proto::{
+    compat,
+    id::{ModuleName, NodeId},
+};
+
+use super::{
+    interface::{Interface, Unreadable},
+    state::{Known, Node, State},
+};
+
+/// Modules that each node must not get although its program has them, with the reason for people.
+pub type Unfit = BTreeMap<NodeId, BTreeMap<ModuleName, String>>;
+
+/// The results of comparing older interfaces with newer ones. They are kept, since a comparison takes milliseconds, and
+/// each look at the placement needs them.
+#[derive(Debug, Default)]
+pub struct Versions(Mutex<HashMap<(String, String), Option<String>>>);
+
+impl Versions {
+    /// Returns the modules that each node must not get, as they do not fit earlier ones on nodes that `calls` accepts.
+    pub fn unfit(&self, state: &State, calls: impl Fn(&NodeId) -> bool) -> Unfit {
+        let mut unfit = Unfit::new();
+        let known = |interface: &str| state.interfaces.contains_key(interface);
+        self.verdicts().retain(|(old, new), _| known(old) && known(new));
+        if state.programs().nth(1).is_none() {
+            return unfit;
+        }
+        for (module, nodes) in by_module(state) {
+            if nodes.iter().all(|(_, interface)| *interface == nodes[0].1) {
+                continue;
+            }
+            for (node, interface) in &nodes {
+                let Some(own) = state.interfaces.get(*interface) else { continue };
+                let problem = nodes.iter().find_map(|(other, theirs)| {
+                    let before = state.interfaces.get(*theirs).filter(|theirs| theirs.since < own.since)?;
+                    if !calls(other) {
+                        return None;
+                    }
+                    let (this, that) = (&state.nodes[*node].version, &state.nodes[*other].version);
+                    let (mine, theirs) = ((*interface, own), (*theirs, before));
+                    let (old, new) = if is_older(this, that) { (mine, theirs) } else { (theirs, mine) };
+                    let problem = self.verdict(old, new)?;
+                    Some(format!("its version {this} does not fit with version {that} on {other}: {problem}"))
+                });
+                if let Some(problem) = problem {
+                    unfit.entry((*node).clone()).or_default().insert(module.clone(), problem);
+                }
+            }
+        }
+        unfit
+    }
+
+    /// Returns why a node that is about to register does not fit with the other nodes, including silent ones.
+    pub fn misfit(
+        &self,
+        state: &State,
+        node: &NodeId,
+        record: &Node,
+        brings: &BTreeMap<String, Interface>,
+    ) -> Option<String> {
+        let mut with = state.clone();
+        with.nodes.insert(node.clone(), record.clone());
+        for (digest, interface) in brings {
+            with.interfaces
+                .entry(digest.clone())
+                .or_insert_with(|| Known { since: u64::MAX, interface: interface.clone() });
+        }
+        let (module, problem) = self.unfit(&with, |_| true).remove(node)?.into_iter().next()?;
+        Some(format!("{module}: {problem}"))
+    }
+
+    /// Returns why two interfaces do not fit. The comparison runs without the lock, so two callers at once may both
+    /// compare.
+    fn verdict(&self, (old, before): (&str, &Known), (new, after): (&str, &Known)) -> Option<String> {
+        let key = (old.to_owned(), new.to_owned());
+        if let Some(verdict) = self.verdicts().get(&key) {
+            return verdict.clone();
+        }
+        let verdict = compare(&before.interface, &after.interface).unwrap_or_else(|error| {
+            // Each node reads its own descriptors at its start, so these come from a version that packs them differently.
+            tracing::warn!(%error, "descriptors of another version can't be compared: they are taken to fit");
+            None
+        });
+        self.verdicts().insert(key, verdict.clone());
+        verdict
+    }
+
+    fn verdicts(&self) -> MutexGuard<'_, HashMap<(String, String), Option<String>>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+fn compare(old: &Interface, new: &Interface) -> Result<Option<String>, Unreadable> {
+    let found = compat::compare(&old.services()?, &new.services()?);
+    let more = found.len().saturating_sub(1);
+    Ok(found.first().map(|first| match more {
+        0 => format!("{}: {}", first.what, first.problem),
+        _ => format!("{}: {} (and {more} more; `outpost check-compat` lists them)", first.what, first.problem),
+    }))
+}
+
+/// Returns the nodes of each module that have not left, with the digest of the module's interface there.
+fn by_module(state: &State) -> BTreeMap<&ModuleName, Vec<(&NodeId, &str)>> {
+    let mut all: BTreeMap<_, Vec<_>> = BTreeMap::new();
+    for (node, record) in state.nodes.iter().filter(|(_, record)| !record.left) {
+        for (module, declared) in record.modules.iter() {
+            if let Some(interface) = &declared.interface {
+                all.entry(module).or_default().push((node, interface.as_str()));
+            }
+        }
+    }
+    all
+}
+
+/// Returns whether `version` has a lower number than `than`. Without numbers it returns `false`, and the later version
+/// counts as the newer one.
+fn is_older(version: &str, than: &str) -> bool {
+    let number = |text: &str| semver::Version::parse(text.strip_prefix('v').unwrap_or(text)).ok();
+    number(version).zip(number(than)).is_some_and(|(version, than)| version < than)
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,270 @@
+use std::collections::BTreeSet;
+
+use outpost_proto::{
+    id::{RaftId, Timestamp},
+    protocol::ProtocolLevel,
+};
+use prost_reflect::{
+    prost::Message as _,
+    prost_types::{
+        DescriptorProto, FieldDescriptorProto, FileDescriptorProto, FileDescriptorSet, MethodDescriptorProto,
+        ServiceDescriptorProto,
+        field_descriptor_proto::{Label, Type},
+    },
+};
+
+use super::*;
+use crate::{
+    assignment::AssignmentChange,
+    spec::{Kind, StateClass},
+    state::{Command, CommandRejected, Declared, Outcome, Proposal, Registration},
+};
+
+fn named(name: &str) -> ModuleName {
+    ModuleName::parse(name).unwrap()
+}
+
+fn node(name: &str) -> NodeId {
+    NodeId::parse(name).unwrap()
+}
+
+/// Returns descriptors of `a.S` with these methods. Their message has a field of this type.
+fn descriptors(methods: &[&str], kind: Type) -> Vec<u8> {
+    let field = FieldDescriptorProto {
+        name: Some("f".to_owned()),
+        number: Some(1),
+        label: Some(Label::Optional as i32),
+        r#type: Some(kind as i32),
+        ..FieldDescriptorProto::default()
+    };
+    let message = DescriptorProto { name: Some("M".to_owned()), field: vec![field], ..DescriptorProto::default() };
+    let methods = methods.iter().map(|name| MethodDescriptorProto {
+        name: Some((*name).to_owned()),
+        input_type: Some(".a.M".to_owned()),
+        output_type: Some(".a.M".to_owned()),
+        ..MethodDescriptorProto::default()
+    });
+    let service = ServiceDescriptorProto {
+        name: Some("S".to_owned()),
+        method: methods.collect(),
+        ..ServiceDescriptorProto::default()
+    };
+    let file = FileDescriptorProto {
+        name: Some("a.proto".to_owned()),
+        package: Some("a".to_owned()),
+        syntax: Some("proto3".to_owned()),
+        message_type: vec![message],
+        service: vec![service],
+        ..FileDescriptorProto::default()
+    };
+    FileDescriptorSet { file: vec![file] }.encode_to_vec()
+}
+
+/// Returns a node's record, with the interface of its module.
+fn record(generation: u64, version: &str, descriptors: &[u8]) -> (Node, BTreeMap<String, Interface>) {
+    let (digest, interface) = Interface::pack(&BTreeMap::from([("a.S", descriptors)]));
+    let declared = Declared {
+        external: false,
+        sharding: None,
+        kind: Kind::Exclusive,
+        state: StateClass::None,
+        services: vec!["a.S".to_owned()],
+        interface: Some(digest.clone()),
+    };
+    let record = Node {
+        generation,
+        marker: String::new(),
+        marker_since: 0,
+        raft_id: RaftId::from(generation),
+        persistent: true,
+        start: String::new(),
+        epochs_above: outpost_proto::id::Epoch::default(),
+        lease_ms: 1,
+        labels: BTreeMap::new(),
+        application: "a".to_owned(),
+        version: version.to_owned(),
+        version_since: 0,
+        modules: BTreeMap::from([(named("m"), declared)]).into(),
+        cordoned: false,
+        draining: false,
+        lets_go: false,
+        left: false,
+        left_at: Timestamp(0),
+        protocol: ProtocolLevel::CURRENT,
+        keeps_checkpoints: false,
+        build: String::new(),
+    };
+    (record, BTreeMap::from([(digest, interface)]))
+}
+
+fn apply(state: &mut State, command: Command) -> Outcome {
+    let proposal = Proposal::new(Timestamp(0), "test".to_owned(), command);
+    state.apply(state.index + 1, &proposal)
+}
+
+fn register(state: &mut State, name: &str, version: &str, descriptors: &[u8], compared: u64) -> Outcome {
+    let generation = state.index + 1;
+    let (record, brings) = record(generation, version, descriptors);
+    apply(state, Command::Register(Registration { node: node(name), record, brings, compared, before: Vec::new() }))
+}
+
+fn leave(state: &mut State, name: &str) {
+    let incarnation = state.incarnation(&node(name)).unwrap();
+    apply(state, Command::Leave(incarnation)).unwrap();
+}
+
+/// Returns a state in which these nodes have joined in this order, each with its version and its module's descriptors.
+fn state(nodes: &[(&str, &str, &[u8])]) -> State {
+    let mut state = State::default();
+    for (name, version, descriptors) in nodes {
+        let compared = state.index;
+        register(&mut state, name, version, descriptors, compared).unwrap();
+    }
+    state
+}
+
+/// Returns the nodes that are not fit, with the reason, if all nodes but the silent ones call.
+fn unfit(state: &State, silent: &[&str]) -> Vec<(String, String)> {
+    let unfit = Versions::default().unfit(state, |node| !silent.contains(&node.as_str())).into_iter();
+    unfit.map(|(node, problems)| (node.to_string(), problems[&named("m")].clone())).collect()
+}
+
+#[test]
+fn identical_and_compatible_interfaces_fit() {
+    let (one, two) = (descriptors(&["Do"], Type::String), descriptors(&["Do", "More"], Type::String));
+    assert_eq!(unfit(&state(&[("a", "1.0.0", &one), ("b", "2.0.0", &one)]), &[]), []);
+    assert_eq!(unfit(&state(&[("a", "1.0.0", &one), ("b", "2.0.0", &two)]), &[]), [], "a method more does no harm");
+}
+
+#[test]
+fn incompatible_node_gets_module_after_old_nodes_leave() {
+    let (one, two) = (descriptors(&["Do", "More"], Type::String), descriptors(&["Do"], Type::Bytes));
+    let mut state = state(&[("a", "1.0.0", &one), ("b", "2.0.0", &two)]);
+    let found = unfit(&state, &[]);
+    let [(at, problem)] = &found[..] else { panic!("{found:?}") };
+    assert_eq!(at, "b");
+    for assignment in ["version 2.0.0", "version 1.0.0 on a", "a.M.f: its type was", "1 more"] {
+        assert!(problem.contains(assignment), "no `{assignment}` in: {problem}");
+    }
+    assert_eq!(unfit(&state, &["a"]), [], "who calls nobody keeps nobody away");
+    leave(&mut state, "a");
+    assert_eq!(unfit(&state, &[]), []);
+}
+
+#[test]
+fn restart_with_same_interface_keeps_its_version_order() {
+    let (one, two) = (descriptors(&["Do"], Type::String), descriptors(&["Do"], Type::Bytes));
+    let mut state = state(&[("a", "1.0.0", &one), ("b", "1.0.0", &one), ("c", "2.0.0", &two)]);
+    let since = |state: &State, name: &str| state.nodes[&node(name)].version_since;
+    for name in ["a", "b", "a"] {
+        let compared = state.index;
+        register(&mut state, name, "1.0.0", &one, compared).unwrap();
+        assert!(matches!(&unfit(&state, &[])[..], [(at, _)] if at == "c"));
+        assert!(since(&state, name) < since(&state, "c"));
+    }
+    // Once no node has this interface, the next node that brings it counts as the last.
+    leave(&mut state, "a");
+    leave(&mut state, "b");
+    let compared = state.index;
+    register(&mut state, "a", "1.0.0", &one, compared).unwrap();
+    assert!(matches!(&unfit(&state, &[])[..], [(at, _)] if at == "a"));
+    assert!(since(&state, "a") > since(&state, "c"));
+}
+
+#[test]
+fn rollback_fits_where_the_upgrade_did() {
+    let (one, two) = (descriptors(&["Do"], Type::String), descriptors(&["Do", "More"], Type::String));
+    assert_eq!(unfit(&state(&[("a", "v1.10.0", &two), ("b", "v1.9.0", &one)]), &[]), []);
+    // Without numbers, the later version is the newer one, and it has lost a method.
+    let found = unfit(&state(&[("a", "blue", &two), ("b", "green", &one)]), &[]);
+    assert!(matches!(&found[..], [(at, problem)] if at == "b" && problem.contains("a.S/More: the method is gone")));
+}
+
+#[test]
+fn joining_node_is_compared_with_all_that_have_not_left() {
+    let (one, two) = (descriptors(&["Do"], Type::String), descriptors(&["Do"], Type::Bytes));
+    let state = state(&[("a", "1.0.0", &one)]);
+    let misfit = |name: &str, version: &str, descriptors: &[u8]| {
+        let (record, brings) = record(9, version, descriptors);
+        Versions::default().misfit(&state, &node(name), &record, &brings)
+    };
+    assert_eq!(misfit("b", "1.1.0", &one), None);
+    let problem = misfit("b", "2.0.0", &two).unwrap();
+    assert!(problem.starts_with("m: its version 2.0.0 does not fit with version 1.0.0 on a: "), "{problem}");
+    assert_eq!(misfit("a", "2.0.0", &two), None, "it takes the place of the one that it would not fit with");
+}
+
+#[test]
+fn registration_without_full_comparison_is_refused() {
+    let (one, two) = (descriptors(&["Do"], Type::String), descriptors(&["Do"], Type::Bytes));
+    let mut state = state(&[("a", "1.0.0", &one)]);
+    let seen = state.index;
+    let uncompared = |name: &str, index| Err(CommandRejected::Uncompared { node: node(name), index });
+    assert_eq!(register(&mut state, "b", "2.0.0", &two, seen - 1), uncompared("b", 2));
+    assert!(!state.nodes.contains_key(&node("b")) && state.interfaces.len() == 1);
+    register(&mut state, "b", "2.0.0", &two, seen).unwrap();
+    // The node's interface would have fitted the state that it saw.
+    assert_eq!(register(&mut state, "c", "1.0.0", &one, seen), uncompared("c", 4));
+    let (record, _) = record(9, "1.0.0", &descriptors(&["Other"], Type::String));
+    let (brings, compared) = (BTreeMap::new(), state.index);
+    let command = Command::Register(Registration { node: node("c"), record, brings, compared, before: Vec::new() });
+    assert_eq!(apply(&mut state, command), uncompared("c", 5), "what it looks like is not in the state, nor with it");
+    // The version number decides which interface is the old one.
+    let seen = state.index;
+    register(&mut state, "c", "3.0.0", &one, seen).unwrap();
+    assert_eq!(register(&mut state, "d", "1.0.0", &one, seen), uncompared("d", 7));
+}
+
+#[test]
+fn restart_with_incompatible_interface_drops_the_replica() {
+    let (one, two) = (descriptors(&["Do"], Type::String), descriptors(&["Do"], Type::Bytes));
+    let mut state = state(&[("a", "1.0.0", &one), ("b", "1.0.0", &one)]);
+    let change = AssignmentChange::Replicate(BTreeSet::from([node("a"), node("b")]));
+    apply(&mut state, Command::Assignment { module: named("m"), expect: 0, change, why: String::new() }).unwrap();
+    let hosts =
+        |state: &State| state.assignments[&named("m")].hosts().into_iter().map(NodeId::to_string).collect::<Vec<_>>();
+    let again = |state: &mut State, name: &str, descriptors: &[u8]| {
+        let compared = state.index;
+        register(state, name, "1.1.0", descriptors, compared).unwrap();
+    };
+    again(&mut state, "b", &one);
+    assert_eq!(hosts(&state), ["a", "b"]);
+    let epoch = state.assignments[&named("m")].epoch;
+    again(&mut state, "b", &two);
+    assert_eq!(hosts(&state), ["a"]);
+    assert!(state.assignments[&named("m")].epoch > epoch);
+    again(&mut state, "a", &two);
+    assert_eq!(hosts(&state), ["a"], "there is no other");
+}
+
+#[test]
+fn interfaces_that_no_node_has_are_forgotten() {
+    let (one, two) = (descriptors(&["Do"], Type::String), descriptors(&["Do"], Type::Bytes));
+    let mut state = state(&[("a", "1.0.0", &one), ("b", "1.0.0", &one), ("c", "2.0.0", &two)]);
+    leave(&mut state, "a");
+    assert_eq!(state.interfaces.len(), 2);
+    apply(&mut state, Command::Forget(node("b"))).unwrap();
+    assert_eq!(state.interfaces.len(), 1);
+    let compared = state.index;
+    register(&mut state, "c", "1.0.0", &one, compared).unwrap();
+    assert_eq!(state.interfaces.len(), 1, "it has replaced the other one");
+    let text = serde_json::to_string(&state).unwrap();
+    assert_eq!(serde_json::from_str::<State>(&text).unwrap(), state);
+}
+
+#[test]
+fn unreadable_interface_is_reported() {
+    let whole = FileDescriptorSet::decode(&*descriptors(&["Do"], Type::String)).unwrap();
+    let mut lacking = whole.clone();
+    lacking.file[0].dependency.push("b.proto".to_owned());
+    let read =
+        |set: &[u8]| Interface::pack(&BTreeMap::from([("a.S", set)])).1.services().map(|services| services.len());
+    assert_eq!(read(&whole.encode_to_vec()).unwrap(), 1);
+    let problem = read(&lacking.encode_to_vec()).unwrap_err().to_string();
+    assert!(problem.contains("`a.S`") && problem.contains("b.proto"), "{problem}");
+    assert!(matches!(read(&[]), Err(Unreadable::Missing(service)) if service == "a.S"));
+    assert!(matches!(read(&[0xff]), Err(Unreadable::Damaged { .. })));
+    let damaged: Interface = serde_json::from_str("\"AAAA\"").unwrap();
+    assert!(matches!(damaged.services(), Err(Unreadable::Packed(_))));
+    assert!(serde_json::from_str::<Interface>("\"?\"").is_err());
+}
