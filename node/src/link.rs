@@ -112,7 +112,7 @@ pub(crate) struct Link {
     pub(crate) address: SocketAddr,
     streams: Opaque<KeptConnection<Sender>>,
     /// The client of the shared stream; `None` if the node's version does not know that stream.
-    carrier: KeptConnection<Option<MuxClient>>,
+    carrier: KeptConnection<MuxClient>,
     in_flight: AtomicUsize,
     /// A moving average of the node's response time, in microseconds.
     latency: AtomicU32,
@@ -264,8 +264,8 @@ impl Link {
         request: message::Request,
         way: Arrival,
     ) -> Result<message::Response, SendError> {
-        let carrier = match self.carrier.get(MuxClient::is_good).await {
-            Ok(Some(carrier)) if frame::fits(request.headers()) => carrier,
+        let carrier = match self.carrier.get(MuxClient::takes_calls).await {
+            Ok(carrier) if frame::fits(request.headers()) => carrier,
             Ok(_) => return self.stream(request, way).await,
             Err(error) => return Err(SendError::NotSent(Box::new(request), error)),
         };
@@ -301,7 +301,7 @@ impl Link {
     /// # Cancel safety
     /// Dropping the future ends the call at the peer.
     pub(crate) async fn call(&self, module: &ModuleName, call: EncodedCall) -> Option<Result<MuxResponse, SendError>> {
-        let carrier = self.carrier.now(MuxClient::is_good)??;
+        let carrier = self.carrier.now(MuxClient::takes_calls)?;
         let _counted = CountGuard::new(&self.in_flight);
         self.carried(&carrier, module, call).await
     }
@@ -388,9 +388,7 @@ impl Link {
     async fn keep_connected(self: Arc<Self>) {
         // A connection ends when its last sender is dropped.
         let streams = self.streams.keep(&self, connect_streams, is_open, drop);
-        let carried = self.carrier.keep(&self, connect_carrier, MuxClient::is_good, |carrier| {
-            carrier.inspect(MuxClient::retire);
-        });
+        let carried = self.carrier.keep(&self, connect_carrier, MuxClient::takes_calls, |carrier| carrier.retire());
         tokio::join!(streams, carried);
     }
 }
@@ -595,12 +593,12 @@ fn connect_streams(link: &Link) -> ConnectFuture<'_, Sender> {
     connect(link, StreamExecutor::default(), None).boxed()
 }
 
-/// Makes a connection with a shared stream; without one if the peer does not know the shared stream.
-fn connect_carrier(link: &Link) -> ConnectFuture<'_, Option<MuxClient>> {
+/// Makes a connection with a shared stream.
+fn connect_carrier(link: &Link) -> ConnectFuture<'_, MuxClient> {
     open_carrier(link).boxed()
 }
 
-async fn open_carrier(link: &Link) -> Result<NewConnection<Option<MuxClient>>, String> {
+async fn open_carrier(link: &Link) -> Result<NewConnection<MuxClient>, String> {
     // Writes wait for a turn of other tasks, since callers that just got their answers have more calls to send.
     let turn = YieldOnce::default();
     let opened = connect(link, StreamExecutor::staying(), Some(turn.clone())).await?;
@@ -615,11 +613,6 @@ async fn open_carrier(link: &Link) -> Result<NewConnection<Option<MuxClient>>, S
     let answers = tokio::select! {
         opened = opening => match opened.map(|opened| opened.map(answers)) {
             Ok(Ok(Ok(answers))) => answers,
-            Ok(Ok(Err(status))) if status.code() == Code::Unimplemented => {
-                // The connection is kept: its end tells that the node may come back with another version.
-                let connection = inward.around(holding(sender, connection)).boxed();
-                return Ok(NewConnection { up: None, connection, until });
-            }
             Ok(Ok(Err(status))) => return Err(status.message().to_owned()),
             Ok(Err(error)) => return Err(error.to_string()),
             Err(_) => return Err(format!("no answer within {}", humantime::format_duration(CONNECT_LIMIT))),
@@ -647,7 +640,7 @@ async fn open_carrier(link: &Link) -> Result<NewConnection<Option<MuxClient>>, S
         carrier.close(None, &why);
         Some(why)
     };
-    Ok(NewConnection { up: Some(carrier), connection: inward.around(running).boxed(), until })
+    Ok(NewConnection { up: carrier, connection: inward.around(running).boxed(), until })
 }
 
 /// Holds the sender until the connection ends, since a connection without a sender ends at once.

@@ -1,7 +1,7 @@
 //! Checks that a request between nodes is for this cluster, since a node's address may now belong to another cluster.
 //!
-//! The request's authority names the node and its cluster, `node-2.CLUSTER`, as it names one of several sites in HTTP. An
-//! earlier version names only the node, and its requests are accepted.
+//! The request's authority names the node and its cluster, `node-2.CLUSTER`, as it names one of several sites in HTTP. The
+//! services between nodes name only the node there, since their messages name the cluster.
 
 use http::uri::Authority;
 use outpost_proto::id::NodeId;
@@ -36,7 +36,7 @@ mod tests {
         let for_others = |meant: &str| super::for_others(Some(&authority(&node, meant)), &mine);
         assert!(for_others(&other));
         assert!(!for_others(&mine));
-        assert!(!for_others(""), "an earlier version does not tell");
+        assert!(!for_others(""), "a service between nodes names no cluster");
         assert!(!super::for_others(Some(&authority(&node, &other)), ""), "this node has no cluster yet");
     }
 }

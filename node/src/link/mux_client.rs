@@ -89,14 +89,9 @@ struct PendingCall {
 }
 
 impl MuxClient {
-    fn takes_calls(&self) -> bool {
+    pub(crate) fn takes_calls(&self) -> bool {
         let calls = self.lock();
         !calls.closed && !calls.retired
-    }
-
-    /// Returns whether a connection is usable: its stream takes calls, or the peer does not know shared streams.
-    pub(crate) fn is_good(this: &Option<Self>) -> bool {
-        this.as_ref().is_none_or(Self::takes_calls)
     }
 
     /// Calls a module, and gives the call its id. Returns `None` if the stream has ended, or is full.

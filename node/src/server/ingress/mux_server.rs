@@ -576,20 +576,18 @@ mod tests {
         link: Arc<Link>,
     }
 
-    /// Makes another node. It serves the shared stream if `carries`, and is an earlier version otherwise.
-    async fn peer(carries: bool) -> Peer {
-        peer_with(carries, &NodeTls::default(), NodeTls::default()).await
+    /// Makes another node.
+    async fn peer() -> Peer {
+        peer_with(&NodeTls::default(), NodeTls::default()).await
     }
 
     /// Makes another node, with the certificates of both sides.
-    async fn peer_with(carries: bool, theirs: &NodeTls, ours: NodeTls) -> Peer {
+    async fn peer_with(theirs: &NodeTls, ours: NodeTls) -> Peer {
         let (sender, held) = watch::channel(0);
         let service = Arc::new(Slot::built_in("test.Service", Box::new(Service { held: sender })));
-        let mut front = Front::for_nodes(Arc::new(Table::new([Arc::clone(&service)])));
-        if carries {
-            let link = MuxServer::new(front.clone()).slot();
-            front = front.with(Arc::new(Table::new([service, link])));
-        }
+        let front = Front::for_nodes(Arc::new(Table::new([Arc::clone(&service)])));
+        let link = MuxServer::new(front.clone()).slot();
+        let front = front.with(Arc::new(Table::new([service, link])));
         let listener = TcpListener::bind(SocketAddr::from((Ipv4Addr::LOCALHOST, 0))).await.unwrap();
         let acceptor = Acceptor::for_nodes(theirs);
         let server = Server::start(listener, acceptor, front.clone(), &Settings::default().private_listener(), None);
@@ -599,11 +597,21 @@ mod tests {
     }
 
     async fn call(link: &Link, method: &str, body: Bytes) -> Result<(http::HeaderMap, Bytes, bool), SendError> {
+        send(link, method, body, true).await
+    }
+
+    /// Makes a call. Only a unary call may take the shared stream.
+    async fn send(
+        link: &Link,
+        method: &str,
+        body: Bytes,
+        is_unary: bool,
+    ) -> Result<(http::HeaderMap, Bytes, bool), SendError> {
         let uri = format!("http://peer/test.Service/{method}");
         let request = http::Request::post(uri).version(http::Version::HTTP_2);
         let request = request.header("content-type", "application/grpc").body(Body::new(Full::new(body))).unwrap();
         let (module, way) = (ModuleName::parse("test").unwrap(), Arrival { hops: 1, ..Arrival::default() });
-        let (parts, body) = link.send(&module, request, way, true).await?.into_parts();
+        let (parts, body) = link.send(&module, request, way, is_unary).await?.into_parts();
         let body = body.collect().await.unwrap();
         let ok = body.trailers().is_some_and(|trailers| trailers["grpc-status"] == "0");
         Ok((parts.headers, body.to_bytes(), ok))
@@ -611,17 +619,17 @@ mod tests {
 
     #[tokio::test]
     async fn messages_of_all_sizes_arrive_with_and_without_mux() {
-        for carries in [true, false] {
-            let peer = peer(carries).await;
+        for is_unary in [true, false] {
+            let peer = peer().await;
             for size in [0, 1, frame::MAX_SIZE, frame::MAX_SIZE + 1, 10 * frame::MAX_SIZE] {
                 let body = Bytes::from(vec![1; size]);
-                let (_, answer, ok) = call(&peer.link, "Echo", body.clone()).await.unwrap();
-                assert!(answer == body && ok, "{size} bytes, {carries}");
+                let (_, answer, ok) = send(&peer.link, "Echo", body.clone(), is_unary).await.unwrap();
+                assert!(answer == body && ok, "{size} bytes, {is_unary}");
             }
-            let (_, answer, ok) = call(&peer.link, "Large", Bytes::new()).await.unwrap();
-            assert!(answer.len() == 3 * frame::MAX_SIZE && ok, "{carries}");
-            let (fields, answer, ok) = call(&peer.link, "Fields", Bytes::from_static(b"x")).await.unwrap();
-            assert_eq!((fields["x-large"].len(), &*answer, ok), (9 << 10, &b"x"[..], true), "{carries}");
+            let (_, answer, ok) = send(&peer.link, "Large", Bytes::new(), is_unary).await.unwrap();
+            assert!(answer.len() == 3 * frame::MAX_SIZE && ok, "{is_unary}");
+            let (fields, answer, ok) = send(&peer.link, "Fields", Bytes::from_static(b"x"), is_unary).await.unwrap();
+            assert_eq!((fields["x-large"].len(), &*answer, ok), (9 << 10, &b"x"[..], true), "{is_unary}");
             assert_eq!(peer.front.parcels().lock().len(), 0, "what was fetched is gone");
         }
     }
@@ -652,7 +660,7 @@ mod tests {
         for renewed in ["here", "there"] {
             let realm = TestCa::new();
             let (ours, theirs) = (realm.trust("here"), realm.trust("peer"));
-            let mut peer = peer_with(true, &theirs, ours.clone()).await;
+            let mut peer = peer_with(&theirs, ours.clone()).await;
             let link = Arc::clone(&peer.link);
             let mut calling = Box::pin(call(&link, "Hold", Bytes::new()));
             tokio::select! {
@@ -679,14 +687,15 @@ mod tests {
     async fn certificate_renewal_keeps_calls_without_mux() {
         let realm = TestCa::new();
         let (ours, theirs) = (realm.trust("here"), realm.trust("peer"));
-        // In an earlier version, each call has a stream of its own.
-        let mut peer = peer_with(false, &theirs, ours).await;
+        let mut peer = peer_with(&theirs, ours).await;
         let link = Arc::clone(&peer.link);
-        let mut calling = Box::pin(call(&link, "Hold", Bytes::new()));
+        let mut calling = Box::pin(send(&link, "Hold", Bytes::new(), false));
         tokio::select! {
             answer = &mut calling => panic!("{answer:?}"),
             held = peer.held.wait_for(|held| *held == 1) => drop(held.unwrap()),
         }
+        // The shared stream gets its connection first, so that only the renewal can add one.
+        call(&link, "Echo", Bytes::new()).await.unwrap();
         let before = peer.server.connections.load(Ordering::Relaxed);
         realm.issue("peer", A_DAY);
         test_ca::follow(&theirs);
@@ -704,7 +713,7 @@ mod tests {
             let realm = TestCa::new();
             let soon = |node| if node == expires { Duration::from_secs(8) } else { A_DAY };
             let [ours, theirs] = ["here", "peer"].map(|node| realm.trust_for(node, soon(node)));
-            let peer = peer_with(true, &theirs, ours).await;
+            let peer = peer_with(&theirs, ours).await;
             call(&peer.link, "Echo", Bytes::new()).await.unwrap();
             let end = Instant::now() + PATIENCE;
             // A connection with an expired certificate may look usable until the other node has checked it.
@@ -723,7 +732,7 @@ mod tests {
     async fn connection_ends_when_peer_drops_our_authority() {
         let (realm, next) = (TestCa::new(), TestCa::new());
         let (ours, theirs) = (realm.trust("here"), realm.trust("peer"));
-        let peer = peer_with(true, &theirs, ours).await;
+        let peer = peer_with(&theirs, ours).await;
         call(&peer.link, "Echo", Bytes::new()).await.unwrap();
         let both = format!("{}{}", realm.pem, next.pem);
         let follow = |authorities: &str| {
@@ -750,7 +759,7 @@ mod tests {
             realm.revoke(&[], A_DAY);
             let (ours, theirs) = (realm.trust("here"), realm.trust("peer"));
             let other = if revoked == "here" { theirs.clone() } else { ours.clone() };
-            let peer = peer_with(true, &theirs, ours).await;
+            let peer = peer_with(&theirs, ours).await;
             call(&peer.link, "Echo", Bytes::new()).await.unwrap();
             realm.revoke(&[revoked], A_DAY);
             test_ca::follow(&other);
@@ -764,7 +773,7 @@ mod tests {
 
     #[tokio::test]
     async fn abandoned_call_ends_at_the_other_node() {
-        let mut peer = peer(true).await;
+        let mut peer = peer().await;
         {
             let mut calling = std::pin::pin!(call(&peer.link, "Hold", Bytes::new()));
             tokio::select! {
@@ -777,7 +786,7 @@ mod tests {
 
     #[tokio::test]
     async fn closed_link_ends_its_calls_at_the_other_node() {
-        let mut peer = peer(true).await;
+        let mut peer = peer().await;
         let mut calling = std::pin::pin!(call(&peer.link, "Hold", Bytes::new()));
         tokio::select! {
             answer = &mut calling => panic!("{answer:?}"),
@@ -791,7 +800,7 @@ mod tests {
 
     #[tokio::test]
     async fn calls_in_flight_may_have_run_when_the_other_node_dies() {
-        let mut peer = peer(true).await;
+        let mut peer = peer().await;
         let mut calling = std::pin::pin!(call(&peer.link, "Hold", Bytes::new()));
         tokio::select! {
             answer = &mut calling => panic!("{answer:?}"),
@@ -804,7 +813,7 @@ mod tests {
 
     #[tokio::test]
     async fn node_refusing_calls_ends_its_streams_and_stops_at_once() {
-        let peer = peer(true).await;
+        let peer = peer().await;
         call(&peer.link, "Echo", Bytes::new()).await.unwrap();
         peer.front.refuse();
         let began = Instant::now();
