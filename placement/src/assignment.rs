@@ -202,7 +202,7 @@ impl AssignmentChange {
 
 impl Assignment {
     /// Returns the assignment of a module that nobody has ever hosted.
-    pub(super) fn unplaced() -> Self {
+    pub fn unplaced() -> Self {
         let hosting = Hosting::Replicated { hosts: BTreeSet::new() };
         let (epoch, fence) = (Epoch::default(), Epoch::default());
         Self { version: 0, epoch, fence, hosting, chosen: false, lost: None, taken_from: None, external: None }

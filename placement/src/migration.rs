@@ -17,6 +17,8 @@
 //! new owner that can't serve says so to the log, and never serves.
 
 mod messages;
+#[cfg(feature = "testing")]
+mod normal_form;
 mod split;
 
 use std::{
@@ -34,6 +36,8 @@ use crate::{
     state::State,
 };
 pub use messages::{Command, Event};
+#[cfg(feature = "testing")]
+pub use normal_form::Numbers;
 
 /// Time since the node began.
 pub type Tick = Duration;
@@ -59,7 +63,7 @@ pub struct Released {
 pub type Heirs = Vec<(ModuleName, bool)>;
 
 /// The instances of this node, and all that its decisions depend on.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub struct Core {
     me: Incarnation,
     /// The state class of each module in this node's program.

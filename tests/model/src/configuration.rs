@@ -83,7 +83,7 @@ pub struct Configuration {
     pub subject: Subject,
 }
 
-const NO_FAULTS: Budget = Budget { lease_ends: 0, crashes: 0, elections: 0, suspensions: 0, moves: 0 };
+const NO_FAULTS: Budget = Budget { lease_ends: 0, crashes: 0, elections: 0, suspensions: 0, failures: 0, moves: 0 };
 const ANY_MOVES: Budget = Budget { moves: Budget::UNLIMITED, ..NO_FAULTS };
 const LEASE: Budget = Budget { lease_ends: 1, moves: 2, ..NO_FAULTS };
 const ANY_MOVES_LEASE: Budget = Budget { lease_ends: 1, ..ANY_MOVES };
@@ -92,11 +92,18 @@ const LEADER: Budget = Budget { lease_ends: 1, elections: 1, moves: 1, ..NO_FAUL
 const LEADERS: Budget = Budget { lease_ends: 2, elections: 1, ..NO_FAULTS };
 const CLOCK: Budget = Budget { suspensions: 1, moves: 1, ..NO_FAULTS };
 const ONE_MOVE: Budget = Budget { moves: 1, ..LEASE };
+const FAILURE: Budget = Budget { failures: 1, moves: 1, ..NO_FAULTS };
+const FAILURE_LEASE: Budget = Budget { lease_ends: 1, ..FAILURE };
 const BOTH: Budget = Budget { lease_ends: 1, crashes: 1, moves: 1, ..NO_FAULTS };
 const MUCH: Budget = Budget { lease_ends: 2, elections: 1, moves: 1, ..NO_FAULTS };
 
 const fn protocol(class: Class, budget: Budget, calls: usize) -> Protocol {
     Protocol { class, rules: Rules::ALL, budget, calls, reduce: true }
+}
+
+/// Returns a protocol whose search drops nothing. A reduction trusts the core, so only such a search can find all its faults.
+const fn whole(class: Class, budget: Budget, calls: usize) -> Protocol {
+    Protocol { reduce: false, ..protocol(class, budget, calls) }
 }
 
 const fn quick(name: &'static str, about: &'static str, protocol: Protocol) -> Configuration {
@@ -145,6 +152,15 @@ pub const ALL: &[Configuration] = &[
     quick("none-lease", "two moves, a lease ends", protocol(Class::None, LEASE, 1)),
     quick("none-crash", "two moves, a crash", protocol(Class::None, CRASH, 1)),
     quick("none-leader", "no move, two leases end, the leader changes", protocol(Class::None, LEADERS, 1)),
+    quick("core-moves", "two moves; nothing is dropped", whole(Class::Ephemeral, Budget { moves: 2, ..NO_FAULTS }, 1)),
+    quick("core-lease", "a move, a lease ends; nothing is dropped", whole(Class::Ephemeral, ONE_MOVE, 1)),
+    quick(
+        "core-crash",
+        "a move, a crash; nothing is dropped",
+        whole(Class::Ephemeral, Budget { moves: 1, ..CRASH }, 1),
+    ),
+    quick("core-failure", "a move, a job fails; nothing is dropped", whole(Class::Ephemeral, FAILURE, 1)),
+    quick("core-failure-lease", "a move, a job fails, a lease ends", protocol(Class::Ephemeral, FAILURE_LEASE, 1)),
     voters("voters-change", "two elections, a change", false, votes(2, 1, 0)),
     voters("voters-changes", "two elections, two changes", false, votes(2, 2, 0)),
     voters("voters-lost", "two elections, a change, a loss", false, votes(2, 1, 1)),

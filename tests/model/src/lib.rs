@@ -40,15 +40,15 @@
 //! crates. Our search is short, keeps whole states, so that it never takes one for another, and prints the shortest way
 //! to a problem.
 //!
-//! **Why the model does not run the node's code.** States of `migration::core` and `placement::state` have names, text,
-//! many modules and numbers that grow for ever. Each takes kilobytes, and none comes twice. The README says which
-//! function of the node keeps which rule. The node's own tests and the simulation check that the node does what the
-//! model does.
+//! **The model runs the node's own decisions.** Each host has a `migration::Core` of `outpost-placement`, and the log is that
+//! crate's `State`: see [`real`]. So a wrong rule in either fails the model. The model writes down only what is around them:
+//! the driver, gates, leases, the leader and the network.
 
 pub mod check;
 pub mod configuration;
 pub mod entities;
 pub mod protocol;
+pub mod real;
 pub mod rule;
 pub mod splits;
 pub mod step;

@@ -1,18 +1,21 @@
 //! Defines the protocol of moves and take-overs: the steps that the hosts, the leader and the caller may take in each
 //! state.
 
+use outpost_placement::StateClass;
+
 use crate::{
+    real::{self, CoreState},
     rule::{Rule, Rules},
     step::Step,
     world::{Broken, Budget, Call, HOSTS, HostId, Lease, Phase, Stage, World},
 };
 
 mod calls;
-mod core;
+mod description;
+mod driver;
 mod leader;
 mod lease;
 mod tidy;
-mod told;
 
 /// The class of a module's state.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -51,7 +54,10 @@ fn index(host: HostId) -> usize {
 impl Protocol {
     /// Returns the first state.
     pub fn initial(&self) -> World {
-        let mut world = World::initial(self.budget, self.calls);
+        let mut world = World::initial(self.budget, self.calls, self.fresh_core());
+        for host in 0..HOSTS as HostId {
+            self.boot(&mut world, host);
+        }
         world.calls.iter_mut().skip(self.calls).for_each(|call| call.retried = true);
         self.tidy(&mut world);
         world.rank();
@@ -64,16 +70,24 @@ impl Protocol {
         let mut next = Vec::with_capacity(24);
         self.leader(world, &mut next);
         for host in 0..HOSTS as HostId {
+            let first = next.len();
             self.lease(world, host, &mut next);
+            for (_, new) in &mut next[first..] {
+                self.react(world, new, host);
+            }
             if world.hosts[index(host)].up {
-                self.core(world, host, &mut next);
+                self.driver(world, host, &mut next);
             }
         }
         self.commits(world, &mut next);
         for call in 0..world.calls.len() {
             self.call(world, call, &mut next);
         }
+        let log = world.log;
         for (_, world) in &mut next {
+            if world.log.owner != log.owner && world.log.epoch <= log.epoch {
+                world.broken = Some(Broken::TwoOwnersOfAnEpoch);
+            }
             if world.broken.is_none() && self.trusts_clocks() {
                 let open = (0..HOSTS as HostId).filter(|host| self.admits(world, *host));
                 if open.count() > 1 {
@@ -98,6 +112,15 @@ impl Protocol {
                 && world.log.owner == Some(world.incarnation(id))
                 && epoch == Some(world.log.epoch)
         })
+    }
+
+    fn fresh_core(&self) -> CoreState {
+        let class = match self.class {
+            Class::None => StateClass::None,
+            Class::Ephemeral => StateClass::Ephemeral,
+            Class::Durable => StateClass::Durable,
+        };
+        real::fresh(class, !self.has(Rule::FreshWithoutWord))
     }
 
     fn has(&self, rule: Rule) -> bool {

@@ -2,7 +2,10 @@
 
 use std::fmt;
 
-use crate::world::{Content, HostId, Record};
+use crate::{
+    real::Input,
+    world::{Change, Content, HostId, Record},
+};
 
 /// A step of a host, the leader, the log or the caller.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -29,22 +32,13 @@ pub enum Step {
     Crash(HostId),
     Restart(HostId),
 
-    // Steps of a host's instance.
-    Start(HostId),
-    Retire(HostId),
-    Handover(HostId),
-    Seal(HostId),
+    // Steps of a host's driver. A host that `learns` reads the newest assignment along with the event.
+    Event { host: HostId, input: Input, learns: bool },
     FinalPart(HostId, Content),
     Install(HostId, Content),
-    GiveWord(HostId),
-    TakeWord(HostId),
-    ProposeTakeBack(HostId),
-    CommitTakeBack,
-    Adopt(HostId),
-    GoOn(HostId),
-    Activated(HostId),
-    DecideToOpen(HostId),
     Open(HostId),
+    ProposeTakeBack(HostId),
+    Commit(Change),
 
     // Steps of calls.
     Admit(usize, HostId),
@@ -63,7 +57,15 @@ pub enum Step {
 impl Step {
     /// Returns whether the step is a fault. The cluster must recover without the help of faults.
     pub fn is_fault(self) -> bool {
-        matches!(self, Self::LeaseEnds(_) | Self::Suspend(_) | Self::Crash(_) | Self::Elect | Self::ReplyLost(_))
+        matches!(
+            self,
+            Self::LeaseEnds(_)
+                | Self::Suspend(_)
+                | Self::Crash(_)
+                | Self::Elect
+                | Self::ReplyLost(_)
+                | Self::Event { input: Input::Failed | Input::Lost | Input::NotReceived(_), .. }
+        )
     }
 }
 
@@ -75,6 +77,24 @@ pub(crate) fn name(host: HostId) -> char {
 /// Returns the content as the list of calls that have changed it.
 pub(crate) fn content(content: Content) -> &'static str {
     ["{}", "{1}", "{2}", "{1,2}"][usize::from(content & 3)]
+}
+
+fn event(input: Input) -> &'static str {
+    match input {
+        Input::Look => "looks at its module again",
+        Input::LookLate => "has waited for too long",
+        Input::NewLease => "hears of its new lease",
+        Input::NoLease => "hears that its lease has ended",
+        Input::Started { .. } => "has started an instance",
+        Input::Failed => "sees a job of its instance fail",
+        Input::Lost => "loses its connection to the source",
+        Input::Copied => "has a copy of the state",
+        Input::Given(_) => "has the source's word",
+        Input::Activated => "has run the module's hooks",
+        Input::Closed => "has closed its gate",
+        Input::NotReceived(_) => "loses its connection to the target",
+        Input::Installed(_) => "hears that its state is installed",
+    }
 }
 
 impl fmt::Display for Step {
@@ -99,22 +119,21 @@ impl fmt::Display for Step {
             Self::Notice(host) => write!(f, "{}: notices that its clock stood still", name(host)),
             Self::Crash(host) => write!(f, "fault: {} crashes", name(host)),
             Self::Restart(host) => write!(f, "{}: starts again, as another incarnation", name(host)),
-            Self::Start(host) => write!(f, "{}: starts an instance", name(host)),
-            Self::Retire(host) => write!(f, "{}: retires its instance", name(host)),
-            Self::Handover(host) => write!(f, "{}: has a copy; the Handover to it commits", name(host)),
-            Self::Seal(host) => write!(f, "{}: closes its gate for the move", name(host)),
+            Self::Event { host, input, learns } => {
+                write!(
+                    f,
+                    "{}: {}{}",
+                    name(host),
+                    event(input),
+                    if learns { ", just as it applies the log" } else { "" }
+                )
+            }
             Self::FinalPart(host, state) => {
                 write!(f, "{}: sealed with {}; the final part is on its way", name(host), content(state))
             }
             Self::Install(host, state) => write!(f, "{}: installs {}, and answers", name(host), content(state)),
-            Self::GiveWord(host) => write!(f, "{}: hears that its state is installed, and gives its word", name(host)),
-            Self::TakeWord(host) => write!(f, "{}: has the source's word", name(host)),
             Self::ProposeTakeBack(host) => write!(f, "{}: proposes that the source is the owner again", name(host)),
-            Self::CommitTakeBack => write!(f, "log: the source is the owner again"),
-            Self::Adopt(host) => write!(f, "{}: its instance is the owner's from now on", name(host)),
-            Self::GoOn(host) => write!(f, "{}: goes on with its instance, at the epoch of the record", name(host)),
-            Self::Activated(host) => write!(f, "{}: Activated commits", name(host)),
-            Self::DecideToOpen(host) => write!(f, "{}: decides to open its gate", name(host)),
+            Self::Commit(change) => write!(f, "log: {change:?} commits"),
             Self::Open(host) => write!(f, "{}: opens its gate", name(host)),
             Self::Admit(call, host) => write!(f, "call {}: is admitted by {}", call + 1, name(host)),
             Self::Apply(call, host) => write!(f, "call {}: has its effect at {}", call + 1, name(host)),

@@ -7,6 +7,8 @@
 
 mod same;
 
+use crate::real::CoreState;
+
 /// The number of hosts.
 pub const HOSTS: usize = 3;
 /// The most calls.
@@ -48,8 +50,12 @@ pub struct Source {
     pub who: Incarnation,
     /// The epoch at which the source serves.
     pub epoch: Epoch,
+    /// The epoch since which the source has had the module.
+    pub since: Epoch,
     /// The move that the handover belongs to.
     pub of: Version,
+    /// Whether somebody has asked to give the move up.
+    pub unwanted: bool,
 }
 
 /// The assignment of the module.
@@ -71,6 +77,48 @@ pub struct Record {
     pub moving: Option<Move>,
     /// The source of a handover, until the new owner has reported that it serves.
     pub from: Option<Source>,
+}
+
+impl Record {
+    /// Returns the id of the move that is being prepared, or whose handover is under way.
+    pub fn movement(&self) -> Option<Version> {
+        self.moving.map(|moving| moving.id).or(self.from.map(|from| from.of))
+    }
+
+    /// Returns the record with other processes in the places of its owner, target and source.
+    #[must_use]
+    pub fn renamed(&self, rename: impl Fn(Incarnation) -> Incarnation) -> Self {
+        Self {
+            owner: self.owner.map(&rename),
+            moving: self.moving.map(|moving| Move { to: rename(moving.to), ..moving }),
+            from: self.from.map(|from| Source { who: rename(from.who), ..from }),
+            ..*self
+        }
+    }
+}
+
+/// A change of the assignment.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[expect(missing_docs, reason = "`AssignmentChange` describes each")]
+pub enum Change {
+    Assign(Incarnation),
+    BeginMove(Incarnation),
+    AbortMove,
+    Handover,
+    TakeBack,
+    Moved,
+    Activated,
+}
+
+/// The term of the lease that a host's core has last heard of.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub enum Term {
+    /// The core knows that the host has no lease.
+    None,
+    /// The host still believes in that term.
+    Current,
+    /// That term has ended, and the core has yet to hear of it.
+    Past,
 }
 
 /// The lease of a host.
@@ -95,11 +143,19 @@ pub enum Lease {
     Suspended,
 }
 
-/// The phase of an instance.
+/// The phase of an instance, as its driver sees it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Phase {
-    /// The instance has started. Its gate is closed.
+    /// The factory runs.
+    Starting,
+    /// The gate is closed, and no job runs.
     Ready,
+    /// The instance takes what it can get of the state while the source serves.
+    Copying,
+    /// The instance waits for the rest of the state, and for the release.
+    Copied,
+    /// The module's hooks run.
+    Activating,
     /// The host has decided to open the gate, for one term of the lease.
     Opening,
     /// The gate is open, for one term of the lease.
@@ -117,20 +173,31 @@ pub enum Phase {
 pub struct Instance {
     /// The phase.
     pub phase: Phase,
-    /// The epoch at which the host took the module over with this instance; 0 before.
+    /// The last epoch at which the instance was the owner's; 0 before.
     pub epoch: Epoch,
+    /// The epoch with which the module writes to its store.
+    pub own: Epoch,
     /// The assignment's fence at that time.
     pub fence: Epoch,
     /// The state in memory. In a durable module, this is what the instance has read from its store.
     pub content: Content,
     /// Whether the instance has the source's state, but not the release.
     pub installed: bool,
-    /// Whether the host has asked for the module back. It then never releases the module for this move.
-    pub keeps: bool,
-    /// The move that the instance was started for, until the instance has an epoch.
+    /// The move for which the instance is filled or offers its state; 0 if there is none.
     pub of: Version,
     /// Whether the lease term that the gate was opened for still holds.
     pub term: bool,
+}
+
+impl Instance {
+    /// An instance whose factory has begun.
+    pub const STARTING: Self =
+        Self { phase: Phase::Starting, epoch: 0, own: 0, fence: 0, content: 0, installed: false, of: 0, term: false };
+
+    /// Returns whether the instance takes the state of a source.
+    pub fn is_filling(&self) -> bool {
+        matches!(self.phase, Phase::Copying | Phase::Copied)
+    }
 }
 
 /// A host.
@@ -144,6 +211,10 @@ pub struct Host {
     pub lease: Lease,
     /// The assignment as this host knows it.
     pub view: Record,
+    /// The node's own core.
+    pub core: CoreState,
+    /// The term that the core has last heard of.
+    pub term: Term,
     /// The instance, if there is one.
     pub instance: Option<Instance>,
     /// Whether the leader has heard from the host in this term. Kept only while the rule `new-leader-waits` is off.
@@ -176,19 +247,16 @@ pub enum Says {
     Word,
 }
 
-/// A proposed change of the assignment that the log has not decided yet. The model decides all other changes at once,
-/// since they depend only on the version that they name.
+/// A proposed change of the assignment that the log has not decided yet. The model decides the leader's other changes at
+/// once, since they depend only on the version that they name.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Proposal {
-    /// Makes the source the owner again. A source proposes this if it has not released the module. A new owner proposes
-    /// it if it has never served.
-    TakeBack {
+    /// A change that a host's core has proposed.
+    OfHost {
         /// The version that the proposal is for.
         expect: Version,
-        /// The epoch at that version.
-        epoch: Epoch,
-        /// The host that proposes the change.
-        by: Incarnation,
+        /// The change.
+        change: Change,
     },
     /// Takes the module over. A leader proposes this when no other host may serve the module by its lease.
     Assign {
@@ -272,6 +340,8 @@ pub struct Budget {
     pub elections: u8,
     /// Clocks that stand still while a lease ends.
     pub suspensions: u8,
+    /// Factories, transfers and hooks that fail. If any may, each of these jobs takes a step of its own.
+    pub failures: u8,
     /// Moves; [`Budget::UNLIMITED`] sets no limit.
     pub moves: u8,
 }
@@ -288,6 +358,8 @@ pub enum Broken {
     TwoOwnersOfAnEpoch,
     /// I2: one host admits calls.
     TwoServe,
+    /// I2 needs this: a gate opens only for a term of the lease.
+    GateWithoutLease,
     /// I3: no answered call is lost.
     AnsweredCallLost,
     /// I4: no call has its effect twice.
@@ -315,6 +387,7 @@ impl std::fmt::Display for Broken {
         f.write_str(match self {
             Self::TwoOwnersOfAnEpoch => "I1: two owners have the same epoch",
             Self::TwoServe => "I2: two hosts admit calls at the same instant",
+            Self::GateWithoutLease => "I2: a gate opens for no term of the lease, and so would never close",
             Self::AnsweredCallLost => "I3: a call that was answered has no effect in what is served now",
             Self::CallTwice => "I4: a call has had its effect twice",
             Self::ReplyAfterTakeOver => "I5: a reply leaves a host from which the part was taken over",
@@ -364,8 +437,8 @@ pub(crate) fn put<T: Copy + PartialEq>(all: &mut [Option<T>; UNDER_WAY], one: T)
 }
 
 impl World {
-    /// Returns a state in which host 0 serves at epoch 1, and every host has a lease.
-    pub fn initial(budget: Budget, calls: usize) -> Self {
+    /// Returns a state in which host 0 is the owner at epoch 1, and every host has a lease and this core.
+    pub fn initial(budget: Budget, calls: usize, core: CoreState) -> Self {
         let owner = Incarnation { host: 0, generation: 1 };
         let log = Record {
             version: 1,
@@ -377,22 +450,14 @@ impl World {
             moving: None,
             from: None,
         };
-        let instance = Instance {
-            phase: Phase::Serving,
-            epoch: 1,
-            fence: 1,
-            content: 0,
-            installed: false,
-            keeps: false,
-            of: 0,
-            term: true,
-        };
-        let host = |id: HostId| Host {
+        let host = Host {
             generation: 1,
             up: true,
             lease: Lease::Held { old: false },
             view: log,
-            instance: (id == 0).then_some(instance),
+            core,
+            term: Term::None,
+            instance: None,
             heard: true,
         };
         let call = |id: usize| Call {
@@ -405,7 +470,7 @@ impl World {
         };
         Self {
             log,
-            hosts: [host(0), host(1), host(2)],
+            hosts: [host; HOSTS],
             messages: [None; UNDER_WAY],
             proposals: [None; UNDER_WAY],
             calls: [call(0), call(1)],

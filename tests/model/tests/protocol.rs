@@ -42,6 +42,12 @@ fn protocol_holds_while_the_voters_change() {
 }
 
 #[test]
+#[ignore = "slow"]
+fn protocol_holds_without_reductions_and_with_failing_jobs() {
+    holds("core");
+}
+
+#[test]
 fn protocol_holds_for_splits_and_entities() {
     holds("shards");
 }
@@ -96,7 +102,7 @@ fn state_reduction_does_not_change_the_verdict() {
 
 #[test]
 fn counterexample_trace_tells_each_step() {
-    for (rule, what) in [(Rule::BackIfNeverOpened, "I3: "), (Rule::VotersInForce, "grants")] {
+    for (rule, what) in [(Rule::BackIfNeverOpened, "I2: "), (Rule::VotersInForce, "grants")] {
         let found = rule.missed_in().explore();
         let trace = found.trace;
         assert!(trace.contains(&format!("{:>4}. ", found.steps)), "it stops early:\n{trace}");

@@ -23,18 +23,18 @@ impl Protocol {
                 }
             }
             Stage::Inside { host: id, applied: false, term } => {
-                let instance = world.hosts[index(id)].instance.filter(|instance| instance.epoch == call.epoch);
+                let Some(instance) = world.hosts[index(id)].instance else { return };
                 let durable = self.class == Class::Durable;
-                if durable && world.store.fence > call.epoch && self.has(Rule::StoreFence) {
+                if durable && world.store.fence > instance.own && self.has(Rule::StoreFence) {
                     go(Step::StoreRefuses(number, id), &|new| new.calls[number].stage = Stage::Over);
-                } else if let Some(instance) = instance {
+                } else {
                     go(Step::Apply(number, id), &|new| {
                         let content = instance.content | effect;
                         if let Some(instance) = &mut new.hosts[index(id)].instance {
                             instance.content = content;
                         }
                         if durable {
-                            if new.store.fence > call.epoch {
+                            if new.store.fence > instance.own {
                                 new.broken = Some(Broken::WriteBelowFence);
                             }
                             // The instance writes its whole content, which may be out of date.
@@ -85,7 +85,8 @@ impl Protocol {
             }
             Stage::Over if !self.has(Rule::RetryOnlyUnbegun) && !call.retried => {
                 go(Step::Retry(number), &|new| {
-                    (new.calls[number].stage, new.calls[number].retried) = (Stage::New, true);
+                    new.calls[number].stage = Stage::New;
+                    new.calls[number].retried = true;
                 });
             }
             Stage::Answered | Stage::Over => {}

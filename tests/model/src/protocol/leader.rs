@@ -2,30 +2,28 @@
 
 use super::{Class, Next, Protocol, changed, index};
 use crate::{
+    real,
     rule::Rule,
     step::Step,
-    world::{Broken, Budget, HOSTS, HostId, Incarnation, Lease, Move, Proposal, Record, Stage, World, put},
+    world::{Budget, Change, HOSTS, HostId, Incarnation, Lease, Proposal, Record, Stage, World, put},
 };
 
 impl Protocol {
     pub(super) fn leader(&self, world: &World, next: &mut Next) {
         let log = &world.log;
         let Some(owner) = log.owner else { return };
-        let version = log.version + 1;
         let mut go = |step, change: &dyn Fn(&mut World)| next.push(changed(world, step, change));
-        match &log.moving {
-            Some(_) => go(Step::AbortMove, &|new| new.log = Record { version, moving: None, ..*log }),
-            None => {
-                for to in may_begin(world, owner) {
-                    go(Step::BeginMove { to }, &|new| {
-                        let to = world.incarnation(to);
-                        new.log = Record { version, moving: Some(Move { id: version, to }), ..*log };
-                        if new.budget.moves != Budget::UNLIMITED {
-                            new.budget.moves -= 1;
-                        }
-                    });
+        // After the handover, an abort only asks the source to keep the module, as it may at any time.
+        if log.moving.is_some() || log.from.is_some_and(|from| !from.unwanted && !self.reduce) {
+            go(Step::AbortMove, &|new| commit(new, Change::AbortMove));
+        }
+        for to in may_begin(world, owner) {
+            go(Step::BeginMove { to }, &|new| {
+                commit(new, Change::BeginMove(world.incarnation(to)));
+                if new.budget.moves != Budget::UNLIMITED {
+                    new.budget.moves -= 1;
                 }
-            }
+            });
         }
         let under_way = world.proposals.iter().flatten();
         let taking_over = under_way.clone().any(|proposal| matches!(proposal, Proposal::Assign { leads: true, .. }));
@@ -101,7 +99,7 @@ impl Protocol {
         let log = world.log;
         let source = log.from.filter(|from| from.who == to);
         let had = match source {
-            Some(source) => Some(source.epoch),
+            Some(source) => Some(source.since),
             None => (log.owner == Some(to)).then_some(log.since),
         };
         if self.class == Class::Ephemeral {
@@ -116,17 +114,16 @@ impl Protocol {
                 };
             }
         }
-        let epoch = if self.has(Rule::EpochPerOwner) { log.epoch + 1 } else { log.epoch };
-        if epoch == log.epoch && Some(to) != log.owner {
-            world.broken = Some(Broken::TwoOwnersOfAnEpoch);
+        commit(world, Change::Assign(to));
+        // The model can't switch a rule of the log off, so it undoes the rule's effect.
+        match had {
+            Some(_) if !self.has(Rule::SinceIsKept) => world.log.since = world.log.epoch,
+            None if !self.has(Rule::SinceIsNew) => world.log.since = log.since,
+            _ => {}
         }
-        let since = match had {
-            Some(since) if self.has(Rule::SinceIsKept) => since,
-            None if !self.has(Rule::SinceIsNew) => log.since,
-            _ => epoch,
-        };
-        let (version, owner) = (log.version + 1, Some(to));
-        world.log = Record { version, epoch, fence: epoch, since, owner, active: false, moving: None, from: None };
+        if !self.has(Rule::EpochPerOwner) {
+            world.log.epoch = log.epoch;
+        }
     }
 
     /// Decides the proposals that are under way.
@@ -144,21 +141,12 @@ impl Protocol {
                         }));
                     }
                 }
-                Some(Proposal::TakeBack { expect, epoch, .. }) => {
-                    let current = expect == log.version || (epoch == log.epoch && !self.has(Rule::CasOnVersion));
-                    let Some(from) = log.from else { continue };
-                    if current && world.incarnation(from.who.host) == from.who {
-                        next.push(changed(world, Step::CommitTakeBack, &|new| {
+                Some(Proposal::OfHost { expect, change }) => {
+                    let current = expect == log.version || !self.has(Rule::CasOnVersion);
+                    if let Some(applied) = applied(world, change).filter(|_| current) {
+                        next.push(changed(world, Step::Commit(change), &|new| {
                             new.proposals[slot] = None;
-                            new.log = Record {
-                                version: log.version + 1,
-                                epoch: log.epoch + 1,
-                                since: from.epoch,
-                                owner: Some(from.who),
-                                active: false,
-                                from: None,
-                                ..*log
-                            };
+                            new.log = applied;
                         }));
                     }
                 }
@@ -168,9 +156,18 @@ impl Protocol {
     }
 }
 
+/// Returns the assignment after a change, as the node's own state machine makes it. `None` if that refuses the change.
+fn applied(world: &World, change: Change) -> Option<Record> {
+    real::apply(world.log, world.hosts.map(|host| host.generation), change)
+}
+
+fn commit(world: &mut World, change: Change) {
+    world.log = applied(world, change).unwrap_or(world.log);
+}
+
 /// Returns the hosts that a move may begin to.
 fn may_begin(world: &World, owner: Incarnation) -> impl Iterator<Item = HostId> {
-    let may = world.budget.moves > 0 && world.log.active && world.log.from.is_none();
+    let may = world.budget.moves > 0 && world.log.active && world.log.movement().is_none();
     let up = world.hosts.map(|host| host.up);
     (0..HOSTS as HostId).filter(move |to| may && up[index(*to)] && *to != owner.host)
 }

@@ -1,21 +1,25 @@
 //! Removes differences between states that have no effect any more. This makes fewer states.
 
-use super::{Class, Protocol, index, over};
+use super::{Class, Protocol, believes, index, over};
 use crate::{
+    real::Input,
     rule::Rule,
-    world::{HOSTS, Host, HostId, Incarnation, Instance, Lease, Message, Phase, Proposal, Record, Says, Stage, World},
+    world::{HOSTS, HostId, Incarnation, Instance, Lease, Message, Phase, Proposal, Record, Says, Stage, Term, World},
 };
 
 impl Protocol {
     pub(super) fn tidy(&self, world: &mut World) {
         let log = world.log;
+        for id in 0..HOSTS as HostId {
+            self.tidy_host(world, id);
+        }
         let in_force: [Incarnation; HOSTS] = std::array::from_fn(|host| world.incarnation(host as HostId));
         for proposal in &mut world.proposals {
             // The log can only refuse such a proposal. The time of the refusal makes no difference.
             let vain = match proposal {
                 Some(Proposal::Assign { leads: false, .. }) if self.has(Rule::TakeOverInTerm) => true,
                 Some(Proposal::Assign { to, .. }) if in_force[index(to.host)] != *to => true,
-                Some(Proposal::Assign { expect, .. } | Proposal::TakeBack { expect, .. }) => {
+                Some(Proposal::Assign { expect, .. } | Proposal::OfHost { expect, .. }) => {
                     *expect != log.version && self.has(Rule::CasOnVersion)
                 }
                 None => false,
@@ -26,35 +30,22 @@ impl Protocol {
         }
         for slot in 0..world.messages.len() {
             if let Some(message) = world.messages[slot]
-                && self.is_lost(world, &message)
+                && is_lost(world, &message)
             {
                 world.messages[slot] = None;
             }
         }
         world.messages.sort_unstable();
         world.proposals.sort_unstable();
-        for id in 0..HOSTS as HostId {
-            let me = world.incarnation(id);
-            let host = &mut world.hosts[index(id)];
-            host.heard |= self.has(Rule::NewLeaderWaits);
-            if let Lease::Granted { must, .. } = &mut host.lease
-                && host.view.version >= *must
-            {
-                *must = 0;
-            }
-            let busy = world.calls.iter().any(|call| matches!(call.stage, Stage::Inside { host, .. } if host == id));
-            self.forget(host, me, &log, &world.messages, busy && self.carried());
-            if let Some(instance) = &mut host.instance {
-                instance.term &= matches!(instance.phase, Phase::Opening | Phase::Serving);
-            }
-        }
         for call in &mut world.calls {
             match call.stage {
                 Stage::Answered if call.excused || !self.carried() => call.stage = Stage::Over,
                 _ => {}
             }
             if matches!(call.stage, Stage::New | Stage::Answered | Stage::Over) {
-                (call.epoch, call.fence, call.excused) = (0, 0, false);
+                call.epoch = 0;
+                call.fence = 0;
+                call.excused = false;
             }
             call.applied &= !self.has(Rule::RetryOnlyUnbegun);
             // From now on, the epoch is only compared with fences. No fence lies between the two numbers.
@@ -80,72 +71,108 @@ impl Protocol {
             }
         }
         if world.calls.iter().all(over) {
-            (world.caller.known, world.caller.seen) = (0, 0);
+            world.caller.known = 0;
+            world.caller.seen = 0;
         }
         if self.class != Class::Durable {
-            (world.store.fence, world.store.content) = (0, 0);
+            world.store.fence = 0;
+            world.store.content = 0;
         }
     }
 
-    /// Drops what a host knows or has, but will never use.
-    fn forget(&self, host: &mut Host, me: Incarnation, log: &Record, messages: &[Option<Message>], busy: bool) {
+    fn tidy_host(&self, world: &mut World, id: HostId) {
+        let host = &mut world.hosts[index(id)];
+        if host.term == Term::Current && !believes(host.lease) {
+            host.term = Term::Past;
+        }
+        if self.reduces() && self.is_left_behind(world, id) {
+            world.hosts[index(id)].view = Record::default();
+            self.tell(world, id, Input::Look);
+        }
+        let host = &world.hosts[index(id)];
+        if self.reduce && host.term == Term::Past && host.instance.is_none() {
+            self.tell(world, id, Input::NoLease);
+        }
+        self.trim_view(world, id);
+        let host = &mut world.hosts[index(id)];
+        host.heard |= self.has(Rule::NewLeaderWaits);
+        if let Lease::Granted { must, .. } = &mut host.lease
+            && host.view.version >= *must
+        {
+            *must = 0;
+        }
+        if let Some(instance) = &mut host.instance {
+            instance.term &= matches!(instance.phase, Phase::Opening | Phase::Serving);
+            // A source offers its state only while its assignment has the move.
+            if !instance.is_filling() && host.view.from.is_none_or(|from| from.of != instance.of) {
+                instance.of = 0;
+            }
+        }
+        if self.class != Class::Durable {
+            // Only a store asks for the epoch that the module knows.
+            host.core.epochs[0] = 0;
+            host.instance = host.instance.map(|instance| Instance { own: 0, ..instance });
+        }
+        // The core will never again hear of any other move, and all such moves are alike.
+        let current = [world.log.movement(), host.view.movement(), host.instance.map(|instance| instance.of)];
+        for move_id in host.core.moves.iter_mut().filter(|move_id| !current.contains(&Some(**move_id))) {
+            *move_id = 0;
+        }
+    }
+
+    /// Returns whether the log has gone on without a source or a target, whose instance will not serve again. The reduction
+    /// lets such a host hear of that at once.
+    fn is_left_behind(&self, world: &World, id: HostId) -> bool {
+        let me = world.incarnation(id);
+        let host = &world.hosts[index(id)];
+        let log = &world.log;
+        if host.view.version == log.version || log.owner == Some(me) {
+            return false;
+        }
+        let to_me = |record: &Record| record.moving.filter(|moving| moving.to == me);
+        let from_me = |record: &Record| record.from.is_some_and(|from| from.who == me);
+        if to_me(&host.view).is_some() {
+            return to_me(log) != to_me(&host.view) && !world.messages.iter().flatten().any(|message| message.to == me);
+        }
+        let is_inside = |stage| matches!(stage, Stage::Inside { host, .. } if host == id);
+        let is_busy = self.carried() && world.calls.iter().any(|call| is_inside(call.stage));
+        let is_open = host.instance.is_some_and(|instance| instance.phase == Phase::Serving && instance.term);
+        from_me(&host.view) && !from_me(log) && to_me(log).is_none() && !is_busy && !is_open
+    }
+
+    /// Drops the parts of an assignment that a host will not use. Its core has seen them once.
+    fn trim_view(&self, world: &mut World, id: HostId) {
+        let host = &mut world.hosts[index(id)];
         let view = &mut host.view;
-        let stale = view.version != log.version;
-        let to = |record: &Record| record.moving.filter(|moving| moving.to == me).map(|moving| moving.id);
-        let gives = |record: &Record| record.from.is_some_and(|from| from.who == me);
-        let (mine, to_me, from_me) = (self.is_mine(view, me), to(view), gives(view));
-        // The gate is closed, and the host will not open it again.
-        let closed = |instance: Instance| match instance.phase {
-            Phase::Serving => !instance.term && self.has(Rule::TermAtAdmission) && self.has(Rule::LeaseAtAdmission),
-            Phase::Opening => false,
-            Phase::Ready | Phase::Sealing | Phase::Sealed | Phase::Given => true,
-        };
-        if !host.up || !(mine || to_me.is_some() || from_me) {
-            let version = if stale || !host.up { 0 } else { view.version };
-            *view = Record { version, ..Record::default() };
-            if !busy && self.reduces() && host.instance.is_some_and(closed) {
-                host.instance = None;
-            }
-        } else if !mine && !from_me {
-            *view = Record { version: view.version, moving: view.moving, ..Record::default() };
-            // The move was given up, so an instance for it can only be retired.
-            let over = stale && log.owner != Some(me) && to(log) != to_me;
-            let expected = messages.iter().flatten().any(|message| message.to == me);
-            let idle = host.instance.is_none_or(|instance| {
-                instance.epoch == 0 && (!instance.installed || self.has(Rule::FreshWithoutWord))
-            });
-            if over && idle && !expected && self.reduce {
-                (host.view, host.instance) = (Record::default(), None);
-            }
-        } else {
-            view.moving = None;
-            if mine && host.instance.is_some_and(|instance| instance.epoch == view.epoch) {
+        let is_stale = view.version != world.log.version || !host.up;
+        let is_me = |who: Option<Incarnation>| host.up && who.is_some_and(|who| who.host == id);
+        if is_me(view.owner) || is_me(view.from.map(|from| from.who)) {
+            if !is_me(view.owner) || host.instance.is_some_and(|instance| instance.epoch == view.epoch) {
                 view.fence = 0;
             }
-            view.active |= stale;
-            // The host has released the module, and has closed its gate for that.
-            let over = from_me && stale && log.owner != Some(me) && !gives(log) && to(log).is_none();
-            if over && !busy && self.reduces() && host.instance.is_none_or(closed) {
-                (host.view, host.instance) = (Record::default(), None);
+            if let Some(from) = &mut view.from {
+                from.since = 0;
             }
+            if self.reduce && !self.has_slow_jobs() {
+                view.moving = None;
+                view.active |= is_stale;
+            }
+        } else {
+            let moving = view.moving.filter(|moving| is_me(Some(moving.to)));
+            let version = if is_stale && moving.is_none() { 0 } else { view.version };
+            *view = Record { version, moving, ..Record::default() };
         }
-        if stale && self.has(Rule::CasOnVersion) && self.reduce {
-            host.view.version = 0;
+        // The log refuses what is proposed for any old version.
+        if is_stale && self.has(Rule::CasOnVersion) {
+            view.version = 0;
         }
     }
+}
 
-    /// Returns whether nobody will ever read the message.
-    fn is_lost(&self, world: &World, message: &Message) -> bool {
-        if !world.runs(message.from) || !world.runs(message.to) {
-            return true;
-        }
-        let host = &world.hosts[index(message.to.host)];
-        let Some(instance) = host.instance else { return true };
-        match message.says {
-            Says::Installed => {
-                instance.phase != Phase::Sealed || host.view.from.is_none_or(|from| from.of != message.of)
-            }
-            Says::FinalPart | Says::Word => instance.epoch != 0 || instance.of != message.of,
-        }
-    }
+/// Returns whether nobody will ever read the message.
+fn is_lost(world: &World, message: &Message) -> bool {
+    let Some(receiver) = world.hosts[index(message.to.host)].instance else { return true };
+    // The release comes over the connection that the state came by.
+    let is_connected = receiver.of == message.of && (message.says != Says::Word || receiver.installed);
+    !world.runs(message.from) || !world.runs(message.to) || !is_connected
 }

@@ -5,38 +5,36 @@ use std::hash::BuildHasher as _;
 use foldhash::fast::FixedState;
 
 use super::{
-    Call, Content, Epoch, HOSTS, Host, HostId, Incarnation, Instance, Lease, Move, Proposal, Record, Source, Stage,
-    Version, World,
+    Call, Content, Epoch, HOSTS, Host, HostId, Incarnation, Instance, Lease, Proposal, Record, Stage, Version, World,
 };
 
 impl World {
     /// Replaces versions and epochs by their ranks.
     pub(crate) fn rank(&mut self) {
-        let mut versions = [0_u8; 256 / 8];
-        let mut epochs = [0_u8; 256 / 8];
-        self.each_version(&mut |version| versions[usize::from(*version) / 8] |= 1 << (*version % 8));
-        self.each_epoch(&mut |epoch| epochs[usize::from(*epoch) / 8] |= 1 << (*epoch % 8));
-        let rank = |used: &[u8; 32]| {
-            let mut next = 0;
-            let mut ranks = [0_u8; 64];
-            for number in 1..64_usize {
-                if used[number / 8] & (1 << (number % 8)) != 0 {
-                    next += 1;
-                    ranks[number] = next;
-                }
-            }
-            ranks
-        };
-        let (versions, epochs) = (rank(&versions), rank(&epochs));
-        self.each_version(&mut |version| *version = versions[usize::from(*version)]);
-        self.each_epoch(&mut |epoch| *epoch = epochs[usize::from(*epoch)]);
+        let mut versions = 0_u64;
+        let mut epochs = 0_u64;
+        self.each_version(&mut |version| versions |= 1 << *version);
+        self.each_epoch(&mut |epoch| epochs |= 1 << *epoch);
+        // Zero stands for no number, and keeps its place.
+        let rank = |used: u64, number: u8| ((used | 1) & ((1 << number) - 1)).count_ones() as u8;
+        let has_gaps = |used: u64| !((used | 1) + 1).is_power_of_two();
+        if has_gaps(versions) {
+            self.each_version(&mut |version| *version = rank(versions, *version));
+        }
+        if has_gaps(epochs) {
+            self.each_epoch(&mut |epoch| *epoch = rank(epochs, *epoch));
+        }
     }
 
     fn each_version(&mut self, visit: &mut impl FnMut(&mut Version)) {
         let mut record = |record: &mut Record| {
             visit(&mut record.version);
-            record.moving.iter_mut().for_each(|moving| visit(&mut moving.id));
-            record.from.iter_mut().for_each(|from| visit(&mut from.of));
+            if let Some(moving) = &mut record.moving {
+                visit(&mut moving.id);
+            }
+            if let Some(from) = &mut record.from {
+                visit(&mut from.of);
+            }
         };
         record(&mut self.log);
         self.hosts.iter_mut().for_each(|host| record(&mut host.view));
@@ -47,11 +45,12 @@ impl World {
             if let Some(instance) = &mut host.instance {
                 visit(&mut instance.of);
             }
+            host.core.moves.iter_mut().for_each(&mut *visit);
         }
         self.messages.iter_mut().flatten().for_each(|message| visit(&mut message.of));
         for proposal in self.proposals.iter_mut().flatten() {
             match proposal {
-                Proposal::TakeBack { expect, .. } | Proposal::Assign { expect, .. } => visit(expect),
+                Proposal::OfHost { expect, .. } | Proposal::Assign { expect, .. } => visit(expect),
             }
         }
     }
@@ -61,24 +60,24 @@ impl World {
             visit(&mut record.epoch);
             visit(&mut record.fence);
             visit(&mut record.since);
-            record.from.iter_mut().for_each(|from| visit(&mut from.epoch));
+            if let Some(from) = &mut record.from {
+                visit(&mut from.epoch);
+                visit(&mut from.since);
+            }
         };
         record(&mut self.log);
         self.hosts.iter_mut().for_each(|host| record(&mut host.view));
         for host in &mut self.hosts {
             if let Some(instance) = &mut host.instance {
                 visit(&mut instance.epoch);
+                visit(&mut instance.own);
                 visit(&mut instance.fence);
             }
+            host.core.epochs.iter_mut().for_each(&mut *visit);
         }
         for call in &mut self.calls {
             visit(&mut call.epoch);
             visit(&mut call.fence);
-        }
-        for proposal in self.proposals.iter_mut().flatten() {
-            if let Proposal::TakeBack { epoch, .. } = proposal {
-                visit(epoch);
-            }
         }
         visit(&mut self.store.fence);
         visit(&mut self.caller.known);
@@ -128,7 +127,7 @@ impl World {
         let host = &self.hosts[usize::from(id)];
         let instance = host.instance.map(|instance| Instance { content: 0, ..instance });
         let view = (host.view.version, host.view.epoch, host.view.fence, host.view.active);
-        let own = (host.generation, host.up, host.lease, host.heard, view, instance);
+        let own = (host.generation, host.up, host.lease, host.heard, view, instance, host.core, host.term);
         let inside = self.calls.iter().filter(|call| matches!(call.stage, Stage::Inside { host, .. } if host == id));
         let ends = self
             .messages
@@ -143,12 +142,7 @@ impl World {
     fn renumbered(&self, order: [HostId; HOSTS], swap: bool) -> Self {
         let content = |content: Content| if swap { (content & 1) << 1 | content >> 1 } else { content };
         let incarnation = |old: Incarnation| Incarnation { host: order[usize::from(old.host)], ..old };
-        let record = |old: &Record| Record {
-            owner: old.owner.map(incarnation),
-            moving: old.moving.map(|moving| Move { to: incarnation(moving.to), ..moving }),
-            from: old.from.map(|from| Source { who: incarnation(from.who), ..from }),
-            ..*old
-        };
+        let record = |old: &Record| old.renamed(incarnation);
         let mut new = self.clone();
         new.log = record(&self.log);
         for (old, place) in self.hosts.iter().zip(order) {
@@ -164,8 +158,8 @@ impl World {
             message.content = content(message.content);
         }
         for proposal in new.proposals.iter_mut().flatten() {
-            match proposal {
-                Proposal::TakeBack { by: who, .. } | Proposal::Assign { to: who, .. } => *who = incarnation(*who),
+            if let Proposal::Assign { to, .. } = proposal {
+                *to = incarnation(*to);
             }
         }
         new.messages.sort_unstable();

@@ -56,7 +56,11 @@ fn describe(world: &World) -> Vec<String> {
         });
         if let Some(instance) = host.instance {
             let phase = match instance.phase {
+                Phase::Starting => "starting",
                 Phase::Ready => "ready",
+                Phase::Copying => "copying",
+                Phase::Copied => "has a copy",
+                Phase::Activating => "activating",
                 Phase::Opening => "opening",
                 Phase::Serving if instance.term => "serving",
                 Phase::Serving => "serving for a lease that has ended",
@@ -89,7 +93,7 @@ fn describe(world: &World) -> Vec<String> {
         }
     }
     let under_way = world.proposals.iter().flatten().map(|proposal| match proposal {
-        Proposal::TakeBack { by, .. } => format!("under way: TakeBack by {}", name(by.host)),
+        Proposal::OfHost { change, .. } => format!("under way: {change:?}"),
         Proposal::Assign { to, hold, .. } => {
             let held = if *hold { "others get no lease" } else { "others may get a lease" };
             format!("under way: Assign to {}; {held}", name(to.host))

@@ -1,0 +1,324 @@
+//! Runs the node's own code for the model: the move's core, and the state machine of the log.
+//!
+//! ```text
+//! CoreState, Input, Record ─▶ Core::on_event ─▶ CoreState, Orders
+//! Record, Change           ─▶ State::apply   ─▶ Record
+//! ```
+//!
+//! Both are pure, and millions of states ask them the same few questions. So each thread keeps the answers.
+
+use std::{
+    cell::RefCell,
+    collections::{BTreeMap, HashMap},
+    time::Duration,
+};
+
+use foldhash::fast::FixedState;
+use indexmap::IndexMap;
+use outpost_placement::{
+    Assignment, AssignmentChange, Hosting, MoveCause, State, StateClass, assignment,
+    migration::{Command, Core, Event, Released},
+    scheduler::world,
+};
+use outpost_proto::id::{self, ModuleName, Timestamp};
+
+use crate::world::{Change, Epoch, HOSTS, Incarnation, Move, Record, Source, Version};
+
+const NODES: [&str; HOSTS] = ["a", "b", "c"];
+/// The process that each core belongs to. The hosts are alike, so each sees the assignment as if it were this one.
+pub(crate) const ME: Incarnation = Incarnation { host: 0, generation: 1 };
+/// A process of another host. A core tells other hosts only from itself, and not from each other.
+pub(crate) const OTHER: Incarnation = Incarnation { host: 1, generation: 1 };
+/// A time at which each of the core's time limits has passed.
+const LATE: Duration = Duration::from_secs(3600);
+
+/// A core in its normal form.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
+pub struct CoreState {
+    /// The number under which this thread keeps the core, without its epochs and moves.
+    shape: u16,
+    /// The epochs in the core.
+    pub epochs: [Epoch; 3],
+    /// The ids of the moves in the core.
+    pub moves: [Version; 3],
+}
+
+/// An event for a core.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+#[expect(missing_docs, reason = "`migration::Event` describes each")]
+pub enum Input {
+    Look,
+    /// The core looks when its time limits have passed.
+    LookLate,
+    NewLease,
+    NoLease,
+    Started {
+        hooks: bool,
+    },
+    Failed,
+    Lost,
+    Copied,
+    Given(Version),
+    Activated,
+    Closed,
+    NotReceived(Version),
+    Installed(Version),
+}
+
+/// A command of a core.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Order {
+    Start,
+    Fill(Version),
+    Activate(Epoch),
+    /// `in_term` says whether the gate opens for the last term that the core has heard of. `None` opens it without a lease.
+    Open {
+        epoch: Epoch,
+        own: Epoch,
+        in_term: Option<bool>,
+    },
+    Close,
+    Seal(Version),
+    Release,
+    Retire,
+    Propose {
+        expect: Version,
+        change: Change,
+    },
+}
+
+/// The commands upon one event, in their order.
+pub(crate) type Orders = [Option<Order>; 6];
+
+#[derive(Default)]
+struct Answers {
+    /// The cores without their numbers, by their debug text.
+    shapes: IndexMap<String, Core>,
+    fresh: Vec<((StateClass, bool), CoreState)>,
+    of_core: HashMap<(CoreState, Input, Record, bool), (CoreState, Orders), FixedState>,
+    of_log: HashMap<(Record, [u8; HOSTS], Change), Option<Record>, FixedState>,
+}
+
+thread_local! {
+    static ANSWERS: RefCell<Answers> = RefCell::default();
+}
+
+/// Returns the core of a process that has just started.
+pub(crate) fn fresh(class: StateClass, serves_copies: bool) -> CoreState {
+    ANSWERS.with_borrow_mut(|answers| {
+        let question = (class, serves_copies);
+        if let Some((_, known)) = answers.fresh.iter().find(|(asked, _)| *asked == question) {
+            return *known;
+        }
+        let core = Core::new(process(ME), BTreeMap::from([(module(), class)]), LATE / 2);
+        let state = answers.keep(core.serving_copies(serves_copies));
+        answers.fresh.push((question, state));
+        state
+    })
+}
+
+/// Gives an event to a core whose host knows the assignment `view`, and is [`ME`] in it. `reduce` lets the core
+/// forget what it will not read again.
+pub(crate) fn decide(core: CoreState, input: Input, view: Record, reduce: bool) -> (CoreState, Orders) {
+    ANSWERS.with_borrow_mut(|answers| {
+        if let Some(known) = answers.of_core.get(&(core, input, view, reduce)) {
+            return *known;
+        }
+        let answer = answers.decide(core, input, &view, reduce);
+        answers.of_core.insert((core, input, view, reduce), answer);
+        answer
+    })
+}
+
+/// Applies a change to the assignment in the log. Returns `None` if the log refuses it.
+pub(crate) fn apply(log: Record, generations: [u8; HOSTS], change: Change) -> Option<Record> {
+    ANSWERS.with_borrow_mut(|answers| {
+        *answers.of_log.entry((log, generations, change)).or_insert_with(|| {
+            let mut state = world::World::new(&NODES, &[module().as_str()]).state;
+            for (node, generation) in state.nodes.values_mut().zip(generations) {
+                node.generation = generation.into();
+            }
+            state.assignments.insert(module(), assignment(&log));
+            let command = outpost_placement::Command::Assignment {
+                module: module(),
+                expect: log.version.into(),
+                change: assignment_change(change),
+                why: String::new(),
+            };
+            let proposal = outpost_placement::Proposal::new(Timestamp(0), String::new(), command);
+            state.apply(u64::from(log.version) + 1, &proposal).ok()?;
+            Some(record(&state.assignments[&module()]))
+        })
+    })
+}
+
+impl Answers {
+    fn decide(&mut self, before: CoreState, input: Input, view: &Record, reduce: bool) -> (CoreState, Orders) {
+        let mut core = self.shapes[usize::from(before.shape)].clone();
+        let numbers = core.normalize();
+        for (epoch, rank) in numbers.epochs.into_iter().zip(before.epochs) {
+            *epoch = id::Epoch(rank.into());
+        }
+        for (move_id, rank) in numbers.moves.into_iter().zip(before.moves) {
+            *move_id = rank.into();
+        }
+        let state = State { index: 1, assignments: BTreeMap::from([(module(), assignment(view))]), ..State::default() };
+        let now = if input == Input::LookLate { LATE } else { Duration::ZERO };
+        let term = if input == Input::NewLease { 2 } else { 1 };
+        let mut orders = Orders::default();
+        for (place, command) in core.on_event(now, event(input, term), &state).into_iter().enumerate() {
+            orders[place] = Some(order(command, term));
+        }
+        if reduce {
+            core.forget_origins();
+        }
+        (self.keep(core), orders)
+    }
+
+    fn keep(&mut self, mut core: Core) -> CoreState {
+        let mut state = CoreState::default();
+        let numbers = core.normalize();
+        for (place, epoch) in numbers.epochs.into_iter().enumerate() {
+            state.epochs[place] = rank(std::mem::take(epoch).0);
+        }
+        for (place, move_id) in numbers.moves.into_iter().enumerate() {
+            state.moves[place] = rank(std::mem::take(move_id));
+        }
+        let (shape, _) = self.shapes.insert_full(format!("{core:?}"), core);
+        CoreState { shape: shape.try_into().expect("a core has a few hundred shapes"), ..state }
+    }
+}
+
+fn event(input: Input, term: u64) -> Event {
+    let module = module();
+    let id = 0;
+    let error = String::new();
+    match input {
+        Input::Look | Input::LookLate => Event::Look,
+        Input::NewLease => Event::Lease { term: Some(term) },
+        Input::NoLease => Event::Lease { term: None },
+        Input::Started { hooks } => Event::Started { module, id, hooks },
+        Input::Failed => Event::Failed { module, id, error },
+        Input::Lost => Event::Lost { module, id, error },
+        Input::Copied => Event::Copied { module, id },
+        Input::Given(of) => Event::Given { module, id, move_id: of.into(), bytes: 0, word: Released::default() },
+        Input::Activated => Event::Activated { module, id, loss: None },
+        Input::Closed => Event::Closed { module, id },
+        Input::NotReceived(of) => Event::NotReceived { module, id, move_id: of.into(), error },
+        Input::Installed(of) => Event::Installed { module, id, move_id: of.into() },
+    }
+}
+
+fn order(command: Command, last_term: u64) -> Order {
+    match command {
+        Command::Start { .. } => Order::Start,
+        Command::Fill { move_id, .. } => Order::Fill(rank(move_id)),
+        Command::Activate { epoch, .. } => Order::Activate(rank(epoch.0)),
+        Command::Open { epoch, own, term, .. } => {
+            Order::Open { epoch: rank(epoch.0), own: rank(own.0), in_term: term.map(|term| term == last_term) }
+        }
+        Command::Close { .. } => Order::Close,
+        Command::Seal { move_id, .. } => Order::Seal(rank(move_id)),
+        Command::Release { .. } => Order::Release,
+        Command::Retire { .. } => Order::Retire,
+        Command::Propose { expect, change, .. } => {
+            let change = match change {
+                AssignmentChange::AbortMove => Change::AbortMove,
+                AssignmentChange::Handover => Change::Handover,
+                AssignmentChange::TakeBack => Change::TakeBack,
+                AssignmentChange::Moved { .. } => Change::Moved,
+                AssignmentChange::Activated => Change::Activated,
+                other => panic!("the core proposes `{other}`, which the model does not know"),
+            };
+            Order::Propose { expect: rank(expect), change }
+        }
+        Command::Split { .. } | Command::Adopt { .. } => {
+            panic!("the core splits a module that nobody has asked to split")
+        }
+    }
+}
+
+fn assignment_change(change: Change) -> AssignmentChange {
+    match change {
+        Change::Assign(to) => AssignmentChange::Assign(process(to)),
+        Change::BeginMove(to) => AssignmentChange::BeginMove { to: process(to), cause: MoveCause::Rules },
+        Change::AbortMove => AssignmentChange::AbortMove,
+        Change::Handover => AssignmentChange::Handover,
+        Change::TakeBack => AssignmentChange::TakeBack,
+        Change::Moved => AssignmentChange::Moved { bytes: 0, waited_us: 0 },
+        Change::Activated => AssignmentChange::Activated,
+    }
+}
+
+fn assignment(record: &Record) -> Assignment {
+    let epoch = |rank: Epoch| id::Epoch(rank.into());
+    let movement = |id: Version, to| assignment::Move {
+        id: id.into(),
+        to: process(to),
+        cause: MoveCause::Rules,
+        at: Timestamp(0),
+        by: String::new(),
+        split: None,
+    };
+    let owner = record.owner.unwrap_or(OTHER);
+    let source = |from: Source| assignment::Source {
+        who: process(from.who),
+        epoch: epoch(from.epoch),
+        since: epoch(from.since),
+        by: movement(from.of, owner),
+        unwanted: from.unwanted,
+    };
+    let hosting = Hosting::Exclusive {
+        owner: process(owner),
+        since: epoch(record.since),
+        active: record.active,
+        moving: record.moving.map(|moving| movement(moving.id, moving.to)),
+        from: record.from.map(source).map(Box::new),
+    };
+    Assignment {
+        version: record.version.into(),
+        epoch: epoch(record.epoch),
+        fence: epoch(record.fence),
+        hosting,
+        ..Assignment::unplaced()
+    }
+}
+
+fn record(assignment: &Assignment) -> Record {
+    let Hosting::Exclusive { owner, since, active, moving, from } = &assignment.hosting else {
+        panic!("the module is no longer exclusive: {assignment:?}")
+    };
+    Record {
+        version: rank(assignment.version),
+        epoch: rank(assignment.epoch.0),
+        fence: rank(assignment.fence.0),
+        since: rank(since.0),
+        owner: Some(incarnation(owner)),
+        active: *active,
+        moving: moving.as_ref().map(|moving| Move { id: rank(moving.id), to: incarnation(&moving.to) }),
+        from: from.as_ref().map(|from| Source {
+            who: incarnation(&from.who),
+            epoch: rank(from.epoch.0),
+            since: rank(from.since.0),
+            of: rank(from.by.id),
+            unwanted: from.unwanted,
+        }),
+    }
+}
+
+fn module() -> ModuleName {
+    world::module("cart")
+}
+
+fn process(who: Incarnation) -> id::Incarnation {
+    id::Incarnation { node: world::node(NODES[usize::from(who.host)]), generation: who.generation.into() }
+}
+
+fn incarnation(process: &id::Incarnation) -> Incarnation {
+    let host = NODES.iter().position(|name| *name == process.node.as_str()).expect("the log names only its nodes");
+    Incarnation { host: rank(host as u64), generation: rank(process.generation) }
+}
+
+fn rank(number: u64) -> u8 {
+    number.try_into().expect("ranks are small, and a step adds one at most")
+}
