@@ -54,6 +54,7 @@ mod node;
 mod observe;
 #[cfg(feature = "simulation")]
 mod observer;
+mod routing;
 mod security;
 mod server;
 mod supervision;

@@ -84,8 +84,6 @@ pub struct Module {
     pub(crate) exposed: Exposed,
     pub(crate) budget: Budget,
     pub(crate) sharding: Option<sharding::Registration>,
-    /// Whether the program has no code for the module.
-    pub(crate) is_external: bool,
     pub(crate) factory: Arc<dyn ErasedFactory>,
 }
 
@@ -123,7 +121,6 @@ impl Module {
             exposed: Exposed::Unmarked,
             budget: Budget::default(),
             sharding: None,
-            is_external: false,
             factory: factory::erase(factory, needs.config),
         }
     }
@@ -134,10 +131,11 @@ impl Module {
     /// as for any module. A module with code needs no declaration: `outpost move NAME --to external` takes it out.
     #[must_use]
     pub fn external<H: Handle>(name: &str) -> Self {
-        // Each node hosts an instance without services. So earlier versions can read the registration.
-        let mut empty = Self::new(name, async || Ok::<_, crate::BoxError>(factory::Nothing));
+        // No node hosts a module of this kind, so the factory never runs.
+        let mut empty =
+            Self::new(name, async || Err::<factory::Nothing, crate::BoxError>("the program has no code for it".into()));
         empty.answer(Question::Hosts, "Module::external".to_owned());
-        Self { services: vec![H::SERVICE], kind: Kind::Replicated(Count::Every), is_external: true, ..empty }
+        Self { services: vec![H::SERVICE], kind: Kind::External, ..empty }
     }
 
     /// Declares that this module calls another module, by that module's name. A handle parameter declares this by itself.

@@ -713,19 +713,13 @@ fn declared(app: &App, facts: &Facts, reflection: &Reflection, max_message: usiz
     for (entry, module) in facts.modules.iter().zip(&app.modules) {
         let name = entry.supervisor.module();
         let services: Vec<String> = module.services.iter().map(ToString::to_string).collect();
-        let mut declared = Declared {
-            kind: module.kind,
-            state: module.class(),
-            services,
-            interface: None,
-            sharding: None,
-            external: module.is_external,
-        };
+        let mut declared =
+            Declared { kind: module.kind, state: module.class(), services, interface: None, sharding: None };
         let descriptors = reflection.descriptors_of(&declared.services);
         if let Some(registration) = &module.sharding {
             let resolved = match module.kind {
                 Kind::Exclusive => registration.resolve(&declared.services, &descriptors),
-                Kind::Replicated(_) => Err("it is replicated too; remove one of the two declarations".to_owned()),
+                _ => Err("it is replicated or external too; remove one of the two declarations".to_owned()),
             };
             let (router, sharding) =
                 resolved.map_err(|problem| StartError::Sharding { module: name.clone(), problem })?;
@@ -775,7 +769,7 @@ fn contracts(
             descriptors: compared.map(|(service, set)| (service.to_owned(), set)).collect(),
             trust: own.map(ExternalTrust::load).transpose()?.unwrap_or_default(),
             address: own.and_then(|own| own.address.clone()),
-            is_always_external: module.is_external,
+            lacks_code: module.kind == Kind::External,
         };
         Ok((entry.supervisor.module().clone(), contract))
     });

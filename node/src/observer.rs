@@ -88,7 +88,7 @@ impl Observer {
                 Hosting::Exclusive { owner, since, active, .. } => {
                     (Some((owner.node.to_string(), owner.generation)), since.0, *active)
                 }
-                Hosting::Replicated { .. } => (None, 0, true),
+                Hosting::Replicated { .. } | Hosting::Pool { .. } | Hosting::External { .. } => (None, 0, true),
             };
             let record = Record {
                 version: assignment.version,

@@ -26,9 +26,9 @@ pub struct Assignment {
     /// The owner whose state a checkpointed module has to find, from a take-over until the new owner serves.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub taken_from: Option<LastOwner>,
-    /// The service that gets the module's calls. It gets them until a node serves the module again.
+    /// The address of an external module that returns to nodes. It gets the calls until a node serves the module.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub external: Option<Outside>,
+    pub returning_from: Option<String>,
 }
 
 /// The owner that had a module's newest state.
@@ -37,14 +37,6 @@ pub struct LastOwner {
     pub who: Incarnation,
     /// The epoch since which it had the module. No checkpoint of an earlier owner has this epoch.
     pub since: Epoch,
-}
-
-/// The place of a module outside the program.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Outside {
-    pub address: String,
-    /// The node that an operator has chosen for the module's return.
-    pub returns_to: Option<NodeId>,
 }
 
 /// A loss of a module's state.
@@ -57,7 +49,7 @@ pub struct Loss {
     pub text: String,
 }
 
-/// The nodes that host a module.
+/// The place where a module runs.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Hosting {
@@ -75,9 +67,28 @@ pub enum Hosting {
     },
     /// All of these nodes at the same time.
     Replicated { hosts: BTreeSet<NodeId> },
+    /// These nodes, each for as many calls as it has seats. Other calls wait at their callers, even if there is no host.
+    Pool { hosts: BTreeSet<NodeId> },
+    /// A service outside the program.
+    External {
+        /// `None` if the program has no code for the module, and each node has the address in its settings.
+        address: Option<String>,
+        /// The node that an operator has chosen for the module's return.
+        returns_to: Option<NodeId>,
+    },
 }
 
 impl Hosting {
+    /// Returns the name of the kind, as placement documents spell it.
+    pub fn kind(&self) -> &'static str {
+        match self {
+            Self::Exclusive { .. } => "exclusive",
+            Self::Replicated { .. } => "replicated",
+            Self::Pool { .. } => "pool",
+            Self::External { .. } => "external",
+        }
+    }
+
     /// Returns the hosting by an owner that has yet to report that it serves.
     pub(super) fn assigned(owner: Incarnation, since: Epoch) -> Self {
         Self::Exclusive { owner, since, active: false, moving: None, from: None }
@@ -139,6 +150,8 @@ pub enum AssignmentChange {
     Assign(Incarnation),
     /// Sets the hosts of a replicated module.
     Replicate(BTreeSet<NodeId>),
+    /// Sets the hosts of a pool.
+    Pool(BTreeSet<NodeId>),
     BeginMove {
         to: Incarnation,
         cause: MoveCause,
@@ -164,8 +177,12 @@ pub enum AssignmentChange {
     ActivatedAfterLoss,
     /// Ends a split: the owner reports that it has closed the gate, and that each new shard has its state.
     Split,
-    /// Sends the module's calls to a service outside the program, and ends its instances. `None` sends them to its hosts again.
-    External(Option<Outside>),
+    /// Sends the module's calls to a service outside the program, and ends its instances.
+    MoveOut(Option<String>),
+    /// Chooses the node that an external module returns to, once the spec lets it return.
+    Recall(NodeId),
+    /// Ends the return of an external module: its hosts serve, and get its calls again.
+    MovedIn,
 }
 
 impl AssignmentChange {
@@ -187,7 +204,7 @@ impl AssignmentChange {
     pub fn kind(&self) -> usize {
         match self {
             Self::Assign(_) => 0,
-            Self::Replicate(_) => 1,
+            Self::Replicate(_) | Self::Pool(_) => 1,
             Self::BeginMove { .. } => 2,
             Self::AbortMove => 3,
             Self::Handover => 4,
@@ -195,7 +212,7 @@ impl AssignmentChange {
             Self::Moved { .. } => 6,
             Self::Activated | Self::ActivatedAfterLoss => 7,
             Self::Split => 8,
-            Self::External(_) => 9,
+            Self::MoveOut(_) | Self::Recall(_) | Self::MovedIn => 9,
         }
     }
 }
@@ -204,8 +221,16 @@ impl Assignment {
     /// Returns the assignment of a module that nobody has ever hosted.
     pub fn unplaced() -> Self {
         let hosting = Hosting::Replicated { hosts: BTreeSet::new() };
-        let (epoch, fence) = (Epoch::default(), Epoch::default());
-        Self { version: 0, epoch, fence, hosting, chosen: false, lost: None, taken_from: None, external: None }
+        Self {
+            version: 0,
+            epoch: Epoch::default(),
+            fence: Epoch::default(),
+            hosting,
+            chosen: false,
+            lost: None,
+            taken_from: None,
+            returning_from: None,
+        }
     }
 
     /// Returns the incarnation that served the module last, or `None` if nobody has served since the owner was assigned.
@@ -213,7 +238,7 @@ impl Assignment {
         match &self.hosting {
             Hosting::Exclusive { from: Some(from), .. } => Some(&from.who),
             Hosting::Exclusive { owner, active: true, .. } => Some(owner),
-            Hosting::Exclusive { .. } | Hosting::Replicated { .. } => None,
+            _ => None,
         }
     }
 
@@ -233,7 +258,16 @@ impl Assignment {
         match &self.hosting {
             Hosting::Exclusive { from: Some(from), .. } => vec![&from.who.node],
             Hosting::Exclusive { owner, .. } => vec![&owner.node],
-            Hosting::Replicated { hosts } => hosts.iter().collect(),
+            Hosting::Replicated { hosts } | Hosting::Pool { hosts } => hosts.iter().collect(),
+            Hosting::External { .. } => Vec::new(),
+        }
+    }
+
+    /// Returns the address outside the program that the module's calls go to, if the log has one.
+    pub fn address(&self) -> Option<&String> {
+        match &self.hosting {
+            Hosting::External { address, .. } => address.as_ref(),
+            _ => self.returning_from.as_ref(),
         }
     }
 
@@ -251,7 +285,7 @@ impl Assignment {
     pub fn source(&self) -> Option<&Source> {
         match &self.hosting {
             Hosting::Exclusive { from, .. } => from.as_deref(),
-            Hosting::Replicated { .. } => None,
+            _ => None,
         }
     }
 
@@ -265,7 +299,7 @@ impl Assignment {
     pub fn moving(&self) -> Option<&Move> {
         match &self.hosting {
             Hosting::Exclusive { moving, .. } => moving.as_ref(),
-            Hosting::Replicated { .. } => None,
+            _ => None,
         }
     }
 
@@ -287,8 +321,11 @@ impl fmt::Display for AssignmentChange {
             Self::Moved { .. } => f.write_str("moved"),
             Self::Activated | Self::ActivatedAfterLoss => f.write_str("activated"),
             Self::Split => f.write_str("split"),
-            Self::External(Some(outside)) => write!(f, "call {}", outside.address),
-            Self::External(None) => f.write_str("call its hosts"),
+            Self::Pool(hosts) => write!(f, "pool on {hosts:?}"),
+            Self::MoveOut(Some(address)) => write!(f, "call {address}"),
+            Self::MoveOut(None) => f.write_str("call the address of each node's settings"),
+            Self::Recall(node) => write!(f, "return to {node}"),
+            Self::MovedIn => f.write_str("call its hosts"),
         }
     }
 }

@@ -10,6 +10,8 @@ use crate::{
     state::State,
 };
 
+const RESTARTS: &str = "it has failed, and restarts; see `outpost tree`";
+
 /// The place that calls go to.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Destination {
@@ -25,6 +27,14 @@ pub enum Destination {
         /// The number of hosts that are near. Calls go to the others only if no near host can be reached.
         near: usize,
         /// The instance in this process takes its share of the calls.
+        and_here: bool,
+    },
+    /// The first free seat of a pool's hosts. Calls wait here for one, even while there is no host.
+    Pool {
+        epoch: Epoch,
+        /// The other nodes to ask for a seat.
+        hosts: Vec<NodeId>,
+        /// The instance in this process has seats too.
         and_here: bool,
     },
     /// A service outside the program, at this address.
@@ -61,112 +71,148 @@ pub enum Own {
     Failed,
     /// The module was released to its new owner.
     Given,
+    /// The instance has served, has failed, and restarts.
+    Restarting,
+    /// This node's program has no code for the module.
+    NoCode,
 }
 
-/// Decides where the calls of one module go. `hint` is what another node answered; it counts if it is newer than the
-/// placement.
-pub fn destination<P: Peer>(
-    module: &ModuleName,
-    assignment: Option<&Assignment>,
-    own: Own,
-    me: &Incarnation,
-    members: &Peers<P>,
-    hint: Option<&(Epoch, NodeId)>,
-    prefer: &Preference,
-) -> Destination {
-    let Some(assignment) = assignment else { return Destination::Nowhere("it is not placed yet".to_owned()) };
-    let (epoch, host) = match &assignment.hosting {
-        Hosting::Replicated { .. } => (assignment.epoch, None),
-        Hosting::Exclusive { owner, from, .. } => {
-            // A node that has released a module knows best who serves it, and so does the node that it was released to.
-            let is_given = match own {
-                Own::Given => true,
-                Own::Starting | Own::Instance | Own::Held => owner == me,
-                Own::Nothing | Own::Failed => false,
-            };
-            match from {
-                Some(from) if !is_given => (from.epoch, Some(&from.who)),
-                _ => (assignment.epoch, Some(owner)),
-            }
-        }
+/// The node whose calls are routed.
+#[derive(Debug)]
+pub struct Viewpoint<'a, P> {
+    pub me: &'a Incarnation,
+    pub members: &'a Peers<P>,
+    pub prefer: &'a Preference,
+}
+
+/// A module or a shard, as one node knows it.
+#[derive(Debug)]
+pub struct Callee<'a> {
+    pub name: &'a ModuleName,
+    pub assignment: Option<&'a Assignment>,
+    pub own: Own,
+    /// The owner that another node has named. It counts if it is newer than the assignment.
+    pub hint: Option<(Epoch, NodeId)>,
+    /// The module's address in the node's settings.
+    pub address: Option<&'a String>,
+}
+
+/// Decides where a node's calls of a module go. No other code changes that answer.
+pub fn destination<P: Peer>(from: &Viewpoint<'_, P>, to: &Callee<'_>) -> Destination {
+    if let Some(address) = to.assignment.and_then(Assignment::address) {
+        return Destination::External(address.clone());
+    }
+    let Some(assignment) = to.assignment.filter(|_| to.own != Own::NoCode) else {
+        return if to.own == Own::NoCode { configured(to) } else { nowhere("it is not placed yet") };
     };
-    let mine = host == Some(me) && own == Own::Instance;
-    if let Some((newer, node)) = hint
-        && *newer > epoch
-        && !mine
-        && host.is_some()
-    {
-        return if *node == me.node {
-            Destination::Nowhere("it is about to move here".to_owned())
-        } else {
-            on_one(*newer, node.clone())
-        };
-    }
-    match (&assignment.hosting, host) {
-        (Hosting::Exclusive { .. }, Some(host)) if host == me => match own {
-            Own::Instance => Destination::Here,
-            Own::Held => Destination::Nowhere("its node has lost touch with the cluster".to_owned()),
-            Own::Failed => Destination::Nowhere("it did not start on its node".to_owned()),
-            Own::Nothing | Own::Starting | Own::Given => Destination::Starting,
-        },
-        (Hosting::Exclusive { owner, .. }, host) => {
-            let host = host.unwrap_or(owner);
-            match members.get(&host.node) {
-                Some(member) if member.generation() == host.generation => on_one(epoch, host.node.clone()),
-                _ if host.node == me.node => {
-                    Destination::Nowhere(format!("node `{}` served it before its restart", host.node))
-                }
-                Some(_) => Destination::Nowhere(format!("node `{}`, which serves it, has just restarted", host.node)),
-                None => Destination::Nowhere(format!("node `{}`, which serves it, is not known here", host.node)),
-            }
-        }
-        (Hosting::Replicated { hosts }, _) => {
-            let here = own == Own::Instance;
-            if here && prefer.local {
-                return Destination::Here;
-            }
-            let others = |good: &dyn Fn(&P) -> bool| -> Vec<NodeId> {
-                let others = hosts.iter().filter(|host| **host != me.node);
-                others.filter(|host| members.get(*host).is_some_and(|member| good(member))).cloned().collect()
+    let epoch = assignment.epoch;
+    match &assignment.hosting {
+        Hosting::Exclusive { owner, from: source, .. } => {
+            // A node that has released a module knows best who serves it, and so does the node that it was released to.
+            let is_given = match to.own {
+                Own::Given => true,
+                Own::Starting | Own::Instance | Own::Held => owner == from.me,
+                Own::Nothing | Own::Failed | Own::Restarting | Own::NoCode => false,
             };
-            let serves = |member: &P| is_there(member) && member.serves(module);
-            let mut serving = others(&serves);
-            if serving.is_empty() && !here {
-                if hosts.contains(&me.node) && own != Own::Failed {
-                    return Destination::Starting;
-                }
-                // Gossip arrives a moment late, so a host may serve already. If no gossip arrives at all, a node that seems
-                // dead may well answer.
-                serving = others(&is_there);
-                if serving.is_empty() {
-                    serving = others(&|member| member.lifecycle() != Lifecycle::Leaving);
-                }
-            }
-            match (serving.is_empty(), here) {
-                (true, true) => Destination::Here,
-                (true, false) => Destination::Nowhere("none of its hosts is up".to_owned()),
-                (false, _) => {
-                    let is_near = |host: &NodeId| members.get(host).is_some_and(|member| prefer.is_near(&**member));
-                    let (mut hosts, others): (Vec<_>, Vec<_>) = serving.into_iter().partition(is_near);
-                    let near = hosts.len();
-                    hosts.extend(others);
-                    // If no host is near, all are equally good. But an instance here is nearer than others.
-                    let near = match prefer.zone {
-                        Some(_) if near > 0 || here => near,
-                        _ => hosts.len(),
-                    };
-                    Destination::Elsewhere { epoch: assignment.epoch, replicated: true, hosts, near, and_here: here }
-                }
+            match source {
+                Some(source) if !is_given => from.owner(to, &source.who, source.epoch),
+                _ => from.owner(to, owner, epoch),
             }
         }
+        Hosting::Replicated { hosts } => from.replicas(to, hosts, epoch),
+        // A pool's call takes whichever host is free, so no host is preferred.
+        Hosting::Pool { hosts } => {
+            let hosts = from.other_hosts(to, hosts).unwrap_or_default();
+            Destination::Pool { epoch, hosts, and_here: to.own == Own::Instance }
+        }
+        Hosting::External { .. } => configured(to),
     }
+}
+
+impl<P: Peer> Viewpoint<'_, P> {
+    /// Returns the way to an exclusive module that `host` serves at an epoch.
+    fn owner(&self, to: &Callee<'_>, host: &Incarnation, epoch: Epoch) -> Destination {
+        let node = &host.node;
+        let hint = to.hint.as_ref().filter(|(newer, _)| *newer > epoch);
+        match (to.own, hint) {
+            (Own::Restarting, _) => nowhere(RESTARTS),
+            (Own::Instance, _) if host == self.me => Destination::Here,
+            (_, Some((_, hinted))) if *hinted == self.me.node => nowhere("it is about to move here"),
+            (_, Some((newer, hinted))) => on_one(*newer, hinted.clone()),
+            (Own::Held, None) if host == self.me => nowhere("its node has lost touch with the cluster"),
+            (Own::Failed, None) if host == self.me => nowhere("it did not start on its node"),
+            (_, None) if host == self.me => Destination::Starting,
+            (_, None) => match self.members.get(node) {
+                Some(member) if member.generation() == host.generation => on_one(epoch, node.clone()),
+                _ if *node == self.me.node => nowhere(format!("node `{node}` served it before its restart")),
+                Some(_) => nowhere(format!("node `{node}`, which serves it, has just restarted")),
+                None => nowhere(format!("node `{node}`, which serves it, is not known here")),
+            },
+        }
+    }
+
+    /// Returns the way to a replicated module.
+    fn replicas(&self, to: &Callee<'_>, hosts: &BTreeSet<NodeId>, epoch: Epoch) -> Destination {
+        let and_here = to.own == Own::Instance;
+        if and_here && self.prefer.local {
+            return Destination::Here;
+        }
+        let Some(others) = self.other_hosts(to, hosts) else { return Destination::Starting };
+        if others.is_empty() {
+            return match to.own {
+                Own::Instance => Destination::Here,
+                Own::Restarting => nowhere(RESTARTS),
+                _ => nowhere("none of its hosts is up"),
+            };
+        }
+        let is_near = |host: &NodeId| self.members.get(host).is_some_and(|member| self.prefer.is_near(&**member));
+        let (mut hosts, far): (Vec<_>, Vec<_>) = others.into_iter().partition(is_near);
+        let near = hosts.len();
+        hosts.extend(far);
+        // If no host is near, all are equally good. But an instance here is nearer than others.
+        let near = if self.prefer.zone.is_some() && (near > 0 || and_here) { near } else { hosts.len() };
+        Destination::Elsewhere { epoch, replicated: true, hosts, near, and_here }
+    }
+
+    /// Returns the other hosts that are worth a call. `None` if calls had better wait for the instance that starts here.
+    fn other_hosts(&self, to: &Callee<'_>, hosts: &BTreeSet<NodeId>) -> Option<Vec<NodeId>> {
+        let others = |is_good: &dyn Fn(&P) -> bool| -> Vec<NodeId> {
+            let others = hosts.iter().filter(|host| **host != self.me.node);
+            others.filter(|host| self.members.get(*host).is_some_and(|member| is_good(member))).cloned().collect()
+        };
+        let serving = others(&|member| is_there(member) && member.serves(to.name));
+        if !serving.is_empty() || to.own == Own::Instance {
+            return Some(serving);
+        }
+        if hosts.contains(&self.me.node) && !matches!(to.own, Own::Failed | Own::Restarting) {
+            return None;
+        }
+        // Gossip arrives a moment late, so a host may serve already. If no gossip arrives at all, a node that seems dead may
+        // well answer.
+        let there = others(&is_there);
+        Some(if there.is_empty() { others(&|member| member.lifecycle() != Lifecycle::Leaving) } else { there })
+    }
+}
+
+/// Returns the way to an external module whose address is not in the log.
+fn configured(to: &Callee<'_>) -> Destination {
+    match to.address {
+        Some(address) => Destination::External(address.clone()),
+        None => nowhere(format!("it is external, and has no address; set `external.{}.address`", to.name)),
+    }
+}
+
+fn nowhere(why: impl Into<String>) -> Destination {
+    Destination::Nowhere(why.into())
 }
 
 /// Returns the modules whose [`destination`] may have changed with the state or the members. A node that has neither an
 /// instance nor a hint need not look at any other module.
 pub fn affected<'a, P: Peer>(
-    (old_state, old_members): (&State, &Peers<P>),
-    (state, members): (&'a State, &Peers<P>),
+    old_state: &State,
+    old_members: &Peers<P>,
+    state: &'a State,
+    members: &Peers<P>,
 ) -> Vec<&'a ModuleName> {
     let has_other_members = !std::ptr::eq(old_members, members);
     if !has_other_members && old_state.index == state.index {
@@ -183,7 +229,8 @@ pub fn affected<'a, P: Peer>(
         let version = old.next_if(|(other, _)| other == module).map(|(_, assignment)| assignment.version);
         version != Some(assignment.version)
             || match &assignment.hosting {
-                Hosting::Replicated { .. } => has_other_members,
+                Hosting::Replicated { .. } | Hosting::Pool { .. } => has_other_members,
+                Hosting::External { .. } => false,
                 Hosting::Exclusive { owner, from, .. } => {
                     replaced.contains(&owner.node) || from.as_ref().is_some_and(|it| replaced.contains(&it.who.node))
                 }

@@ -479,7 +479,7 @@ impl Core {
     fn want(&self, assignment: &Assignment) -> Want {
         let epoch = assignment.epoch;
         match &assignment.hosting {
-            Hosting::Replicated { hosts } if hosts.contains(&self.me.node) => {
+            Hosting::Replicated { hosts } | Hosting::Pool { hosts } if hosts.contains(&self.me.node) => {
                 Want::Serve { epoch, since: Epoch::default(), exclusive: false, active: true }
             }
             Hosting::Exclusive { owner, from: Some(from), .. } if *owner == self.me => {

@@ -100,7 +100,7 @@ impl StateClass {
     }
 }
 
-/// The number of nodes that host a module at a time.
+/// The way in which a module should be hosted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Kind {
@@ -108,6 +108,31 @@ pub enum Kind {
     Exclusive,
     /// Several nodes. The module has no state, or synchronises its copies itself.
     Replicated(Count),
+    /// As many nodes as the demand needs, which are `hosts` now. Only a spec asks for this.
+    Pool { size: PoolSize, hosts: u16 },
+    /// No node, since the program has no code for the module.
+    External,
+}
+
+impl Kind {
+    /// Returns the number of hosts, if several nodes may serve the module at a time.
+    pub fn replicas(self) -> Option<Count> {
+        match self {
+            Self::Replicated(count) => Some(count),
+            Self::Pool { hosts, .. } => Some(Count::Exactly(hosts)),
+            Self::Exclusive | Self::External => None,
+        }
+    }
+
+    /// Returns the kind as a document names it.
+    pub fn name(self) -> KindName {
+        match self {
+            Self::Exclusive => KindName::Exclusive,
+            Self::Replicated(_) => KindName::Replicated,
+            Self::Pool { .. } => KindName::Pool,
+            Self::External => KindName::External,
+        }
+    }
 }
 
 /// The number of nodes that host a replicated module.
@@ -131,11 +156,10 @@ pub struct Pin {
 /// The rules that hold for a module, with their origins.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Effective {
-    /// The kind of the module while nodes host it. A pool is replicated, on as many hosts as it wants.
+    /// The kind of the module. One with code keeps its kind until it has moved to its `external` address.
     pub kind: Kind,
     /// The address, if the module should be external.
     pub external: Option<String>,
-    pub pool: Option<PoolSize>,
     pub require: BTreeMap<String, String>,
     /// The label over whose values the hosts are spread. Only a replicated module has one.
     pub spread: Option<String>,
@@ -196,23 +220,17 @@ impl Spec {
         let default = &self.default;
 
         let (asked, kind_from) = pick(own.kind.as_ref(), default.kind.as_ref());
-        let registered = match declared.kind {
-            Kind::Exclusive => KindName::Exclusive,
-            Kind::Replicated(_) => KindName::Replicated,
-        };
-        let asked = asked.copied().unwrap_or(registered);
+        let asked = asked.copied().unwrap_or(declared.kind.name());
         let has_one_owner = declared.state.is_some() || declared.sharding.is_some();
         let kept_exclusive = has_one_owner && matches!(asked, KindName::Replicated | KindName::Pool);
         let (count, replicas_from) = pick(own.replicas.as_ref(), default.replicas.as_ref());
-        let count = count.copied().unwrap_or(match declared.kind {
-            Kind::Replicated(count) => count,
-            Kind::Exclusive => Count::Every,
-        });
+        let count = count.copied().or(declared.kind.replicas()).unwrap_or(Count::Every);
         let kind = match asked {
+            _ if declared.kind == Kind::External => Kind::External,
             _ if has_one_owner => Kind::Exclusive,
             KindName::Exclusive => Kind::Exclusive,
             KindName::Replicated => Kind::Replicated(count),
-            KindName::Pool => Kind::Replicated(Count::Exactly(own.pool.min())),
+            KindName::Pool => Kind::Pool { size: own.pool, hosts: own.pool.min() },
             KindName::External => declared.kind,
         };
 
@@ -231,7 +249,6 @@ impl Spec {
             kind,
             // A later version of the module may have state that the placement does not know of.
             external: self.external(module).filter(|_| own.lose_state || !has_one_owner).cloned(),
-            pool: self.pool(module).filter(|_| !has_one_owner),
             require: require.cloned().unwrap_or_default(),
             spread: spread.filter(|_| kind != Kind::Exclusive).cloned(),
             with: others(with),
@@ -279,19 +296,19 @@ impl Effective {
                 from.kind
             ),
             (Kind::Exclusive, _) => format!("kind = exclusive ({})", from.kind),
-            (Kind::Replicated(_), _) if self.pool.is_some() => format!("kind = pool ({})", from.kind),
+            (Kind::Pool { .. }, _) => format!("kind = pool ({})", from.kind),
             (Kind::Replicated(_), _) => format!("kind = replicated ({})", from.kind),
+            (Kind::External, _) => return vec!["kind = external (registration)".to_owned()],
         }];
-        if let Kind::Replicated(count) = self.kind {
-            lines.push(match self.pool {
-                Some(size) => format!(
-                    "min = {}, max = {}, idle = {}; hosts wanted now: {count}",
-                    size.min(),
-                    size.max(),
-                    humantime::format_duration(size.idle())
-                ),
-                None => format!("replicas = {count} ({})", from.replicas),
-            });
+        match self.kind {
+            Kind::Replicated(count) => lines.push(format!("replicas = {count} ({})", from.replicas)),
+            Kind::Pool { size, hosts } => lines.push(format!(
+                "min = {}, max = {}, idle = {}; hosts wanted now: {hosts}",
+                size.min(),
+                size.max(),
+                humantime::format_duration(size.idle())
+            )),
+            Kind::Exclusive | Kind::External => {}
         }
         for (label, value) in &self.require {
             lines.push(format!("require {label} = {value} ({})", from.require));
@@ -368,7 +385,7 @@ mod tests {
 
     fn declared(kind: Kind, stateful: bool) -> Declared {
         let state = if stateful { StateClass::Fixed } else { StateClass::None };
-        Declared { external: false, kind, state, services: Vec::new(), interface: None, sharding: None }
+        Declared { kind, state, services: Vec::new(), interface: None, sharding: None }
     }
 
     fn module(name: &str) -> ModuleName {

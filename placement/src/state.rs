@@ -155,9 +155,6 @@ pub struct Declared {
     pub interface: Option<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub sharding: Option<Sharding>,
-    /// Whether the program has no code for the module.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub external: bool,
 }
 
 /// An interface that a module has on some nodes.

@@ -7,8 +7,8 @@ use outpost_proto::id::{Incarnation, ModuleName, NodeId, Timestamp};
 use crate::{
     membership::{Instance, Lifecycle, Member, Members},
     placement::{
-        Assignment, AssignmentChange, Command, Facts, Hosting, Kind, Limits, Observed, Proposal, ShardLoad, Spec,
-        Standing, State, Versions,
+        AssignmentChange, Command, Facts, Hosting, Kind, Limits, Observed, Proposal, ShardLoad, Spec, Standing, State,
+        Versions,
         scheduler::{self, Reports},
     },
 };
@@ -36,7 +36,7 @@ pub(crate) fn owners(state: &State) -> BTreeSet<Incarnation> {
         Hosting::Exclusive { owner, from, .. } => {
             std::iter::once(owner.clone()).chain(from.as_ref().map(|from| from.who.clone())).collect()
         }
-        Hosting::Replicated { .. } => Vec::new(),
+        _ => Vec::new(),
     });
     owners.collect()
 }
@@ -128,7 +128,7 @@ fn reports(state: &State, spec: &Spec, members: &Members, observed: &BTreeMap<No
         reports.busy.insert(module.clone(), busy.map(|(node, _)| node.clone()).collect());
         reports.wanted.insert(module.clone(), hosts_wanted(members, module));
     }
-    let current = |module| state.assignments.get(module)?.external.as_ref().map(|outside| &outside.address);
+    let current = |module| state.assignments.get(module)?.address();
     for (module, address) in spec.externals().filter(|(module, address)| current(*module) != Some(*address)) {
         let callers = state.nodes.iter().filter(|(node, record)| {
             !record.left && observed[*node].standing != Standing::Silent && record.modules.contains_key(module)
@@ -211,7 +211,7 @@ pub(crate) fn foresee(
     let mut foreseen = Vec::new();
     for module in state.assignments.keys().chain(future.assignments.keys()).collect::<BTreeSet<_>>() {
         let places = |state: &State| match state.assignments.get(module) {
-            Some(Assignment { external: Some(outside), .. }) => vec![outside.address.clone()],
+            Some(assignment) if let Some(address) = assignment.address() => vec![address.clone()],
             other => other.iter().flat_map(|assignment| assignment.hosts()).map(ToString::to_string).collect(),
         };
         let (from, to) = (places(state), places(&future));

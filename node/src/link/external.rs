@@ -41,7 +41,7 @@ pub(crate) struct Contract {
     /// The address in the node's settings.
     pub(crate) address: Option<String>,
     /// Whether the program has no code for the module.
-    pub(crate) is_always_external: bool,
+    pub(crate) lacks_code: bool,
 }
 
 /// The external services of a node. Dropping this value closes all connections.

@@ -1,11 +1,11 @@
-//! Carries out what the core decides: runs factories, opens and closes gates, sets slots, proposes changes to the log.
+//! Carries out what the core decides: runs factories, opens and closes gates, updates the routes, proposes changes to the log.
 
 mod checkpoints;
 mod handover;
 mod instance;
+mod program;
 mod proposals;
 mod restart;
-mod routes;
 mod split;
 
 use std::{
@@ -52,23 +52,21 @@ pub(crate) use crate::{
         gate::Gate,
         shard::Shard,
     },
-    link::{
-        Links,
-        external::{Externals, Upstream},
-    },
+    link::{Links, external::Externals},
     machine::{
         LeaseEnd, clock,
         probes::{self, Rule},
     },
-    membership::{Hosted, Inside, Instance as Stage, Lifecycle, Member, Members, Membership},
+    membership::{Hosted, Inside, Instance as Stage, Members, Membership},
     module::{Built, Context, ErasedFactory, Held, Limits, Ownership, StartError, Supply, Throttles, start},
     observe::counters::Durations,
-    placement::{Claim, Command as LogCommand, State, StateClass},
+    placement::{Claim, Command as LogCommand, Hosting, State, StateClass},
+    routing::{ClusterView, Routes},
     security::NodeTls,
     supervision::Supervisor,
 };
 use instance::{Instance, Opened, Running, finish_calls};
-use routes::{Route, Routed};
+use program::LocalProgram;
 
 /// The interval at which the core looks at the time.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
@@ -153,21 +151,13 @@ pub(crate) struct Driver {
     instances: HashMap<InstanceId, Instance>,
     state: watch::Receiver<Arc<State>>,
     members: watch::Receiver<Arc<Members>>,
-    links: Arc<Links>,
+    routes: Routes,
     /// The modules that move, on any node, and the index of the state that says so.
     moving: (u64, Vec<ModuleName>),
     /// The closed gates of modules that move away.
     closed: BTreeMap<ModuleName, Closed>,
     /// The times for which gates were closed until the release.
     pauses: Arc<Durations>,
-    /// The route that each module's slots were last set to.
-    routes: BTreeMap<ModuleName, Route>,
-    /// `None` if any route may be out of date.
-    routed: Option<Routed>,
-    /// The modules whose route depends on an instance or a hint. These end without a change of the log.
-    volatile: BTreeSet<ModuleName>,
-    /// The external addresses that this node reports on.
-    upstreams: BTreeMap<ModuleName, Arc<Upstream>>,
     jobs: JoinSet<Done>,
     /// The changes of shards that wait for the answer to the last batch.
     batch: Vec<LogCommand>,
@@ -175,8 +165,8 @@ pub(crate) struct Driver {
     batches: TaskTracker,
     proposing: Arc<Semaphore>,
     transfers: Arc<Semaphore>,
-    /// The version of the spec whose budgets are in force.
-    spec: Option<u64>,
+    /// The version of the spec whose budgets are in force, and the pools that they are for.
+    budgets: Option<(u64, Vec<ModuleName>)>,
     /// The adoptions that the instances have been told of.
     adoptions: BTreeMap<ModuleName, Claim>,
     /// The jobs of each instance: its start, its filling, its activation, its sealing.
@@ -237,7 +227,14 @@ pub(crate) enum Order {
 impl Driver {
     pub(crate) fn new(deps: Deps, modules: BTreeMap<ModuleName, Runnable>) -> Self {
         let classes = modules.iter().map(|(name, runnable)| (name.clone(), runnable.class)).collect();
-        let links = Arc::new(Links::new(deps.trust.clone(), deps.log.cluster().borrow().clone()));
+        let links = Links::new(deps.trust.clone(), deps.log.cluster().borrow().clone());
+        let routes = Routes::new(
+            deps.me.clone(),
+            deps.prefer.clone(),
+            links,
+            Arc::clone(&deps.externals),
+            deps.membership.clone(),
+        );
         Self {
             core: Core::new(deps.me.clone(), classes, deps.handover_timeout)
                 .serving_copies(probes::is_broken(Rule::CopyIsNamed)),
@@ -246,20 +243,16 @@ impl Driver {
             deps,
             modules,
             instances: HashMap::new(),
-            links,
+            routes,
             moving: (0, Vec::new()),
             closed: BTreeMap::new(),
             pauses: Arc::default(),
-            routes: BTreeMap::new(),
-            routed: None,
-            volatile: BTreeSet::new(),
-            upstreams: BTreeMap::new(),
             jobs: JoinSet::new(),
             batch: Vec::new(),
             batches: TaskTracker::new(),
             proposing: Arc::new(Semaphore::new(proposals::IN_FLIGHT)),
             transfers: Arc::new(Semaphore::new(TRANSFERS)),
-            spec: None,
+            budgets: None,
             adoptions: BTreeMap::new(),
             doing: HashMap::new(),
             sealing: Arc::default(),
@@ -282,7 +275,7 @@ impl Driver {
 
     /// Returns the links to other nodes.
     pub(crate) fn links(&self) -> Arc<Links> {
-        Arc::clone(&self.links)
+        self.routes.links()
     }
 
     /// Returns how long the gates of modules that moved away were closed.
@@ -323,8 +316,10 @@ impl Driver {
             let Some((module, id, tasks)) = starting[position].take() else { return };
             let started = self.install(module.clone(), id, tasks, built);
             self.handle(started);
-            let (state, members) = (Arc::clone(&self.state.borrow()), Arc::clone(&self.members.borrow()));
-            self.route(&module, &state, &members);
+            let view =
+                ClusterView { state: Arc::clone(&self.state.borrow()), members: Arc::clone(&self.members.borrow()) };
+            let program = LocalProgram { modules: &self.modules, core: &self.core, instances: &self.instances };
+            self.routes.update_one(&module, &program, &view);
         })
         .await?;
         self.set_slots();
@@ -363,7 +358,7 @@ impl Driver {
                 Ok(()) = self.members.changed() => Event::Look,
                 () = self.deps.wake.notified() => {
                     // Any module may have a new hint.
-                    self.routed = None;
+                    self.routes.review_all();
                     Event::Look
                 }
                 _ = looks.tick() => {
@@ -383,7 +378,7 @@ impl Driver {
             }
             // Other events may be ready all the time, and a hint must not wait for them.
             if self.deps.wake.notified().now_or_never().is_some() {
-                self.routed = None;
+                self.routes.review_all();
             }
             self.restart_failed();
             self.send_batch();
@@ -423,12 +418,7 @@ impl Driver {
         if std::mem::replace(&mut self.decided, state.index) != state.index {
             self.follow_splits(&state);
             self.follow_adoptions(&state);
-        }
-        let (version, spec) = state.spec();
-        if self.spec.replace(version) != Some(version) {
-            for (module, _) in self.modules.iter().filter(|(_, runnable)| runnable.supervisor.apply(spec)) {
-                self.routes.retain(|other, _| other.module() != module.module());
-            }
+            self.follow_budgets(&state);
         }
         if let Event::Failed { module, error, .. } = &event
             && let Some(runnable) = self.modules.get(module)
@@ -436,6 +426,29 @@ impl Driver {
             runnable.supervisor.start_failed(module, error);
         }
         self.core.on_event(self.now(), event, &state)
+    }
+
+    /// Puts the budgets in force. They depend on the spec, and on which modules are pools.
+    fn follow_budgets(&mut self, state: &State) {
+        let (version, spec) = state.spec();
+        let pools =
+            state.assignments.iter().filter(|(_, assignment)| matches!(assignment.hosting, Hosting::Pool { .. }));
+        let basis = Some((version, pools.map(|(module, _)| module.clone()).collect()));
+        if self.budgets == basis {
+            return;
+        }
+        self.budgets = basis;
+        // The shards of a module share its supervisor, which reports a change only once.
+        let mut changed = BTreeSet::new();
+        for (name, runnable) in &self.modules {
+            let hosting = state.assignments.get(name).map(|assignment| &assignment.hosting);
+            if runnable.supervisor.apply(spec, hosting) {
+                changed.insert(name.module());
+            }
+            if changed.contains(name.module()) {
+                self.routes.forget(name);
+            }
+        }
     }
 
     fn follow_adoptions(&mut self, state: &State) {
@@ -631,11 +644,8 @@ impl Driver {
             self.moving = (state.index, moving.map(|(module, _)| module.clone()).collect());
         }
         self.offer(&state, &instances);
-        self.route_changed(&state, &members);
-        self.watch_externals(&state);
-        // Gossip remembers nodes that have left.
-        let there = |member: &Arc<Member>| member.alive || member.lifecycle != Lifecycle::Leaving;
-        self.links.keep(|node| members.get(node).is_some_and(there));
+        let program = LocalProgram { modules: &self.modules, core: &self.core, instances: &self.instances };
+        self.routes.update(&program, &ClusterView { state, members });
         let mut hosting = self.core.hosting();
         for (module, hosted) in &mut hosting {
             // Callers of a replicated module choose among the hosts that serve.

@@ -267,6 +267,6 @@ fn shards_to_try(state: &State, me: &NodeId, module: &ModuleName) -> Vec<ModuleN
     if !may_host || !others.any(|(_, other)| other.modules.contains_key(module) && !is_same_program(other, own)) {
         return Vec::new();
     }
-    let inside = state.assignments.iter().filter(|(_, assignment)| assignment.external.is_none());
+    let inside = state.assignments.iter().filter(|(_, assignment)| assignment.address().is_none());
     inside.map(|(shard, _)| shard).filter(|shard| shard.module() == module.as_str()).cloned().collect()
 }

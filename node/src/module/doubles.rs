@@ -8,14 +8,23 @@ use futures_util::{
 };
 
 use super::{Built, ErasedFactory, Module, ServiceSet, Supply, factory};
-use crate::{BoxError, config::ModuleConfig, placement::StateClass};
+use crate::{
+    BoxError,
+    config::ModuleConfig,
+    placement::{Count, Kind, StateClass},
+};
 
 impl Module {
     /// Lets each instance share these servers, which then need no state to move. The module's settings stay valid.
     pub(crate) fn fake(&mut self, servers: impl ServiceSet + Clone + Sync) {
         self.factory =
             factory::erase(move || future::ok::<_, BoxError>(servers.clone()), self.factory.config().copied());
-        (self.state, self.states, self.sharding, self.is_external) = (Some(StateClass::None), Vec::new(), None, false);
+        self.state = Some(StateClass::None);
+        self.states.clear();
+        self.sharding = None;
+        if self.kind == Kind::External {
+            self.kind = Kind::Replicated(Count::Every);
+        }
     }
 
     pub(crate) fn encode_all_calls(&mut self) {

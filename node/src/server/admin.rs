@@ -40,7 +40,7 @@ use crate::{
     link::external::Externals,
     placement::{
         Asked, Assignment, AssignmentChange, Claim, Command, CommandRejected, Count, Declarations, Declared, Document,
-        Format, Hosting, KindName, Move, MoveCause, Notice, Pin, Proposal, Spec, State, StateClass, document,
+        Format, Hosting, Kind, KindName, Move, MoveCause, Notice, Pin, Proposal, Spec, State, StateClass, document,
         scheduler,
     },
     security::{Forbidden, Operator},
@@ -261,7 +261,7 @@ fn told(command: &Command) -> (&'static str, String) {
         Command::Assignment { module, change: AssignmentChange::BeginMove { to, .. }, why, .. } => {
             ("move", with(format!("{module} to {}", to.node), why))
         }
-        Command::Assignment { module, change: AssignmentChange::External(_), why, .. } => {
+        Command::Assignment { module, change: AssignmentChange::Recall(_), why, .. } => {
             ("move", with(format!("{module} back into the program"), why))
         }
         Command::Assignment { module, why, .. } => ("abort-move", with(format!("{module} stays"), why)),
@@ -347,8 +347,7 @@ impl Admin for Operators {
         if let Some(it) = explanation.module.as_ref().filter(|it| it.kind == TARGET && it.moving_to.is_empty()) {
             explanation.nodes = external::verdicts(&module, &members);
             if spec.external(&module).is_none() {
-                explanation.rules =
-                    vec!["kind = external (registration)".to_owned(), format!("address = {} (settings)", it.address)];
+                explanation.rules.push(format!("address = {} (settings)", it.address));
             }
         }
         Ok(Response::new(explanation))
@@ -533,7 +532,7 @@ impl Admin for Operators {
         let request = request.into_inner();
         let MoveRequest { module, node, check_index, lose_state, by, why, .. } = request.clone();
         let state = self.state();
-        let (module, _) = self.shard(&state, &module)?;
+        let (module, declared) = self.shard(&state, &module)?;
         asker.may_change(&module).map_err(AdminError::from)?;
         if let Some((expected, current)) = check_index.zip(state.assignments.get(&module).map(|it| it.version))
             && expected != current
@@ -544,7 +543,7 @@ impl Admin for Operators {
             return self.move_out(&asker, module, request).await;
         }
         let node = self.node(&state, &node)?;
-        if state.spec().1.external(&module).is_some() || self.is_always_external(&module) {
+        if state.spec().1.external(&module).is_some() || declared.kind == Kind::External {
             return self.move_in(&asker, module, node, request).await;
         }
         let problem =
@@ -564,9 +563,10 @@ impl Admin for Operators {
             return Err(problem("it is not placed yet; `outpost why` tells the reason".to_owned()).into());
         };
         let Hosting::Exclusive { owner, .. } = hosting else {
-            let text = match state.spec().1.pool(&module) {
-                Some(_) => "it is a pool; choose its hosts with `require`, by `outpost apply`",
-                None => {
+            let text = match hosting {
+                Hosting::Pool { .. } => "it is a pool; choose its hosts with `require`, by `outpost apply`",
+                Hosting::External { .. } => "it is on its way back from its external address; try again",
+                _ => {
                     "several nodes host it at a time; use `outpost scale`, or `outpost apply` with rules for its hosts"
                 }
             };

@@ -33,7 +33,7 @@ use crate::{
     },
     machine::{Threads, clock},
     membership::{Hosted, Trouble},
-    placement::{Budget, Notice, RestartLimit, Spec, StateClass},
+    placement::{Budget, Hosting, Notice, RestartLimit, Spec, StateClass},
 };
 
 /// The budget in force, and the means that enforce it.
@@ -156,18 +156,14 @@ impl Supervisor {
     }
 
     /// Puts the budget of a placement in force. Returns whether the terms have changed. Must run on a shared worker.
-    pub(crate) fn apply(&self, spec: &Spec) -> bool {
+    pub(crate) fn apply(&self, spec: &Spec, hosting: Option<&Hosting>) -> bool {
         let own = spec.modules.get(self.module()).map(|rules| rules.budget.clone()).unwrap_or_default();
         let restarts = self.class != StateClass::Fixed || own.restart.or(self.registered.restart).is_some();
-        let is_pool = spec.pool(self.module()).is_some() && !self.class.is_some();
-        let budget = own.or(&spec.default.budget).or(&self.registered).or(&if is_pool {
-            Budget::of_pool()
-        } else {
-            Budget::default()
-        });
+        let of_pool = matches!(hosting, Some(Hosting::Pool { .. })).then(Budget::of_pool);
+        let budget = own.or(&spec.default.budget).or(&self.registered).or(&of_pool.clone().unwrap_or_default());
         let before = self.terms.borrow().clone();
         if (&before.budget, before.restarts, &before.named_tasks) == (&budget, restarts, &own.stopped_tasks)
-            && before.pool.is_some() == is_pool
+            && before.pool.is_some() == of_pool.is_some()
         {
             return false;
         }
@@ -178,12 +174,12 @@ impl Supervisor {
             most: budget.queue.map_or(usual.most, size),
             most_bytes: budget.queue_bytes.map_or(usual.most_bytes, size),
         };
-        let pool = budget.concurrency.filter(|_| is_pool).map(size).map(|concurrency| {
+        let pool = of_pool.and(budget.concurrency).map(size).map(|concurrency| {
             let same = before.pool.filter(|pool| (pool.concurrency, pool.limits) == (concurrency, limits));
             same.unwrap_or_else(|| Pool::new(concurrency, limits))
         });
         // A pool's queue is at its callers. A call with a seat waits here only for a cancelled one that still computes.
-        let limits = if is_pool { QueueLimits { wait: limits.wait, ..usual } } else { limits };
+        let limits = if pool.is_some() { QueueLimits { wait: limits.wait, ..usual } } else { limits };
         let limiter = budget.concurrency.map(size).map(|concurrency| {
             let same = before.limiter.filter(|limiter| limiter.limits() == (concurrency, limits));
             same.unwrap_or_else(|| Limiter::new(concurrency, limits))

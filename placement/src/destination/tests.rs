@@ -61,16 +61,7 @@ fn members(others: &[(&str, bool, Option<Instance>)]) -> Members {
 }
 
 fn assigned(hosting: Hosting) -> Assignment {
-    Assignment {
-        external: None,
-        version: 1,
-        epoch: Epoch(3),
-        fence: Epoch(0),
-        hosting,
-        chosen: false,
-        lost: None,
-        taken_from: None,
-    }
+    Assignment { version: 1, epoch: Epoch(3), hosting, ..Assignment::unplaced() }
 }
 
 fn owned_by(name: &str) -> Assignment {
@@ -88,7 +79,8 @@ fn replicated(names: &[&str]) -> Assignment {
 fn go(assignment: &Assignment, own: Own, members: &Members, hint: Option<(u64, &str)>) -> Destination {
     let hint = hint.map(|(epoch, name)| (Epoch(epoch), node(name)));
     let prefer = Preference { local: true, zone: Some(("zone".to_owned(), "x".to_owned())) };
-    destination(&cart(), Some(assignment), own, &me(), members, hint.as_ref(), &prefer)
+    let to = Callee { name: &cart(), assignment: Some(assignment), own, hint, address: None };
+    destination(&Viewpoint { me: &me(), members, prefer: &prefer }, &to)
 }
 
 fn to(epoch: u64, replicated: bool, hosts: &[&str]) -> Destination {
@@ -147,7 +139,8 @@ fn replicas_in_the_same_zone_come_first() {
     // The instance here is near, and takes its share.
     let assignment = replicated(&["a", "b", "d"]);
     let prefer = Preference { local: false, zone: Some(("zone".to_owned(), "x".to_owned())) };
-    let chosen = destination(&cart(), Some(&assignment), Own::Instance, &me(), &seen, None, &prefer);
+    let to = Callee { name: &cart(), assignment: Some(&assignment), own: Own::Instance, hint: None, address: None };
+    let chosen = destination(&Viewpoint { me: &me(), members: &seen, prefer: &prefer }, &to);
     let hosts = ["b", "d"].map(node).to_vec();
     let expected = Destination::Elsewhere { epoch: Epoch(3), replicated: true, hosts, near: 0, and_here: true };
     assert_eq!(chosen, expected);
@@ -164,6 +157,44 @@ fn local_instance_is_preferred_unless_it_failed() {
 }
 
 #[test]
+fn instance_that_restarts_leaves_its_calls_to_other_replicas() {
+    let seen = members(&[("b", true, Some(Instance::Serving))]);
+    assert_eq!(go(&replicated(&["a", "b"]), Own::Restarting, &seen, None), to(3, true, &["b"]));
+    assert_eq!(go(&replicated(&["a"]), Own::Restarting, &seen, None), nowhere(RESTARTS));
+    assert_eq!(go(&owned_by("a"), Own::Restarting, &seen, None), nowhere(RESTARTS));
+}
+
+#[test]
+fn pool_prefers_no_host_and_is_a_destination_without_any() {
+    let seen = members(&[("b", true, Some(Instance::Serving))]);
+    let pool = |names: &[&str]| assigned(Hosting::Pool { hosts: names.iter().map(|name| node(name)).collect() });
+    let seats = |hosts, and_here| Destination::Pool { epoch: Epoch(3), hosts, and_here };
+    assert_eq!(go(&pool(&["a", "b"]), Own::Instance, &seen, None), seats(vec![node("b")], true));
+    assert_eq!(go(&pool(&["a"]), Own::Starting, &seen, None), seats(Vec::new(), false));
+    assert_eq!(go(&pool(&[]), Own::Nothing, &seen, None), seats(Vec::new(), false));
+}
+
+#[test]
+fn address_in_the_log_comes_before_hosts_and_settings() {
+    let external = |address: &str| Destination::External(address.to_owned());
+    let seen = members(&[("b", true, None)]);
+    let with_settings = |assignment: Option<&Assignment>, own| {
+        let to = Callee { name: &cart(), assignment, own, hint: None, address: Some(&"settings".to_owned()) };
+        destination(&Viewpoint { me: &me(), members: &seen, prefer: &Preference::default() }, &to)
+    };
+    let outside =
+        |address: Option<&str>| assigned(Hosting::External { address: address.map(str::to_owned), returns_to: None });
+    let returning = Assignment { returning_from: Some("log".to_owned()), ..owned_by("a") };
+    assert_eq!(with_settings(Some(&returning), Own::Instance), external("log"));
+    assert_eq!(with_settings(Some(&outside(Some("log"))), Own::NoCode), external("log"));
+    assert_eq!(with_settings(Some(&outside(None)), Own::NoCode), external("settings"));
+    assert_eq!(with_settings(None, Own::NoCode), external("settings"));
+    assert_eq!(with_settings(Some(&owned_by("b")), Own::Nothing), to(3, false, &["b"]));
+    let without = nowhere("it is external, and has no address; set `external.cart.address`");
+    assert_eq!(go(&outside(None), Own::NoCode, &seen, None), without);
+}
+
+#[test]
 fn change_affects_only_the_modules_that_depend_on_it() {
     let mut world = World::new(&["a", "b", "c"], &["cart", "mail", "stock"]);
     for (module, owner) in [("cart", "b"), ("stock", "c")] {
@@ -172,7 +203,7 @@ fn change_affects_only_the_modules_that_depend_on_it() {
     }
     let (state, known) = (world.state.clone(), members(&[("b", true, None), ("c", true, None)]));
     let since = |old: &State, state: &State, members: &Members| {
-        affected((old, &known), (state, members)).into_iter().map(ToString::to_string).collect::<Vec<_>>().join(" ")
+        affected(old, &known, state, members).into_iter().map(ToString::to_string).collect::<Vec<_>>().join(" ")
     };
     assert_eq!(since(&state, &state, &known), "");
     assert_eq!(since(&state, &state, &members(&[("b", false, None), ("c", true, None)])), "");

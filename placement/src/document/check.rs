@@ -34,7 +34,10 @@ pub fn check(document: &Document, facts: &Facts<'_>) -> Vec<Fault> {
         .iter()
         .map(|(module, declared)| (module, document.spec.effective(module, declared, facts.now)))
         .collect();
-    for (module, rules) in effective.iter().filter(|(_, rules)| rules.external.is_none() && rules.pool.is_none()) {
+    for (module, rules) in effective
+        .iter()
+        .filter(|(_, rules)| rules.external.is_none() && matches!(rules.kind, Kind::Exclusive | Kind::Replicated(_)))
+    {
         check.effective(module, rules, &effective);
     }
     check.finish()
@@ -354,8 +357,8 @@ impl Check<'_> {
     fn companions(&mut self, module: &ModuleName, rules: &Effective, all: &BTreeMap<&ModuleName, Effective>) {
         let hosts = |kind| match kind {
             Kind::Exclusive => Some(1),
-            Kind::Replicated(Count::Exactly(count)) => Some(count),
-            Kind::Replicated(Count::Every) => None,
+            Kind::Replicated(Count::Exactly(count)) | Kind::Pool { hosts: count, .. } => Some(count),
+            Kind::Replicated(Count::Every) | Kind::External => None,
         };
         for other in &rules.with {
             let Some(others) = all.get(other).filter(|others| others.external.is_none()) else { continue };

@@ -2,51 +2,54 @@
 
 use outpost_proto::external::Address;
 
-use crate::{Declared, KindName, spec::Rules};
+use crate::{Declared, Kind, KindName, spec::Rules};
 
 /// Returns the key and the problem of each wrong rule. `declared` is `None` for the default.
 pub(super) fn faults(rules: &Rules, declared: Option<&Declared>) -> Vec<(&'static str, String)> {
-    let (is_external, is_pool) = (rules.kind == Some(KindName::External), rules.kind == Some(KindName::Pool));
+    let asks_external = rules.kind == Some(KindName::External);
+    let asks_pool = rules.kind == Some(KindName::Pool);
     let Some(declared) = declared else {
-        let is_wrong = is_external || is_pool || rules.address.is_some() || rules.lose_state || !rules.pool.is_empty();
+        let is_wrong =
+            asks_external || asks_pool || rules.address.is_some() || rules.lose_state || !rules.pool.is_empty();
         return is_wrong
             .then(|| ("kind", "external modules and pools have no default; name each module".to_owned()))
             .into_iter()
             .collect();
     };
-    let (has_state, is_sharded) = (declared.state.is_some(), declared.sharding.is_some());
+    let has_state = declared.state.is_some();
+    let is_sharded = declared.sharding.is_some();
     let cases = [
         (
-            is_external && rules.address.is_none(),
+            asks_external && rules.address.is_none(),
             "kind",
             "an external module needs an `address`, such as \"https://pay.example\"",
         ),
-        ((is_external || is_pool) && is_sharded, "kind", "the module is sharded, and its shards stay on nodes"),
+        ((asks_external || asks_pool) && is_sharded, "kind", "the module is sharded, and its shards stay on nodes"),
         (
-            is_external && has_state && !rules.lose_state,
+            asks_external && has_state && !rules.lose_state,
             "kind",
             "the module's state can't follow it out; add `lose_state = true`",
         ),
-        (!is_external && rules.lose_state, "lose_state", "it is only for `kind = \"external\"`; delete it"),
+        (!asks_external && rules.lose_state, "lose_state", "it is only for `kind = \"external\"`; delete it"),
         (
-            declared.external && !is_external && (rules.kind.is_some() || rules.address.is_some()),
+            declared.kind == Kind::External && !asks_external && (rules.kind.is_some() || rules.address.is_some()),
             "kind",
             "the program has no code for the module; let `kind` be \"external\"",
         ),
         (
-            is_pool && has_state,
+            asks_pool && has_state,
             "kind",
             "a pool's hosts come and go; register the module with `.stateless()` if it has no state",
         ),
-        (is_pool && rules.replicas.is_some(), "replicas", "a pool has `min` and `max`; delete `replicas`"),
+        (asks_pool && rules.replicas.is_some(), "replicas", "a pool has `min` and `max`; delete `replicas`"),
         (
-            (is_external || declared.external) && rules.pin.is_some(),
+            (asks_external || declared.kind == Kind::External) && rules.pin.is_some(),
             "pin",
             "an external module is on no node; remove the pin",
         ),
-        (is_pool && rules.pin.is_some(), "pin", "a pool has several hosts; choose them with `require`"),
+        (asks_pool && rules.pin.is_some(), "pin", "a pool has several hosts; choose them with `require`"),
         (
-            !is_pool && !is_external && !rules.pool.is_empty(),
+            !asks_pool && !asks_external && !rules.pool.is_empty(),
             "kind",
             "`min`, `max` and `idle` are for `kind = \"pool\"`",
         ),

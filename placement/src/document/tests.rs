@@ -302,14 +302,8 @@ impl Cluster {
         ];
         let declared = modules.iter().map(|name| {
             let state = if *name == "ledger" { StateClass::Fixed } else { StateClass::None };
-            let declared = Declared {
-                external: false,
-                kind: Kind::Exclusive,
-                state,
-                services: Vec::new(),
-                interface: None,
-                sharding: None,
-            };
+            let declared =
+                Declared { kind: Kind::Exclusive, state, services: Vec::new(), interface: None, sharding: None };
             (module(name), declared)
         });
         Self { nodes: nodes.into(), declared: declared.collect() }

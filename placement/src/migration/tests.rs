@@ -49,7 +49,6 @@ impl World {
         };
         for name in ["a", "b"] {
             let declared = Declared {
-                external: false,
                 kind: Kind::Exclusive,
                 state: class,
                 services: Vec::new(),

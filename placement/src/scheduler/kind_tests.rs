@@ -1,7 +1,7 @@
 //! Tests how the scheduler treats external modules and pools.
 
-use super::world::{World, module, node};
-use crate::{AssignmentChange, Outside};
+use super::world::{World, declared, module, node};
+use crate::{AssignmentChange, Hosting, Kind};
 
 const ADDRESS: &str = "https://pay.example";
 const EXTERNAL: &str = "[module.pay]\nkind = 'external'\naddress = 'https://pay.example'";
@@ -14,7 +14,11 @@ fn settled(nodes: &[&str]) -> World {
 }
 
 fn address(world: &World) -> Option<&str> {
-    world.state.assignments[&module("pay")].external.as_ref().map(|outside| &*outside.address)
+    world.state.assignments[&module("pay")].address().map(String::as_str)
+}
+
+fn hosting(world: &World) -> &Hosting {
+    &world.state.assignments[&module("pay")].hosting
 }
 
 #[test]
@@ -42,8 +46,7 @@ fn returning_module_waits_for_its_last_owner_and_keeps_its_address_until_it_serv
     let before = world.state.index;
     world.ask(EXTERNAL);
     world.settle();
-    let outside = Outside { address: ADDRESS.into(), returns_to: Some(node("node-2")) };
-    world.assignment("pay", AssignmentChange::External(Some(outside)));
+    world.assignment("pay", AssignmentChange::Recall(node("node-2")));
     world.ask("");
     world.applied = Some(before);
     assert_eq!(world.changes(), NOTHING, "the last owner may still serve (INV-1)");
@@ -71,6 +74,48 @@ fn pool_has_the_hosts_that_it_wants_and_keeps_a_busy_one() {
         world.settle();
         assert_eq!(world.hosts("pay"), hosts, "{wanted} wanted, {busy:?} busy");
     }
+}
+
+#[test]
+fn log_follows_the_spec_from_each_kind_to_each_other() {
+    let kinds = [
+        ("exclusive", ""),
+        ("replicated", "[module.pay]\nkind = 'replicated'"),
+        ("pool", "[module.pay]\nkind = 'pool'\nmin = 2"),
+        ("pool", "[module.pay]\nkind = 'pool'"),
+        ("external", EXTERNAL),
+    ];
+    for first in kinds {
+        for second in kinds {
+            let mut world = World::new(&["node-1", "node-2"], &["pay"]);
+            for (kind, spec) in [first, second] {
+                world.ask(spec);
+                world.settle();
+                assert_eq!(hosting(&world).kind(), kind, "{first:?}, then {second:?}");
+                assert_eq!(address(&world).is_some(), kind == "external", "{first:?}, then {second:?}");
+            }
+        }
+    }
+}
+
+#[test]
+fn module_without_code_is_on_no_node_once_the_last_node_with_code_has_gone() {
+    let in_settings = Hosting::External { address: None, returns_to: None };
+    let mut world = settled(&["node-1"]);
+    world.program.insert(module("pay"), declared(Kind::External, false));
+    world.join("node-2", &[]);
+    world.ask("[default]\nkind = 'replicated'");
+    world.settle();
+    assert_eq!(world.hosts("pay"), "node-1");
+    world.join("node-1", &[]);
+    world.settle();
+    assert_eq!(*hosting(&world), in_settings);
+    world.ask(EXTERNAL);
+    world.settle();
+    assert_eq!(address(&world), Some(ADDRESS));
+    world.ask("");
+    world.settle();
+    assert_eq!(*hosting(&world), in_settings);
 }
 
 #[test]

@@ -264,6 +264,7 @@ fn may_be_assigned(facts: &Facts<'_>, assignment: Option<&Assignment>, name: &Mo
             let failed = !settled && facts.nodes.get(&owner.node).is_some_and(|node| node.failed.contains_key(name));
             assert!(failed || facts.has_ended(owner), "{owner} may still serve {name}");
         }
+        Some(Hosting::Pool { .. } | Hosting::External { .. }) => unreachable!("no spec of these tests asks for that"),
         Some(Hosting::Replicated { hosts }) => {
             assert_eq!(hosts.len(), 1);
             assert!(facts.applied_by_all >= assignment.map_or(0, |assignment| assignment.version));
@@ -287,7 +288,10 @@ fn is_settled(world: &World) {
         }
         let enough = match rules.kind {
             Kind::Exclusive | Kind::Replicated(Count::Every) => !hosts.is_empty(),
-            Kind::Replicated(Count::Exactly(count)) => hosts.len() >= usize::from(count),
+            Kind::Replicated(Count::Exactly(count)) | Kind::Pool { hosts: count, .. } => {
+                hosts.len() >= usize::from(count)
+            }
+            Kind::External => true,
         };
         assert!(enough || told.contains(*name), "{name} is on {hosts:?} only, and nobody was told");
     }
@@ -336,6 +340,7 @@ proptest! {
                         prop_assert!(hosts.contains(&candidate), "{name} is not on {candidate}");
                     }
                 }
+                Kind::Pool { .. } | Kind::External => unreachable!("no spec of these tests asks for that"),
                 Kind::Exclusive | Kind::Replicated(Count::Exactly(_)) => {
                     let count = if let Kind::Replicated(Count::Exactly(count)) = rules.kind { usize::from(count) } else { 1 };
                     let fit = hosts.iter().filter(|host| candidates.contains(**host)).count();

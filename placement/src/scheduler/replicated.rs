@@ -8,17 +8,14 @@ use super::{
     survey::{Obstacle, Survey},
     targets::{Targets, tie},
 };
-use crate::spec::{Count, Kind};
+use crate::spec::Count;
 
 pub(crate) fn decide<'a>(survey: &Survey<'a>, targets: &mut Targets<'a>) {
     let heights = heights(survey);
     let mut order: Vec<_> = survey
         .rules
         .iter()
-        .filter_map(|(module, rules)| match rules.kind {
-            Kind::Exclusive => None,
-            Kind::Replicated(count) => Some((*module, count)),
-        })
+        .filter_map(|(module, rules)| Some((*module, rules.kind.replicas()?)))
         .map(|(module, count)| {
             let may = survey.candidates(module).len();
             // The module with the least choice comes first. A module that can be everywhere takes what is left.

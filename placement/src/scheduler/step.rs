@@ -6,7 +6,7 @@ use outpost_proto::id::{Incarnation, ModuleName, NodeId};
 
 use super::{NodeFacts, Obstacle, Plan, Planned, Standing, Unmet, survey::Survey, targets::Targets};
 use crate::{
-    assignment::{Assignment, AssignmentChange, Hosting, Move, MoveCause, Outside},
+    assignment::{Assignment, AssignmentChange, Hosting, Move, MoveCause},
     spec::{Count, Kind, StateClass},
 };
 
@@ -17,16 +17,14 @@ pub(crate) fn steps(survey: &Survey<'_>, targets: &Targets<'_>) -> Plan {
     let mut plan = Plan::default();
     for (module, rules) in &survey.rules {
         let mut step = Step { survey, targets, module, plan: &mut plan };
-        match rules.kind {
-            _ if step.has_returned() => step.change(AssignmentChange::External(None), ""),
-            Kind::Exclusive => step.exclusive(),
-            Kind::Replicated(count) => step.replicated(count),
+        match rules.kind.replicas() {
+            _ if step.has_returned() => step.change(AssignmentChange::MovedIn, ""),
+            None => step.exclusive(),
+            Some(count) => step.replicated(rules.kind, count),
         }
     }
-    for (module, address) in
-        survey.external.iter().filter_map(|(module, rules)| Some((*module, rules.external.as_ref()?)))
-    {
-        Step { survey, targets, module, plan: &mut plan }.external(address);
+    for (module, rules) in &survey.external {
+        Step { survey, targets, module, plan: &mut plan }.external(rules.external.as_ref());
     }
     plan.misplaced.extend(
         survey
@@ -102,36 +100,28 @@ impl Step<'_, '_> {
     }
 
     /// Sends a module's calls to its address. An earlier address keeps them until each node reaches the new one.
-    fn external(&mut self, address: &str) {
+    fn external(&mut self, wanted: Option<&String>) {
         let assignment = self.survey.assignment(self.module);
         let is_there = assignment
-            .is_some_and(|it| it.hosts().is_empty() && it.external.as_ref().is_some_and(|it| it.address == address));
+            .is_some_and(|it| matches!(&it.hosting, Hosting::External { address, .. } if address.as_ref() == wanted));
         if !is_there && (assignment.is_none() || !self.survey.facts.reports.unreached.contains_key(self.module)) {
             let has_state =
                 self.survey.facts.declared.get(self.module).is_some_and(|declared| declared.state.is_some());
             let loses = has_state && assignment.is_some_and(|it| it.served().is_some());
             let reason = if loses { "it is external now, and its state is lost" } else { "it is external now" };
-            self.change(
-                AssignmentChange::External(Some(Outside { address: address.to_owned(), returns_to: None })),
-                reason,
-            );
+            self.change(AssignmentChange::MoveOut(wanted.cloned()), reason);
         }
     }
 
     /// Returns whether nodes are ready for the calls of a module that was external.
     fn has_returned(&self) -> bool {
-        self.survey.assignment(self.module).filter(|it| it.external.is_some()).is_some_and(|assignment| {
-            match &assignment.hosting {
-                Hosting::Exclusive { .. } => assignment.is_settled(),
-                Hosting::Replicated { hosts } => {
-                    self.all_serve(hosts) || self.survey.rules[self.module].kind == Kind::Replicated(Count::Exactly(0))
-                }
-            }
+        let returning = self.survey.assignment(self.module).filter(|assignment| assignment.returning_from.is_some());
+        returning.is_some_and(|assignment| match &assignment.hosting {
+            Hosting::Exclusive { .. } => assignment.is_settled(),
+            Hosting::Pool { .. } if matches!(self.survey.rules[self.module].kind, Kind::Pool { hosts: 0, .. }) => true,
+            Hosting::Replicated { hosts } | Hosting::Pool { hosts } => self.all_serve(hosts),
+            Hosting::External { .. } => false,
         })
-    }
-
-    fn is_pool(&self) -> bool {
-        self.survey.rules_of(self.module).is_some_and(|rules| rules.pool.is_some())
     }
 
     fn exclusive(&mut self) {
@@ -146,7 +136,8 @@ impl Step<'_, '_> {
             return;
         }
         match &assignment.hosting {
-            Hosting::Replicated { hosts } => self.narrow(assignment, hosts),
+            Hosting::Replicated { hosts } | Hosting::Pool { hosts } => self.narrow(assignment, hosts),
+            Hosting::External { .. } => self.narrow(assignment, &BTreeSet::new()),
             Hosting::Exclusive { owner, .. }
                 if self.survey.facts.has_ended(owner) && !self.survey.facts.runs(owner) =>
             {
@@ -314,7 +305,7 @@ impl Step<'_, '_> {
         });
     }
 
-    /// Makes a replicated module exclusive. It first gets a single host, and an owner once every node knows that host.
+    /// Makes a module of another kind exclusive. It first gets a single host, and an owner once every node knows that host.
     fn narrow(&mut self, assignment: &Assignment, hosts: &BTreeSet<NodeId>) {
         let Some(to) = self.target() else {
             let mut reasons = vec!["it should be exclusive, and no node is right for it".to_owned()];
@@ -337,7 +328,8 @@ impl Step<'_, '_> {
         }
     }
 
-    fn replicated(&mut self, count: Count) {
+    /// Takes the next step of a replicated module, or of a pool.
+    fn replicated(&mut self, kind: Kind, count: Count) {
         let wanted: BTreeSet<NodeId> = self.targets.of(self.module).cloned().collect();
         let facts = self.survey.facts;
         let assignment = self.survey.assignment(self.module);
@@ -345,8 +337,7 @@ impl Step<'_, '_> {
             return;
         }
         match assignment.map(|assignment| &assignment.hosting) {
-            None if wanted.is_empty() => {}
-            None => self.change(AssignmentChange::Replicate(wanted.clone()), "nobody hosts it yet"),
+            None => self.set_hosts(kind, wanted.clone(), "nobody hosts it yet"),
             Some(Hosting::Exclusive { owner, moving: Some(moving), .. }) if facts.runs(owner) => {
                 // A move that may continue ends first.
                 if !self.survey.target_is_good(self.module, &moving.to) {
@@ -359,29 +350,45 @@ impl Step<'_, '_> {
                 if !facts.has_ended(owner) || facts.runs(owner) {
                     hosts.insert(owner.node.clone());
                 }
-                if !hosts.is_empty() || self.is_pool() {
-                    let reason = if self.is_pool() { "it is a pool now" } else { "it is replicated now" };
-                    self.change(AssignmentChange::Replicate(hosts), reason);
+                self.set_hosts(kind, hosts, new_kind(kind));
+            }
+            Some(Hosting::Replicated { hosts }) if matches!(kind, Kind::Replicated(_)) => {
+                // Hosts that are not right for the module are better than none.
+                if !wanted.is_empty() {
+                    self.rehost(kind, hosts, &wanted);
                 }
             }
-            Some(Hosting::Replicated { hosts }) => self.rehost(hosts, &wanted),
+            Some(Hosting::Pool { hosts }) if matches!(kind, Kind::Pool { .. }) => self.rehost(kind, hosts, &wanted),
+            Some(Hosting::Replicated { hosts } | Hosting::Pool { hosts }) => {
+                let there = hosts.iter().filter(|host| !self.is_gone(host));
+                self.set_hosts(kind, there.chain(&wanted).cloned().collect(), new_kind(kind));
+            }
+            Some(Hosting::External { .. }) => self.set_hosts(kind, wanted.clone(), "it returns to nodes"),
         }
         self.tell_shortage(count, &wanted);
     }
 
-    /// Changes the hosts of a replicated module. New hosts are added first. Others are removed once the new ones serve.
-    fn rehost(&mut self, hosts: &BTreeSet<NodeId>, wanted: &BTreeSet<NodeId>) {
-        let facts = self.survey.facts;
-        if wanted.is_empty() && !self.is_pool() {
-            return;
+    fn set_hosts(&mut self, kind: Kind, hosts: BTreeSet<NodeId>, reason: impl Into<String>) {
+        match kind {
+            Kind::Pool { .. } => self.change(AssignmentChange::Pool(hosts), reason),
+            // Only a pool may have no host.
+            _ if hosts.is_empty() => {}
+            _ => self.change(AssignmentChange::Replicate(hosts), reason),
         }
-        let gone = |node: &NodeId| match (facts.incarnation(node), facts.nodes.get(node)) {
-            (Some(incarnation), Some(node)) => {
-                matches!(node.standing, Standing::Silent | Standing::Left) && facts.has_ended(&incarnation)
-            }
-            _ => true,
-        };
-        let there: BTreeSet<NodeId> = hosts.iter().filter(|node| !gone(node)).cloned().collect();
+    }
+
+    fn is_gone(&self, node: &NodeId) -> bool {
+        let facts = self.survey.facts;
+        facts.incarnation(node).zip(facts.nodes.get(node)).is_none_or(|(incarnation, node)| {
+            matches!(node.standing, Standing::Silent | Standing::Left) && facts.has_ended(&incarnation)
+        })
+    }
+
+    /// Changes the hosts of a module that keeps its kind. New hosts are added first. Others are removed once the new ones
+    /// serve.
+    fn rehost(&mut self, kind: Kind, hosts: &BTreeSet<NodeId>, wanted: &BTreeSet<NodeId>) {
+        let facts = self.survey.facts;
+        let there: BTreeSet<NodeId> = hosts.iter().filter(|node| !self.is_gone(node)).cloned().collect();
         let names = |nodes: Vec<&NodeId>| nodes.iter().map(|node| node.as_str()).collect::<Vec<_>>().join(", ");
         let lost: Vec<&NodeId> = hosts.difference(&there).collect();
         let more: Vec<&NodeId> = wanted.difference(hosts).collect();
@@ -395,21 +402,22 @@ impl Step<'_, '_> {
                 (false, true) => format!("{} serve no more", names(lost)),
                 (false, false) => format!("{} in place of {}", names(more), names(lost)),
             };
-            self.change(AssignmentChange::Replicate(there.union(wanted).cloned().collect()), reason);
+            self.set_hosts(kind, there.union(wanted).cloned().collect(), reason);
         } else if !fewer.is_empty() && (wanted.is_empty() || self.all_serve(wanted)) {
             let objection = fewer.first().and_then(|node| self.objection(node));
             let reason = match objection {
                 Some(objection) => format!("without {}: {objection}", names(fewer)),
                 None => format!("without {}", names(fewer)),
             };
-            self.change(AssignmentChange::Replicate(stay.into_iter().cloned().collect()), reason);
+            self.set_hosts(kind, stay.into_iter().cloned().collect(), reason);
         }
     }
 
     /// Returns whether all hosts that can serve the module do so.
     fn all_serve(&self, hosts: &BTreeSet<NodeId>) -> bool {
         let facts = hosts.iter().filter_map(|node| self.survey.facts.nodes.get(node));
-        let (mut some, mut all) = (false, true);
+        let mut some = false;
+        let mut all = true;
         for node in facts {
             let serves = node.serves.contains(self.module);
             some |= serves;
@@ -442,4 +450,9 @@ impl Step<'_, '_> {
         reasons.extend(self.objections());
         self.unplaced(reasons);
     }
+}
+
+/// Returns the reason for a change to a kind with several hosts.
+fn new_kind(kind: Kind) -> &'static str {
+    if matches!(kind, Kind::Pool { .. }) { "it is a pool now" } else { "it is replicated now" }
 }

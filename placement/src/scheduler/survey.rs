@@ -13,6 +13,7 @@ use outpost_proto::{
 use super::{Facts, NodeFacts, Standing};
 use crate::{
     assignment::{Assignment, Hosting},
+    pool::PoolSize,
     spec::{Count, Effective, Kind, Pin, StateClass, least},
 };
 
@@ -105,8 +106,9 @@ impl<'a> Survey<'a> {
                 (module, rules_now(facts, module, facts.spec.effective(module, declared, facts.now)))
             })
             .partition(|(module, _)| facts.shards.is_split(module.as_str()));
-        let (external, rules): (BTreeMap<_, _>, BTreeMap<_, _>) =
-            rules.into_iter().partition(|(module, rules)| rules.external.is_some() && needs_no_node(facts, module));
+        let (external, rules): (BTreeMap<_, _>, BTreeMap<_, _>) = rules.into_iter().partition(|(module, rules)| {
+            rules.kind == Kind::External || (rules.external.is_some() && needs_no_node(facts, module))
+        });
         let mut apart: BTreeMap<&ModuleName, BTreeSet<&ModuleName>> = BTreeMap::new();
         for (module, effective) in rules.iter().chain(&sharded) {
             for other in &effective.apart {
@@ -239,7 +241,7 @@ impl<'a> Survey<'a> {
     fn keeps(&self, module: &ModuleName, node: &NodeId) -> bool {
         match self.assignment(module).map(|assignment| &assignment.hosting) {
             Some(Hosting::Exclusive { owner, .. }) => owner.node == *node && self.facts.runs(owner),
-            Some(Hosting::Replicated { .. }) | None => true,
+            _ => true,
         }
     }
 
@@ -250,7 +252,7 @@ impl<'a> Survey<'a> {
 
     /// Returns the obstacle that the module's own rules see in a node, whatever the node's condition.
     fn rule_against(&self, module: &ModuleName, node: &NodeId, facts: &'a NodeFacts) -> Option<Obstacle<'_>> {
-        if !facts.modules.contains_key(module.module()) {
+        if facts.modules.get(module.module()).is_none_or(|declared| declared.kind == Kind::External) {
             return Some(Obstacle::NoSuchModule);
         }
         if let Some(only) = facts.labels.get(labels::DEDICATED).filter(|only| *only != module.module()) {
@@ -306,10 +308,8 @@ impl<'a> Survey<'a> {
     fn place_of(&self, module: &ModuleName, assignment: &'a Assignment) -> Place<'a> {
         let (owner, active, moving) = match &assignment.hosting {
             Hosting::Exclusive { owner, active, moving, .. } => (owner, *active, moving.as_ref()),
-            Hosting::Replicated { hosts } => {
-                let returns_to = assignment.external.as_ref().and_then(|outside| outside.returns_to.as_ref());
-                return returns_to.filter(|_| hosts.is_empty()).map_or(Place::Among(hosts), Place::At);
-            }
+            Hosting::Replicated { hosts } | Hosting::Pool { hosts } => return Place::Among(hosts),
+            Hosting::External { returns_to, .. } => return returns_to.as_ref().map_or(Place::Nowhere, Place::At),
         };
         if let Some(heir) = self.heir(assignment) {
             return Place::At(&heir.node);
@@ -373,29 +373,31 @@ impl NodeFacts {
 
 /// Gives a pool the number of hosts that it wants. A module that waits for its move out keeps the hosts that it has.
 fn rules_now(facts: &Facts<'_>, module: &ModuleName, mut rules: Effective) -> Effective {
-    if let Some(size) = rules.pool {
-        rules.kind =
-            Kind::Replicated(Count::Exactly(size.clamp(facts.reports.wanted.get(module).copied().unwrap_or_default())));
+    if let Kind::Pool { size, hosts } = &mut rules.kind {
+        *hosts = size.clamp(facts.reports.wanted.get(module).copied().unwrap_or_default());
     }
-    match rules.external.as_ref().and_then(|_| facts.assignments.get(module)).map(|assignment| &assignment.hosting) {
-        Some(Hosting::Exclusive { .. }) => rules.kind = Kind::Exclusive,
-        Some(Hosting::Replicated { hosts }) => rules.kind = Kind::Replicated(Count::Exactly(hosts.len().max(1) as u16)),
-        None => {}
-    }
+    let waits = rules.external.is_some() && rules.kind != Kind::External;
+    let count = |hosts: &BTreeSet<NodeId>| hosts.len().max(1) as u16;
+    rules.kind = match facts.assignments.get(module).filter(|_| waits).map(|assignment| &assignment.hosting) {
+        Some(Hosting::Exclusive { .. }) => Kind::Exclusive,
+        Some(Hosting::Replicated { hosts }) => Kind::Replicated(Count::Exactly(count(hosts))),
+        Some(Hosting::Pool { hosts }) => Kind::Pool { size: PoolSize::default(), hosts: count(hosts) },
+        Some(Hosting::External { .. }) | None => rules.kind,
+    };
     rules
 }
 
 /// Returns whether a module that should be external is so, or can leave now: each node reaches it, and no other change is
 /// under way.
 fn needs_no_node(facts: &Facts<'_>, module: &ModuleName) -> bool {
-    let Some(assignment) = facts.assignments.get(module).filter(|assignment| assignment.external.is_none()) else {
+    let Some(assignment) = facts.assignments.get(module).filter(|assignment| assignment.address().is_none()) else {
         return true;
     };
     let rests = match &assignment.hosting {
         Hosting::Exclusive { owner, .. } => {
             assignment.movement().is_none() && (facts.runs(owner) || facts.has_ended(owner))
         }
-        Hosting::Replicated { .. } => true,
+        _ => true,
     };
     rests && !facts.reports.unreached.contains_key(module)
 }

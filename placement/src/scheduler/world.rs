@@ -26,7 +26,7 @@ pub fn node(name: &str) -> NodeId {
 
 pub fn declared(kind: Kind, stateful: bool) -> Declared {
     let state = if stateful { StateClass::Fixed } else { StateClass::None };
-    Declared { external: false, kind, state, services: Vec::new(), interface: None, sharding: None }
+    Declared { kind, state, services: Vec::new(), interface: None, sharding: None }
 }
 
 #[derive(Debug, Clone)]

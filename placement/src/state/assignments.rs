@@ -1,6 +1,6 @@
 //! Applies the changes of an assignment: its first owner, a take-over, its replicas, and the steps of a move.
 
-use std::{collections::BTreeSet, time::Duration};
+use std::time::Duration;
 
 use bytesize::ByteSize;
 use outpost_proto::id::{Incarnation, ModuleName, NodeId};
@@ -33,7 +33,9 @@ impl State {
         let mut edit = Edit { state: self, proposal, module, assignment };
         let event = match change {
             AssignmentChange::Assign(to) => edit.assign(to),
-            AssignmentChange::Replicate(hosts) => edit.replicate(hosts),
+            AssignmentChange::Replicate(hosts) if hosts.is_empty() => Err(edit.refuse("it would be on no node")),
+            AssignmentChange::Replicate(hosts) => edit.replicate(Hosting::Replicated { hosts: hosts.clone() }),
+            AssignmentChange::Pool(hosts) => edit.replicate(Hosting::Pool { hosts: hosts.clone() }),
             AssignmentChange::BeginMove { to, cause } => edit.begin_move(to, *cause),
             AssignmentChange::AbortMove => edit.abort_move(),
             AssignmentChange::Handover => edit.hand_over(),
@@ -41,7 +43,9 @@ impl State {
             AssignmentChange::Moved { bytes, waited_us } => edit.end_move(*bytes, Duration::from_micros(*waited_us)),
             AssignmentChange::Activated => edit.activate(None),
             AssignmentChange::ActivatedAfterLoss => edit.activate(Some(why)),
-            AssignmentChange::External(outside) => edit.set_external(outside.clone()),
+            AssignmentChange::MoveOut(address) => edit.move_out(address.as_ref()),
+            AssignmentChange::Recall(node) => edit.recall(node),
+            AssignmentChange::MovedIn => Ok(edit.end_return()),
             AssignmentChange::Split => {
                 let parent = edit.assignment;
                 return self.end_split(module, parent);
@@ -78,7 +82,7 @@ impl Edit<'_> {
         let class = self.state.class(module);
         let epoch = self.state.next_epoch(&before);
         let since = match &before.hosting {
-            Hosting::Replicated { hosts } if hosts.iter().any(|host| *host != to.node) => {
+            Hosting::Replicated { hosts } | Hosting::Pool { hosts } if hosts.iter().any(|host| *host != to.node) => {
                 return Err(self.refuse("other nodes host it still"));
             }
             // The new owner has had the module all along, or still has what it gave away: more than any other node.
@@ -99,30 +103,34 @@ impl Edit<'_> {
         {
             self.lose_memory(&owner.node, &mut text);
         }
-        if let Some(outside) = &before.external {
+        match &before.hosting {
             // A module that returns replaces no owner. Calls of its last one may still finish.
-            self.assignment.chosen = outside.returns_to.is_some();
-        } else if !matches!(&before.hosting, Hosting::Exclusive { owner, from: None, .. } if owner == to) {
-            // Only an owner that restarts its module lets its calls finish, so that their answers count.
-            self.assignment.fence = epoch;
-            self.assignment.chosen = false;
+            Hosting::External { returns_to, .. } => self.assignment.chosen = returns_to.is_some(),
+            _ if before.returning_from.is_some() => {}
+            // An owner that restarts its module lets its calls finish, so their answers count.
+            Hosting::Exclusive { owner, from: None, .. } if owner == to => {}
+            _ => {
+                self.assignment.fence = epoch;
+                self.assignment.chosen = false;
+            }
         }
+        self.assignment.returning_from = before.address().cloned();
         self.assignment.epoch = epoch;
         self.assignment.taken_from = before.last_owner().filter(|_| class == StateClass::Checkpointed);
         self.assignment.hosting = Hosting::assigned(to.clone(), since);
         Ok(EventDraft::new("assigned", text).on(&to.node))
     }
 
-    fn replicate(&mut self, hosts: &BTreeSet<NodeId>) -> Result<EventDraft, CommandRejected> {
-        if hosts.is_empty() && self.state.spec().1.pool(self.module).is_none() {
-            return Err(self.refuse("it would be on no node"));
-        }
-        if let Some(unknown) = hosts.iter().find(|host| !self.state.nodes.contains_key(*host)) {
-            return Err(CommandRejected::NoNode(unknown.clone()));
-        }
+    /// Sets the hosts of a replicated module, or of a pool.
+    fn replicate(&mut self, hosting: Hosting) -> Result<EventDraft, CommandRejected> {
+        self.assignment.returning_from = self.assignment.address().cloned();
         self.assignment.epoch = self.state.next_epoch(&self.assignment);
-        self.assignment.hosting = Hosting::Replicated { hosts: hosts.clone() };
-        let names: Vec<&str> = hosts.iter().map(NodeId::as_str).collect();
+        self.assignment.hosting = hosting;
+        let hosts = self.assignment.hosts();
+        if let Some(unknown) = hosts.iter().find(|host| !self.state.nodes.contains_key(**host)) {
+            return Err(CommandRejected::NoNode((*unknown).clone()));
+        }
+        let names: Vec<&str> = hosts.into_iter().map(NodeId::as_str).collect();
         let names = if names.is_empty() { "no node".to_owned() } else { names.join(", ") };
         Ok(EventDraft::new("replicated", format!("{} is for {names} to serve", self.module)))
     }

@@ -1,34 +1,41 @@
 //! Applies the changes by which a module leaves the program, and returns.
 //!
 //! ```text
-//! on nodes ─ External(address) ─▶ outside ─ Assign or Replicate ─▶ outside, while a node starts it ─ External(none) ─▶ on nodes
+//! on nodes ─ MoveOut ─▶ external ─ Assign, Replicate or Pool ─▶ on nodes, and called outside ─ MovedIn ─▶ on nodes
 //! ```
 
+use outpost_proto::id::NodeId;
+
 use super::{CommandRejected, assignments::Edit, event_draft::EventDraft};
-use crate::assignment::{Assignment, Outside};
+use crate::assignment::Hosting;
 
 impl Edit<'_> {
-    pub(super) fn set_external(&mut self, outside: Option<Outside>) -> Result<EventDraft, CommandRejected> {
+    pub(super) fn move_out(&mut self, address: Option<&String>) -> Result<EventDraft, CommandRejected> {
         let module = self.module;
-        let event = match &outside {
-            None => EventDraft::new("moved-in", format!("the program serves {module} again")),
-            Some(Outside { returns_to: Some(node), .. }) => {
-                EventDraft::new("recalled", format!("{module} is to return to {node}")).on(node)
-            }
-            Some(Outside { address, returns_to: None }) => {
-                if self.state.spec().1.external(module) != Some(address) {
-                    return Err(self.refuse("the placement has changed"));
-                }
-                let mut text = format!("{address} serves {module}");
-                if let Some(owner) = self.assignment.served().filter(|_| self.state.class(module).is_some()).cloned() {
-                    self.lose_memory(&owner.node, &mut text);
-                }
-                self.assignment.epoch = self.state.next_epoch(&self.assignment);
-                self.assignment.hosting = Assignment::unplaced().hosting;
-                EventDraft::new("moved-out", text)
-            }
+        if self.state.spec().1.external(module) != address {
+            return Err(self.refuse("the placement has changed"));
+        }
+        let mut text =
+            format!("{} serves {module}", address.map_or("the address in the nodes' settings", String::as_str));
+        if let Some(owner) = self.assignment.served().filter(|_| self.state.class(module).is_some()).cloned() {
+            self.lose_memory(&owner.node, &mut text);
+        }
+        self.assignment.epoch = self.state.next_epoch(&self.assignment);
+        self.assignment.hosting = Hosting::External { address: address.cloned(), returns_to: None };
+        self.assignment.returning_from = None;
+        Ok(EventDraft::new("moved-out", text))
+    }
+
+    pub(super) fn recall(&mut self, node: &NodeId) -> Result<EventDraft, CommandRejected> {
+        let Hosting::External { returns_to, .. } = &mut self.assignment.hosting else {
+            return Err(self.refuse("it is not external"));
         };
-        self.assignment.external = outside;
-        Ok(event)
+        *returns_to = Some(node.clone());
+        Ok(EventDraft::new("recalled", format!("{} is to return to {node}", self.module)).on(node))
+    }
+
+    pub(super) fn end_return(&mut self) -> EventDraft {
+        self.assignment.returning_from = None;
+        EventDraft::new("moved-in", format!("the program serves {} again", self.module))
     }
 }

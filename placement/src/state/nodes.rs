@@ -143,7 +143,7 @@ impl State {
     fn give_up_changed(&mut self, node: &NodeId, before: &Node, now: &Node) {
         let interface = |record: &Node, module| record.modules.get(module).map(|declared| declared.interface.clone());
         for (module, assignment) in &mut self.assignments {
-            let Hosting::Replicated { hosts } = &mut assignment.hosting else { continue };
+            let (Hosting::Replicated { hosts } | Hosting::Pool { hosts }) = &mut assignment.hosting else { continue };
             if interface(before, module) != interface(now, module) && hosts.len() > 1 && hosts.remove(node) {
                 assignment.version = self.index;
                 assignment.epoch = assignment.epoch.max(self.epochs_above).next();

@@ -9,7 +9,7 @@ use outpost_proto::id::{ModuleName, NodeId};
 use serde::{Deserialize, Serialize};
 
 use super::{Command, Declarations, Declared, Node, Proposal, State};
-use crate::spec::StateClass;
+use crate::spec::{Kind, StateClass};
 
 /// A state in which each program is written once. A plain state grows with nodes times modules.
 #[derive(Debug, Serialize, Deserialize)]
@@ -50,7 +50,8 @@ impl State {
     pub fn declaration(&self, module: &ModuleName) -> Option<&Declared> {
         let nodes = self.nodes.values().filter(|node| !node.left);
         let all = nodes.filter_map(|node| Some((node.generation, node.modules.get(module.module())?)));
-        all.max_by_key(|(generation, _)| *generation).map(|(_, declared)| declared)
+        all.max_by_key(|(generation, declared)| (declared.kind != Kind::External, *generation))
+            .map(|(_, declared)| declared)
     }
 
     /// Returns the state class of a module or a shard.
@@ -59,12 +60,14 @@ impl State {
     }
 
     /// Returns the modules as the nodes declare them. Where versions of the program differ, the node with the newest
-    /// generation counts.
+    /// generation counts. But a module stays on nodes for as long as any node has its code.
     pub fn declared(&self) -> BTreeMap<&ModuleName, &Declared> {
         let mut nodes: Vec<&Node> = self.nodes.values().filter(|node| !node.left).collect();
         nodes.sort_by_key(|node| node.generation);
         nodes.dedup_by(|a, b| Arc::ptr_eq(&a.modules, &b.modules));
-        nodes.iter().flat_map(|node| &*node.modules).collect()
+        let all = nodes.iter().flat_map(|node| &*node.modules);
+        let without_code = all.clone().filter(|(_, declared)| declared.kind == Kind::External);
+        without_code.chain(all.filter(|(_, declared)| declared.kind != Kind::External)).collect()
     }
 
     /// Returns the programs of the nodes that have not left. A shared program comes once.

@@ -30,7 +30,6 @@ impl World {
     ) -> Outcome {
         let declared = |(name, state): &(&str, StateClass)| {
             let declared = Declared {
-                external: false,
                 kind: Kind::Exclusive,
                 state: *state,
                 services: Vec::new(),

@@ -128,7 +128,7 @@ impl Driver {
                     drop(old);
                     0
                 });
-                self.routes.remove(module);
+                self.routes.forget(module);
                 self.open(module, id, opened);
                 return supervisor.module_restarted(module);
             }

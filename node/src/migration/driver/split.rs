@@ -37,7 +37,7 @@ impl Driver {
     pub(super) fn follow_splits(&mut self, state: &State) {
         for (name, count) in state.shards.splits() {
             let Some(parent) = self.modules.remove(name) else { continue };
-            self.routes.remove(name);
+            self.routes.forget(name);
             self.closed.remove(name);
             parent.shard.usage().served_by(None, None);
             parent.supervisor.module_left(name);

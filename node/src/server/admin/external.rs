@@ -12,7 +12,7 @@ use tonic::{Response, Status};
 use super::{AdminError, Operators, edited};
 use crate::{
     membership::{Members, Reach},
-    placement::{AssignmentChange, Command, Count, Declared, Kind, KindName, Outside, State, scheduler},
+    placement::{Assignment, AssignmentChange, Command, Count, Declared, Hosting, Kind, KindName, State, scheduler},
     security::Operator,
 };
 
@@ -78,7 +78,7 @@ impl Operators {
         request: MoveRequest,
     ) -> Result<Response<Changed>, Status> {
         let state = self.state();
-        if self.is_always_external(&module) {
+        if self.module(&state, module.as_str())?.1.kind == Kind::External {
             return Err(cannot(&module, node.as_str(), "the program has no code for it").into());
         }
         let (version, mut spec) = (state.spec().0, state.spec().1.clone());
@@ -94,10 +94,10 @@ impl Operators {
         }
         let document = edited("move", spec);
         self.check(&state, &document)?;
-        match state.assignments.get(&module).map(|assignment| (assignment, assignment.external.clone())) {
+        match state.assignments.get(&module) {
             // This entry changes nothing until the placement follows.
-            Some((assignment, Some(outside))) => {
-                let change = AssignmentChange::External(Some(Outside { returns_to: Some(node.clone()), ..outside }));
+            Some(assignment) if matches!(assignment.hosting, Hosting::External { .. }) => {
+                let change = AssignmentChange::Recall(node.clone());
                 let command = Command::Assignment {
                     module: module.clone(),
                     expect: assignment.version,
@@ -106,8 +106,9 @@ impl Operators {
                 };
                 self.propose(asker, request.by.clone(), command).await?;
             }
-            Some((assignment, None))
-                if !assignment.names(&node)
+            Some(assignment)
+                if assignment.returning_from.is_none()
+                    && !assignment.names(&node)
                     && let Some(host) = assignment.hosts().first() =>
             {
                 return Err(cannot(
@@ -121,10 +122,6 @@ impl Operators {
         }
         self.change(Some(version), (asker, request.by, format!("move {module} back to {node}")), |_, _| Ok(document))
             .await
-    }
-
-    pub(super) fn is_always_external(&self, module: &ModuleName) -> bool {
-        self.externals.contract(module).is_some_and(|contract| contract.is_always_external)
     }
 }
 
@@ -142,21 +139,20 @@ pub(super) fn describe(
     members: &Members,
 ) -> ClusterModule {
     let wanted = state.spec().1.external(name);
-    let current = state.assignments.get(name).and_then(|assignment| assignment.external.as_ref());
-    let is_always = declared.is_some_and(|declared| declared.external);
-    if wanted.is_none() && current.is_none() && !is_always {
+    let current = state.assignments.get(name).and_then(Assignment::address);
+    let lacks_code = declared.is_some_and(|declared| declared.kind == Kind::External);
+    if wanted.is_none() && current.is_none() && !lacks_code {
         return module;
     }
     let reaches = reaches(name, members);
-    if current.is_some() || is_always {
-        let address = current.map(|outside| &outside.address).or(reaches.first().map(|(_, reach)| &reach.address));
-        (module.kind, module.replicas, module.address) = (TARGET.to_owned(), 0, address.cloned().unwrap_or_default());
+    if current.is_some() || lacks_code {
+        let address = current.or(reaches.first().map(|(_, reach)| &reach.address));
+        TARGET.clone_into(&mut module.kind);
+        module.replicas = 0;
+        module.address = address.cloned().unwrap_or_default();
         "none".clone_into(&mut module.state_class);
     }
-    if is_always {
-        module.hosts.clear();
-    }
-    let word = if wanted != current.map(|outside| &outside.address) {
+    let word = if wanted != current {
         module.moving_to =
             if wanted.is_some() { TARGET } else { module.hosts.first().map_or("the program", |host| &host.node) }
                 .to_owned();

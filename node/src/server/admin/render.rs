@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use outpost_proto::{
     admin::v1::{self as proto, ExplainResponse},
-    id::{ModuleName, NodeId, RaftId},
+    id::{ModuleName, NodeId, RaftId, Timestamp},
 };
 
 use super::{external, summary};
@@ -12,7 +12,8 @@ use crate::{
     consensus::{Foreseen, Leadership, view},
     membership::{Inside, Instance, Lifecycle, Member, Members, protocol_problems},
     placement::{
-        Assignment, Count, Event, Explanation, Hosting, Kind, Node, SpecVersion, State, Unmet, document, scheduler,
+        Assignment, Count, Declared, Event, Explanation, Hosting, Kind, Node, Plan, SpecVersion, State, Unmet,
+        document, scheduler,
     },
     server::view::View,
 };
@@ -28,93 +29,7 @@ pub(crate) fn cluster(view: &View, state: &State, members: &Members, leadership:
     let heard = view.heard(state);
     let facts = view::facts(state, spec, members, &heard, &view.versions, now, view.limits);
     let plan = scheduler::plan(&facts);
-    let mut problems: BTreeMap<ModuleName, Vec<String>> = BTreeMap::new();
-    for unmet in plan.unplaced.into_iter().chain(plan.misplaced) {
-        problems.entry(unmet.module).or_default().extend(unmet.reasons);
-    }
-    // Shards move in rounds. Between two rounds, their module is not at rest.
-    let is_due = |shard: &ModuleName| shard.is_shard() && plan.changes.iter().any(|planned| planned.module == *shard);
-    let (declared, mut troubles) = (state.declared(), troubles(members));
-    let modules: BTreeSet<&ModuleName> = declared
-        .keys()
-        .copied()
-        .chain(state.assignments.keys())
-        .chain(state.shards.splits().map(|(parent, _)| parent))
-        .filter(|name| !name.is_shard())
-        .collect();
-    let mut describe = |module: &ModuleName| {
-        let declared = declared.get(module).copied().or_else(|| state.declaration(module));
-        let rules = declared.map(|declared| spec.effective(module, declared, now));
-        let assignment = state.assignments.get(module);
-        let hosts = assignment.map(|assignment| hosts(module, assignment, members)).unwrap_or_default();
-        let pool = rules.as_ref().and_then(|rules| rules.pool);
-        let wanted = match rules.as_ref().map(|rules| rules.kind) {
-            _ if let Some(size) = pool => size.clamp(view::hosts_wanted(members, module)).into(),
-            Some(Kind::Replicated(Count::Exactly(count))) => usize::from(count),
-            _ => 0,
-        };
-        let count = match assignment.map(|assignment| &assignment.hosting) {
-            None => None,
-            Some(Hosting::Exclusive { .. }) => Some("exclusive"),
-            Some(Hosting::Replicated { .. }) => Some("replicated"),
-        };
-        let kind = rules.as_ref().map_or(count.unwrap_or_default(), |rules| match rules.kind {
-            Kind::Exclusive => "exclusive",
-            Kind::Replicated(_) if pool.is_some() => "pool",
-            Kind::Replicated(_) => "replicated",
-        });
-        proto::ClusterModule {
-            name: module.to_string(),
-            kind: kind.to_owned(),
-            replicas: wanted as u32,
-            state_class: declared.map(|declared| declared.state).unwrap_or_default().as_str().to_owned(),
-            services: declared
-                .filter(|_| !module.is_shard())
-                .map(|declared| declared.services.clone())
-                .unwrap_or_default(),
-            state: match module_state(assignment, &hosts, wanted, members) {
-                // An idle pool needs no host.
-                "unplaced" if pool.is_some() && wanted == 0 => "serving",
-                "serving" if is_due(module) => "moving",
-                state => state,
-            }
-            .to_owned(),
-            epoch: assignment.map_or(0, |assignment| assignment.epoch.0),
-            index: assignment.map_or(0, |assignment| assignment.version),
-            hosts,
-            movement: assignment.and_then(|assignment| movement(module, assignment, members, leadership)),
-            moving_to: assignment
-                .and_then(Assignment::movement)
-                .map(|moving| moving.to.node.to_string())
-                .unwrap_or_default(),
-            pin: rules.and_then(|rules| rules.pin).map(|pin| proto::ModulePin {
-                node: pin.node.to_string(),
-                reason: pin.reason,
-                expires_ms: pin.expires.map_or(0, |expires| expires.0),
-            }),
-            problems: problems.remove(module).unwrap_or_default(),
-            troubles: troubles.remove(module).unwrap_or_default(),
-            lost: assignment
-                .and_then(|assignment| assignment.lost.as_ref())
-                .into_iter()
-                .chain(state.losses.get(module))
-                .max_by_key(|lost| lost.index)
-                .filter(|lost| now.0.saturating_sub(lost.at.0) < TOLD_MS)
-                .map(|lost| proto::Loss { at_ms: lost.at.0, text: lost.text.clone() }),
-            ..proto::ClusterModule::default()
-        }
-    };
-    let modules = modules.into_iter().map(|module| {
-        let shards = state.shards.of(module.as_str()).into_iter().map(|(shard, range)| proto::ClusterModule {
-            kind: "shard".to_owned(),
-            range: range.to_string(),
-            ..describe(shard)
-        });
-        let shards = shards.collect();
-        let whole = external::describe(describe(module), module, declared.get(module).copied(), state, members);
-        with_problems(summary::module(whole, shards), module, members)
-    });
-    let modules: Vec<_> = modules.collect();
+    let modules = Modules::new(state, members, leadership, plan, now).describe_all();
     let voters = leadership.voters.iter().map(|(id, node)| voter(*id, node, leadership, members)).collect();
     let votes: BTreeSet<&NodeId> = leadership.voters.values().collect();
     // A lost leader keeps its title until the other voters notice.
@@ -175,6 +90,100 @@ pub(crate) fn cluster(view: &View, state: &State, members: &Members, leadership:
         modules,
         problems: faults,
         crashed,
+    }
+}
+
+/// The facts from which the modules are described.
+struct Modules<'a> {
+    state: &'a State,
+    members: &'a Members,
+    leadership: &'a Leadership,
+    now: Timestamp,
+    declared: BTreeMap<&'a ModuleName, &'a Declared>,
+    problems: BTreeMap<ModuleName, Vec<String>>,
+    troubles: BTreeMap<&'a ModuleName, Vec<String>>,
+    /// The shards that are about to change. Shards move in rounds, and between two rounds their module is not at rest.
+    due: BTreeSet<ModuleName>,
+}
+
+impl<'a> Modules<'a> {
+    fn new(state: &'a State, members: &'a Members, leadership: &'a Leadership, plan: Plan, now: Timestamp) -> Self {
+        let mut problems: BTreeMap<ModuleName, Vec<String>> = BTreeMap::new();
+        for unmet in plan.unplaced.into_iter().chain(plan.misplaced) {
+            problems.entry(unmet.module).or_default().extend(unmet.reasons);
+        }
+        let due = plan.changes.into_iter().map(|planned| planned.module).filter(ModuleName::is_shard).collect();
+        Self { state, members, leadership, now, declared: state.declared(), problems, troubles: troubles(members), due }
+    }
+
+    fn describe_all(&self) -> Vec<proto::ClusterModule> {
+        let state = self.state;
+        let split = state.shards.splits().map(|(parent, _)| parent);
+        let names = self.declared.keys().copied().chain(state.assignments.keys()).chain(split);
+        let modules: BTreeSet<&ModuleName> = names.filter(|name| !name.is_shard()).collect();
+        let modules = modules.into_iter().map(|module| {
+            let shards = state.shards.of(module.as_str()).into_iter().map(|(shard, range)| proto::ClusterModule {
+                kind: "shard".to_owned(),
+                range: range.to_string(),
+                ..self.describe(shard)
+            });
+            let declared = self.declared.get(module).copied();
+            let whole = external::describe(self.describe(module), module, declared, state, self.members);
+            with_problems(summary::module(whole, shards.collect()), module, self.members)
+        });
+        modules.collect()
+    }
+
+    /// Describes a module or a shard by itself.
+    fn describe(&self, module: &ModuleName) -> proto::ClusterModule {
+        let &Self { state, members, now, .. } = self;
+        let declared = self.declared.get(module).copied().or_else(|| state.declaration(module));
+        let rules = declared.map(|declared| state.spec().1.effective(module, declared, now));
+        let assignment = state.assignments.get(module);
+        let hosts = assignment.map(|assignment| hosts(module, assignment, members)).unwrap_or_default();
+        let (asked, wanted) = match rules.as_ref().map(|rules| rules.kind) {
+            None => ("", 0),
+            Some(Kind::Exclusive) => ("exclusive", 0),
+            Some(Kind::Replicated(Count::Every)) => ("replicated", 0),
+            Some(Kind::Replicated(Count::Exactly(count))) => ("replicated", count),
+            Some(Kind::Pool { size, .. }) => ("pool", size.clamp(view::hosts_wanted(members, module))),
+            Some(Kind::External) => ("external", 0),
+        };
+        let losses =
+            assignment.and_then(|assignment| assignment.lost.as_ref()).into_iter().chain(state.losses.get(module));
+        let lost = losses.max_by_key(|lost| lost.index).filter(|lost| now.0.saturating_sub(lost.at.0) < TOLD_MS);
+        proto::ClusterModule {
+            name: module.to_string(),
+            kind: assignment.map_or(asked, |assignment| assignment.hosting.kind()).to_owned(),
+            replicas: wanted.into(),
+            state_class: declared.map(|declared| declared.state).unwrap_or_default().as_str().to_owned(),
+            services: declared
+                .filter(|_| !module.is_shard())
+                .map(|declared| declared.services.clone())
+                .unwrap_or_default(),
+            state: match module_state(assignment, &hosts, wanted.into(), members) {
+                "serving" if self.due.contains(module) => "moving",
+                state => state,
+            }
+            .to_owned(),
+            epoch: assignment.map_or(0, |assignment| assignment.epoch.0),
+            index: assignment.map_or(0, |assignment| assignment.version),
+            hosts,
+            movement: assignment.and_then(|assignment| movement(module, assignment, members, self.leadership)),
+            moving_to: assignment
+                .and_then(Assignment::movement)
+                .map(|moving| moving.to.node.to_string())
+                .unwrap_or_default(),
+            pin: rules.and_then(|rules| rules.pin).map(|pin| proto::ModulePin {
+                node: pin.node.to_string(),
+                reason: pin.reason,
+                expires_ms: pin.expires.map_or(0, |expires| expires.0),
+            }),
+            problems: self.problems.get(module).cloned().unwrap_or_default(),
+            troubles: self.troubles.get(module).cloned().unwrap_or_default(),
+            lost: lost.map(|lost| proto::Loss { at_ms: lost.at.0, text: lost.text.clone() }),
+            ..proto::ClusterModule::default()
+        }
     }
 }
 
@@ -374,8 +383,11 @@ fn module_state(
         _ if hosts.iter().any(|host| host.state == "restarting") => "degraded",
         Hosting::Exclusive { .. } if assignment.is_settled() => "serving",
         Hosting::Exclusive { .. } => "starting",
-        Hosting::Replicated { hosts: none } if none.is_empty() => "unplaced",
-        Hosting::Replicated { .. } => {
+        Hosting::External { .. } => "serving",
+        // An idle pool needs no host.
+        Hosting::Pool { .. } if hosts.is_empty() && wanted == 0 => "serving",
+        _ if hosts.is_empty() => "unplaced",
+        Hosting::Replicated { .. } | Hosting::Pool { .. } => {
             let serving = hosts.iter().filter(|host| host.state == "serving").count();
             match serving {
                 0 => "starting",
