@@ -90,7 +90,7 @@ const PIECES: [Piece; 9] = [
         name: "layer-call",
         what: "the same behind a layer that does nothing",
         times: 10_000,
-        prepare: || local(echo_app(Echo::default()).layer(Ok)),
+        prepare: || local(echo_app(Echo::default()).interceptor(Ok)),
     },
     Piece { name: "gate-pass", what: "the gate: in, may it answer, out", times: 50_000, prepare: gate },
     Piece { name: "policy-check", what: "may this module call that one", times: 50_000, prepare: policy },

@@ -26,7 +26,7 @@ pub(crate) fn run(plan: &Plan, report: &mut Report) {
     let (server, addresses) = Process::serving("external server", None);
     let rows = runtime(1).block_on(async {
         let sources = Sources::on_free_ports().set("external.echo.address", &format!("http://{}", addresses[0]));
-        let app = App::new("caller", "1").with(Module::external::<RelayHandle>("echo"));
+        let app = App::new("caller", "1").add(Module::external::<RelayHandle>("echo"));
         let node = app.start(&sources).await.expect("it starts");
         let (handle, channel) = (node.handle::<RelayHandle>().expect("it is declared"), [connect(addresses[0]).await]);
         let call = move |_| {

@@ -4,7 +4,7 @@ use std::{collections::BTreeSet, time::Duration};
 
 use cpu_time::ThreadTime;
 use futures_util::future::join;
-use outpost::{App, BoxError, Module, Sources};
+use outpost::{App, BoxError, Budget, Module, Sources};
 use outpost_tests::{
     Obedient,
     measure::{Process, connect, drive, drive_at, runtime},
@@ -48,18 +48,19 @@ impl Relay for Spinner {
 
 /// Runs a node. `setup` has words such as `workers=1 threads=2`.
 pub(crate) fn serve(setup: &str) {
-    let mut spinner = Module::new("spinner", || async { Ok::<_, BoxError>(RelayServer::new(Spinner)) });
+    let mut budget = Budget::new();
+    let spinner = Module::new("spinner", || async { Ok::<_, BoxError>(RelayServer::new(Spinner)) });
     let (mut sources, mut workers) = (Sources::on_free_ports(), 1);
     for (key, value) in setup.split(' ').filter_map(|word| word.split_once('=')) {
         match key {
             "workers" => workers = value.parse().expect("a number"),
-            "threads" => spinner = spinner.threads(value.parse().expect("a number")),
-            "concurrency" => spinner = spinner.concurrency(value.parse().expect("a number")),
+            "threads" => budget = budget.threads(value.parse().expect("a number")),
+            "concurrency" => budget = budget.concurrency(value.parse().expect("a number")),
             setting => sources = sources.set(setting, value),
         }
     }
     let neighbour = || async { Ok::<_, BoxError>(KindsServer::new(Obedient::default())) };
-    let app = App::new("isolation", "1.0.0").with(spinner).module("neighbour", neighbour);
+    let app = App::new("isolation", "1.0.0").add(spinner.budget(budget)).module("neighbour", neighbour);
     runtime(workers).block_on(async { served::announce(app.start(&sources).await.expect("it starts")).await });
 }
 

@@ -173,7 +173,7 @@ async fn start(count: usize, plan: &Plan, folder: &Path, keys: Option<&Path>) ->
     let services: Vec<&'static str> = [RELAY].into_iter().chain(further).collect();
     let start = |number: usize, sources: Sources| {
         let app = echo_app(Echo { number: number as i64, ..Echo::default() });
-        let app = (1..plan.modules).fold(app, |app, index| app.with(branch(&services, index)));
+        let app = (1..plan.modules).fold(app, |app, index| app.add(branch(&services, index)));
         let sources = plan.settings.iter().fold(sources, |sources, (key, value)| sources.set(key, value));
         let sources = match number <= VOTERS {
             true => sources.set("node.data_dir", &folder.join(number.to_string()).display().to_string()),

@@ -10,5 +10,5 @@ use outpost_tests::{
 
 fn main() -> ExitCode {
     let echo = echo_app(Echo { number: i64::from(std::process::id()), ..Echo::default() });
-    echo.with(store::<PreCopied>("echo")).main()
+    echo.add(store::<PreCopied>("echo")).main()
 }

@@ -5,6 +5,9 @@
 //! OUTPOST_* ──┼─▶ layers: one tree, each value with its origin ─▶ Settings (checked, in units)
 //! --set, -… ──┘                                               └─▶ modules.NAME: each module's own type
 //! ```
+//!
+//! A module's own type may use [`Secret`], [`Span`] and [`Size`]. The node's settings are no part of the API: `docs/configuration.md`
+//! lists their keys.
 
 mod check;
 mod external_and_pool;
@@ -19,164 +22,161 @@ use outpost_proto::id::NodeId;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use toml::{Table, Value};
 
-pub use external_and_pool::{ExternalSettings, PoolSettings};
+pub(crate) use external_and_pool::{ExternalSettings, PoolSettings};
 use layers::{Layers, flatten, join};
 pub use layers::{Origin, Sources};
 pub use secret::Secret;
 pub(crate) use seed::{Seed, Service};
-pub use units::{Listen, Size, Span};
+pub(crate) use units::Listen;
+pub use units::{Size, Span};
 
 /// The settings of a node. `docs/configuration.md` lists every key with its default.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
-pub struct Settings {
+pub(crate) struct Settings {
     /// `[node]`
-    pub node: NodeSettings,
+    pub(crate) node: NodeSettings,
     /// `[cluster]`
-    pub cluster: ClusterSettings,
+    pub(crate) cluster: ClusterSettings,
     /// `[supervision]`
-    pub supervision: SupervisionSettings,
+    pub(crate) supervision: SupervisionSettings,
     /// `[trust]`
-    pub trust: TrustSettings,
+    pub(crate) trust: TrustSettings,
     /// `[ingress]`
-    pub ingress: IngressSettings,
+    pub(crate) ingress: IngressSettings,
     /// `[callers]`
-    pub callers: CallerSettings,
+    pub(crate) callers: CallerSettings,
     /// `[admin]`
-    pub admin: AdminSettings,
+    pub(crate) admin: AdminSettings,
     /// `[health]`
-    pub health: HealthSettings,
+    pub(crate) health: HealthSettings,
     /// `[metrics]`
-    pub metrics: MetricsSettings,
+    pub(crate) metrics: MetricsSettings,
     /// `[checkpoints]`
-    pub checkpoints: CheckpointSettings,
+    pub(crate) checkpoints: CheckpointSettings,
     /// `[external.MODULE]`
-    pub external: BTreeMap<String, ExternalSettings>,
+    pub(crate) external: BTreeMap<String, ExternalSettings>,
     /// `[pools.MODULE]`
-    pub pools: BTreeMap<String, PoolSettings>,
+    pub(crate) pools: BTreeMap<String, PoolSettings>,
     /// `[log]`
-    pub log: LogSettings,
+    pub(crate) log: LogSettings,
 }
 
 /// Settings of the process.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
-pub struct NodeSettings {
+pub(crate) struct NodeSettings {
     /// The node's name: stable over restarts, and unique in its cluster.
-    pub name: NodeId,
+    pub(crate) name: NodeId,
     /// Folder for the node's identity and the placement log. Without it, both are lost when the process ends.
-    pub data_dir: Option<PathBuf>,
+    pub(crate) data_dir: Option<PathBuf>,
     /// Labels that placement rules can select, such as `zone = "a"`.
-    pub labels: BTreeMap<String, String>,
+    pub(crate) labels: BTreeMap<String, String>,
     /// Number of threads that run modules. 0 is one per core.
-    pub worker_threads: usize,
+    pub(crate) worker_threads: usize,
     /// Time limit for the factories of all modules together.
-    pub start_timeout: Span,
+    pub(crate) start_timeout: Span,
     /// The most shards of one module that read their checkpoint or run their `on_activate` hooks at once.
-    pub max_activations: u16,
+    pub(crate) max_activations: u16,
     /// How long calls in flight may continue after the node is told to stop. The node has half of this time to hand
     /// over its modules.
-    pub stop_timeout: Span,
+    pub(crate) stop_timeout: Span,
 }
 
 /// Settings of the cluster that the node belongs to. A node without seeds forms a cluster alone, which others may join.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
-pub struct ClusterSettings {
+pub(crate) struct ClusterSettings {
     /// Name of the cluster. Nodes join only clusters of the same name. Empty: the application's name.
-    pub name: String,
+    pub(crate) name: String,
     /// Address for other nodes, TCP and UDP.
-    pub listen: Listen,
+    pub(crate) listen: Listen,
     /// Address that the node announces to other nodes, `HOST:PORT`, if it differs from `listen`. The host may be a name. If
     /// the name gets another address, the node ends with exit code 5, so that it starts again with that address.
-    pub advertise: Option<String>,
+    pub(crate) advertise: Option<String>,
     /// Allows listening beyond loopback without certificates (`[trust]`): everybody on the network can read and change
     /// calls and placement.
-    pub plaintext_beyond_loopback: bool,
+    pub(crate) plaintext_beyond_loopback: bool,
     /// Addresses of other nodes, `HOST:PORT`. A name may have several addresses, and the node resolves it repeatedly.
     /// With the cargo feature `kubernetes`, also `kubernetes://SERVICE.NAMESPACE:PORT`, which watches the Service's
     /// EndpointSlices.
-    pub seeds: Vec<String>,
+    pub(crate) seeds: Vec<String>,
     /// A file with more seeds, one per line. The node reads it again when it changes.
-    pub seeds_file: Option<PathBuf>,
+    pub(crate) seeds_file: Option<PathBuf>,
     /// Names of the nodes that form a new cluster. Each of them waits for all others. If empty, a node without seeds
     /// forms a cluster alone.
-    pub initial_voters: Vec<NodeId>,
+    pub(crate) initial_voters: Vec<NodeId>,
     /// Maximum number of nodes that vote on placement: 1, 3 or 5.
-    pub max_voters: u32,
+    pub(crate) max_voters: u32,
     /// How often a node gossips.
-    pub gossip_interval: Span,
+    pub(crate) gossip_interval: Span,
     /// A node counts as dead after a silence of this many usual gossip intervals. Raise it if `gossip_interval` is
     /// short.
-    pub gossip_phi: f64,
+    pub(crate) gossip_phi: f64,
     /// Other nodes may take over a node's modules this long after the leader last heard from the node.
-    pub lease: Span,
+    pub(crate) lease: Span,
     /// How long lists show a node that has left in an orderly way. After that, the cluster forgets the node.
-    pub forget_after: Span,
+    pub(crate) forget_after: Span,
     /// How long the target of a move may take to start the module and copy its state.
-    pub move_timeout: Span,
+    pub(crate) move_timeout: Span,
     /// How long calls inside a module's old instance may continue after a move.
-    pub drain_timeout: Span,
+    pub(crate) drain_timeout: Span,
     /// How long a call may wait for a module that is being placed. A take-over needs `lease`, and five seconds more if
     /// the leader has crashed.
-    pub call_wait: Span,
+    pub(crate) call_wait: Span,
     /// How long response streams may delay the move of their module. Then the node ends them, and callers can reopen
     /// them.
-    pub stream_grace: Span,
+    pub(crate) stream_grace: Span,
     /// How long running calls may delay the move of a module with state. Then the node cuts them off. New callers wait
     /// meanwhile.
-    pub seal_timeout: Span,
+    pub(crate) seal_timeout: Span,
     /// How long a module's gate may stay closed while its state moves. After that, the module stays where it is. Calls
     /// that wait longer than `call_wait` fail.
-    pub handover_timeout: Span,
+    pub(crate) handover_timeout: Span,
     /// Maximum size of a module's state for moves and checkpoints.
-    pub max_state_size: Size,
+    pub(crate) max_state_size: Size,
     /// Maximum number of calls that wait for one module.
-    pub max_waiting_calls: usize,
+    pub(crate) max_waiting_calls: usize,
     /// Maximum size of the requests of waiting calls in the node's memory. The node reads up to 64 KiB of each waiting
     /// call. The rest stays with the caller, except for what HTTP/2 lets the caller send ahead.
-    pub max_waiting_bytes: Size,
+    pub(crate) max_waiting_bytes: Size,
     /// Whether calls of a replicated module stay on this node if it has an instance.
-    pub prefer_local: bool,
+    pub(crate) prefer_local: bool,
     /// The label that names a node's zone. Calls of a replicated module prefer hosts in the caller's zone. Empty: no
     /// preference.
-    pub zone_label: String,
+    pub(crate) zone_label: String,
     /// Decides whether a node joins if its version of a module is incompatible with the running nodes.
-    pub incompatible_versions: IncompatibleVersions,
+    pub(crate) incompatible_versions: IncompatibleVersions,
     /// The cluster begins no move for balance while this many moves are under way, or while nodes run different
     /// versions of the program.
-    pub max_rebalancing: usize,
+    pub(crate) max_rebalancing: usize,
     /// The cluster begins no move by itself, not even for a drain, while this many are under way.
-    pub max_moves: usize,
+    pub(crate) max_moves: usize,
     /// Epochs begin above this number. Set it for a new cluster if the modules' stores remember an earlier cluster's
     /// epochs.
-    pub epochs_above: u64,
+    pub(crate) epochs_above: u64,
     /// Whether other nodes take over from a node with a stuck module (`supervision.stuck`), and its process ends. If not,
     /// the node only reports the module.
-    pub abort_when_stuck: bool,
+    pub(crate) abort_when_stuck: bool,
     /// How many answers an instance of a module keeps for methods with `(outpost.v1.delivery) = DEDUPE`.
-    pub dedupe_entries: usize,
+    pub(crate) dedupe_entries: usize,
     /// Maximum size of all answers that an instance of a module keeps.
-    pub dedupe_bytes: Size,
+    pub(crate) dedupe_bytes: Size,
 }
 
 /// Settings for modules that hold threads, and for overload. The budget of a single module is in its registration, or in
 /// the placement.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
-pub struct SupervisionSettings {
+pub(crate) struct SupervisionSettings {
     /// The node reports a method or task that holds a shared thread for this long without an `await`.
-    pub stall: Span,
+    pub(crate) stall: Span,
     /// Whether the cluster moves a module away whose stalls add up to four times `stall` within a minute.
-    pub eject: bool,
+    pub(crate) eject: bool,
     /// A module is stuck once it has held a shared thread, or all of its own threads, for this long.
-    pub stuck: Span,
+    pub(crate) stuck: Span,
     /// Whether an overloaded node refuses calls that it would not answer within their deadlines.
-    pub shed: bool,
+    pub(crate) shed: bool,
 }
 
 impl Default for SupervisionSettings {
@@ -189,27 +189,26 @@ impl Default for SupervisionSettings {
 /// change. If a certificate is set, other nodes and operators need certificates too.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
-pub struct TrustSettings {
+pub(crate) struct TrustSettings {
     /// The node's certificate chain, in PEM, for `spiffe://DOMAIN/outpost/CLUSTER/node/NAME`.
-    pub certificate: Option<PathBuf>,
+    pub(crate) certificate: Option<PathBuf>,
     /// The private key of the certificate, in PEM.
-    pub key: Option<PathBuf>,
+    pub(crate) key: Option<PathBuf>,
     /// Certificates of the trusted authorities, in PEM.
-    pub authorities: Option<PathBuf>,
+    pub(crate) authorities: Option<PathBuf>,
     /// Certificate revocation lists (RFC 5280) of the `authorities`, in PEM, one for each authority that has one.
-    pub revocations: Option<PathBuf>,
+    pub(crate) revocations: Option<PathBuf>,
     /// A file with the keys that encrypt gossip, one per line. The first key encrypts; all keys decrypt.
     /// `outpost keyring generate` makes a key.
-    pub gossip_keys: Option<PathBuf>,
+    pub(crate) gossip_keys: Option<PathBuf>,
     /// Treatment of unencrypted gossip while a running cluster introduces keys.
-    pub plain_gossip: PlainGossip,
+    pub(crate) plain_gossip: PlainGossip,
 }
 
 /// Treatment of unencrypted gossip by a node that has gossip keys.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub enum PlainGossip {
+pub(crate) enum PlainGossip {
     /// Drops unencrypted gossip.
     #[default]
     Refuse,
@@ -234,52 +233,51 @@ impl TrustSettings {
 /// Settings of the listener for clients.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
-pub struct IngressSettings {
+pub(crate) struct IngressSettings {
     /// Address for clients.
-    pub listen: Listen,
+    pub(crate) listen: Listen,
     /// Allows listening beyond loopback without TLS: everybody on the network can read and change calls.
-    pub plaintext_beyond_loopback: bool,
+    pub(crate) plaintext_beyond_loopback: bool,
     /// TLS for clients. Without it, the listener speaks plain text.
-    pub tls: Option<TlsSettings>,
+    pub(crate) tls: Option<TlsSettings>,
     /// Maximum number of open connections. The node closes further ones at once.
-    pub max_connections: usize,
+    pub(crate) max_connections: usize,
     /// Maximum number of concurrent calls on one connection.
-    pub max_concurrent_streams: u32,
+    pub(crate) max_concurrent_streams: u32,
     /// The largest message that a server decodes, after decompression. It applies to servers that `outpost-build`
     /// generated and a factory built. Others keep their own limit, which is 4 MiB by default.
-    pub max_message_size: Size,
+    pub(crate) max_message_size: Size,
     /// Maximum size of the headers of one call. A call with larger headers fails with RESOURCE_EXHAUSTED.
-    pub max_header_list_size: Size,
+    pub(crate) max_header_list_size: Size,
     /// How often the node pings an idle connection.
-    pub keepalive_interval: Span,
+    pub(crate) keepalive_interval: Span,
     /// How long the answer to a ping may take.
-    pub keepalive_timeout: Span,
+    pub(crate) keepalive_timeout: Span,
     /// How long a connection is used before the node asks its client to connect again, so that a balancer can choose
     /// another node. Each connection lasts up to 10 % longer or shorter. Without it, connections do not end by age.
-    pub max_connection_age: Option<Span>,
+    pub(crate) max_connection_age: Option<Span>,
     /// How long calls may continue on a connection that has reached its age.
-    pub max_connection_age_grace: Span,
+    pub(crate) max_connection_age_grace: Span,
     /// How long a TLS handshake may take.
-    pub handshake_timeout: Span,
+    pub(crate) handshake_timeout: Span,
     /// How long a new connection may take to send the beginning of its HTTP.
-    pub preface_timeout: Span,
+    pub(crate) preface_timeout: Span,
     /// Whether browsers can call by gRPC-Web.
-    pub grpc_web: bool,
+    pub(crate) grpc_web: bool,
     /// Whether clients can call by the Connect protocol, and by `google.api.http` rules.
-    pub json: bool,
+    pub(crate) json: bool,
     /// The origins (`https://shop.example`) whose pages may use gRPC-Web and JSON. `*` allows every origin.
-    pub grpc_web_origins: Vec<String>,
+    pub(crate) grpc_web_origins: Vec<String>,
     /// Whether the node offers server reflection to clients.
-    pub reflection: bool,
+    pub(crate) reflection: bool,
     /// Treatment of client calls to modules that are marked neither public nor internal.
-    pub unmarked_modules: UnmarkedModules,
+    pub(crate) unmarked_modules: UnmarkedModules,
 }
 
 /// Values of [`ClusterSettings::incompatible_versions`].
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub enum IncompatibleVersions {
+pub(crate) enum IncompatibleVersions {
     /// The node does not join, and reports the differences. This stops a rollout.
     #[default]
     Refuse,
@@ -290,7 +288,7 @@ pub enum IncompatibleVersions {
 /// Values of [`IngressSettings::unmarked_modules`].
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub enum UnmarkedModules {
+pub(crate) enum UnmarkedModules {
     /// Serves the calls.
     #[default]
     Serve,
@@ -303,20 +301,19 @@ pub enum UnmarkedModules {
 /// Settings for the identity and the rights of callers.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
-pub struct CallerSettings {
+pub(crate) struct CallerSettings {
     /// A file with rules for which clients and modules may call what. The node reads it again when it changes.
-    pub policy: Option<PathBuf>,
+    pub(crate) policy: Option<PathBuf>,
     /// Treatment of calls that fail because of the policy, a bad token or an undeclared dependency.
-    pub mode: CallersMode,
+    pub(crate) mode: CallersMode,
     /// Verification of clients' tokens. Without it, the node does not check tokens, and modules can read them.
-    pub tokens: Option<TokenSettings>,
+    pub(crate) tokens: Option<TokenSettings>,
 }
 
 /// Values of [`CallerSettings::mode`].
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub enum CallersMode {
+pub(crate) enum CallersMode {
     /// Refuses the calls.
     #[default]
     Enforce,
@@ -326,31 +323,28 @@ pub enum CallersMode {
 
 /// Settings for the verification of JSON Web Tokens.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-#[non_exhaustive]
-pub struct TokenSettings {
+pub(crate) struct TokenSettings {
     /// A JWK Set with the issuer's keys. The node reads it again when it changes.
-    pub keys: PathBuf,
+    pub(crate) keys: PathBuf,
     /// The accepted issuer of tokens: the claim `iss`.
-    pub issuer: String,
+    pub(crate) issuer: String,
     /// The accepted audiences. A token needs one of them in its claim `aud`.
-    pub audiences: Vec<String>,
+    pub(crate) audiences: Vec<String>,
     /// The accepted signature algorithms.
     #[serde(default = "TokenAlgorithm::usual")]
-    pub algorithms: Vec<TokenAlgorithm>,
+    pub(crate) algorithms: Vec<TokenAlgorithm>,
     /// The claim with a token's scopes: a list, or text separated by spaces.
     #[serde(default = "scope")]
-    pub scopes_claim: String,
+    pub(crate) scopes_claim: String,
     /// Tolerated difference between the clocks of the issuer and the node.
     #[serde(default = "half_a_minute")]
-    pub leeway: Span,
+    pub(crate) leeway: Span,
 }
 
 /// Signature algorithms of tokens, by their names in RFC 7518 and RFC 8037. Algorithms with a shared secret are
 /// excluded, since whoever can verify such a signature can also forge it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[expect(missing_docs, reason = "the names say it")]
-#[non_exhaustive]
-pub enum TokenAlgorithm {
+pub(crate) enum TokenAlgorithm {
     ES256,
     ES384,
     #[serde(alias = "Ed25519")]
@@ -379,26 +373,25 @@ fn half_a_minute() -> Span {
 
 /// TLS settings of the ingress.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
-pub struct TlsSettings {
+pub(crate) struct TlsSettings {
     /// The certificate chain, in PEM.
-    pub certificate: PathBuf,
+    pub(crate) certificate: PathBuf,
     /// The private key, in PEM.
-    pub key: PathBuf,
+    pub(crate) key: PathBuf,
     /// Certificates of the authorities for client certificates, in PEM. Without it, the node asks clients for no
     /// certificate.
-    pub client_authorities: Option<PathBuf>,
+    pub(crate) client_authorities: Option<PathBuf>,
     /// Certificate revocation lists of the `client_authorities`, in PEM, one for each authority that has one.
-    pub client_revocations: Option<PathBuf>,
+    pub(crate) client_revocations: Option<PathBuf>,
     /// Whether clients need a certificate.
     #[serde(default)]
-    pub client_certificates: ClientCertificates,
+    pub(crate) client_certificates: ClientCertificates,
 }
 
 /// Values of [`TlsSettings::client_certificates`].
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub enum ClientCertificates {
+pub(crate) enum ClientCertificates {
     /// Clients may show a certificate.
     #[default]
     Optional,
@@ -409,65 +402,60 @@ pub enum ClientCertificates {
 /// Settings of the listener for the operator's tool. It must be on loopback unless the node has a certificate.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
-pub struct AdminSettings {
+pub(crate) struct AdminSettings {
     /// Whether the operator's tool can connect.
-    pub enabled: bool,
+    pub(crate) enabled: bool,
     /// Address for the operator's tool.
-    pub listen: Listen,
+    pub(crate) listen: Listen,
     /// A file with the rights of each operator, and the hashes of their tokens. The node reads it again when it
     /// changes. Without it, every operator's certificate has all rights.
-    pub operators: Option<PathBuf>,
+    pub(crate) operators: Option<PathBuf>,
 }
 
 /// Settings of the listener for an orchestrator's probes.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
-pub struct HealthSettings {
+pub(crate) struct HealthSettings {
     /// Address for `/livez` and `/readyz`, plain HTTP and read-only. Without it, the node answers no probes.
-    pub listen: Option<Listen>,
+    pub(crate) listen: Option<Listen>,
 }
 
 /// Settings of the listener for Prometheus.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
-pub struct MetricsSettings {
+pub(crate) struct MetricsSettings {
     /// Address for `/metrics`, plain HTTP. Without it, the node offers no metrics.
-    pub listen: Option<Listen>,
+    pub(crate) listen: Option<Listen>,
     /// Allows listening beyond loopback: everybody on the network can read the names and the load of modules and nodes.
-    pub plaintext_beyond_loopback: bool,
+    pub(crate) plaintext_beyond_loopback: bool,
 }
 
 /// Settings of the store for the state of checkpointed modules.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
-pub struct CheckpointSettings {
+pub(crate) struct CheckpointSettings {
     /// URL of the store: `file:///var/lib/shop/checkpoints`, `s3://bucket/prefix` or another one. Every node must reach
     /// the store. A folder works only for nodes of one machine, or on a shared file system. Empty: the folder
     /// `checkpoints` in the node's `data_dir`.
-    pub url: String,
+    pub(crate) url: String,
     /// Time limit for each request to the store, and for a module to write or to read a checkpoint.
-    pub timeout: Span,
+    pub(crate) timeout: Span,
 }
 
 /// Settings of the log.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
-pub struct LogSettings {
+pub(crate) struct LogSettings {
     /// Log level, or levels by target: `info`, or `warn,shop=debug`.
-    pub filter: String,
+    pub(crate) filter: String,
     /// Format of log lines.
-    pub format: LogFormat,
+    pub(crate) format: LogFormat,
 }
 
 /// Formats of log lines.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub enum LogFormat {
+pub(crate) enum LogFormat {
     /// Text for people.
     Text,
     /// A JSON object per line, for programs.
@@ -628,7 +616,7 @@ type ReadAny = fn(Table) -> Result<Read<Box<dyn Any + Send>>, Fault>;
 
 /// The function that reads one module's configuration.
 #[derive(Debug, Clone, Copy)]
-pub struct ModuleConfig {
+pub(crate) struct ModuleConfig {
     read: ReadAny,
 }
 
@@ -648,17 +636,27 @@ impl ModuleConfig {
 
 /// The settings and every module's configuration, read and checked.
 #[derive(Debug)]
-pub struct Loaded {
+pub(crate) struct Loaded {
     pub(crate) settings: Settings,
     pub(crate) modules: BTreeMap<String, Box<dyn Any + Send>>,
-    entries: Vec<Entry>,
+    entries: Vec<Setting>,
     /// The environment variables of OpenTelemetry, without the headers, which may hold secrets.
     pub(crate) otel: BTreeMap<String, String>,
 }
 
 /// A setting in force, as `APP config` prints it.
+///
+/// ```
+/// use outpost::{App, Sources};
+///
+/// let settings = App::new("shop", "1.0.0").settings(&Sources::default().set("cluster.lease", "5s")).unwrap();
+/// let lease = settings.iter().find(|setting| setting.key == "cluster.lease").unwrap();
+/// assert_eq!(lease.value, r#""5s""#);
+/// assert_eq!(lease.origin, "flag --set cluster.lease");
+/// ```
 #[derive(Debug, Clone, Serialize)]
-pub struct Entry {
+#[non_exhaustive]
+pub struct Setting {
     /// The key, with dots.
     pub key: String,
     /// The value, as TOML.
@@ -672,7 +670,7 @@ impl Loaded {
     ///
     /// # Errors
     /// All faults that were found. Their correction may reveal more.
-    pub fn load(sources: &Sources, modules: &[(&str, Option<ModuleConfig>)]) -> Result<Self, Vec<ConfigError>> {
+    pub(crate) fn load(sources: &Sources, modules: &[(&str, Option<ModuleConfig>)]) -> Result<Self, Vec<ConfigError>> {
         let names: Vec<&str> = modules.iter().map(|(name, _)| *name).collect();
         let (mut tree, layers) = Layers::merge(sources, &names)?;
         let mut errors = Vec::new();
@@ -717,7 +715,7 @@ impl Loaded {
             Some(settings) if errors.is_empty() => {
                 let entries = flatten(&effective)
                     .into_iter()
-                    .map(|(key, value)| Entry {
+                    .map(|(key, value)| Setting {
                         origin: layers.origin(&key).to_string(),
                         value: value.to_string(),
                         key,
@@ -739,7 +737,7 @@ impl Loaded {
 
     /// Returns every setting in force, with its origin.
     #[must_use]
-    pub fn entries(&self) -> &[Entry] {
+    pub(crate) fn entries(&self) -> &[Setting] {
         &self.entries
     }
 }
@@ -876,7 +874,7 @@ pub(crate) fn default_file(application: &str) -> Option<PathBuf> {
     path.is_file().then_some(path)
 }
 
-impl fmt::Display for Entry {
+impl fmt::Display for Setting {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} = {}", self.key, self.value)
     }

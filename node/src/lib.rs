@@ -14,7 +14,8 @@
 //! when it is in the same process. Everything else can use the node's in-process [`Channel`], or connect from outside.
 //!
 //! - [`App`] makes a program out of modules, with a command line of its own. Start here.
-//! - [`Module`] describes a module. Its factory can take a [`Context`] and a [`Config`].
+//! - [`Module`] describes a module. Its factory can take a [`Context`], a [`Config`] and a [`State`].
+//! - A [`StateClass`] says what a move or a crash does to that state. A [`Budget`] limits the module's share of a node.
 //! - [`Module::sharded`] spreads a module over nodes by key. [`Entities`] gives each key a state of its own.
 //! - [`Handle`], [`Streaming`] and [`Channel`] make calls. An [`Interceptor`] runs around them, and a [`Trace`] follows them.
 //! - [`Node`] is a running program, for tests and for programs with a `main` of their own.
@@ -71,9 +72,9 @@ pub use config::{Secret, Sources};
 pub use context::{caller::Caller, deadline::remaining, trace::Trace};
 pub use host::retryable::retryable;
 pub use module::{
-    Config, Context, Entities, Entity, EntityState, Factory, Json, Keyed, Module, Parameter, ProgramError, Reminder,
-    Restart, ServiceSet, Services, Snapshot, SnapshotError, SnapshotReader, SnapshotWriter, StartError, State, Store,
-    Stored, fence, services,
+    Budget, Config, Context, Entities, Entity, EntityState, Factory, Keyed, Module, Parameter, ProgramError, Reminder,
+    Restart, SerdeState, ServiceSet, Services, Shards, Snapshot, SnapshotError, SnapshotReader, SnapshotWriter,
+    StartError, State, StateClass, Store, Stored, fence, services,
 };
 #[doc(hidden)]
 pub use node::testing;

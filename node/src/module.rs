@@ -11,6 +11,8 @@
 
 pub(crate) mod error;
 
+mod answer;
+mod budget;
 mod checkpoint_requests;
 mod context;
 mod direct_access;
@@ -22,17 +24,18 @@ pub(crate) mod program;
 mod sharding;
 mod snapshot;
 mod start;
+mod state_class;
 mod tasks;
 
 use std::{sync::Arc, time::Duration};
 
-use outpost_proto::routing::Routing;
-
 use crate::{
     call::handle::Handle,
-    placement::{Budget, Count, Kind, RestartLimit, StateClass},
+    placement::{self, Count, Kind},
     security::Exposed,
 };
+use answer::{Answer, Question};
+pub use budget::Budget;
 pub(crate) use context::Ownership;
 pub use context::{Config, Context};
 pub(crate) use direct_access::direct_of;
@@ -43,11 +46,12 @@ pub use error::StartError;
 pub(crate) use factory::{Built, ErasedFactory, Needs, Supply};
 pub use factory::{Factory, Parameter, ServiceSet, Services, services};
 pub use program::ProgramError;
-use program::Question;
-pub(crate) use program::{Answer, Declared, Dependency, Program};
+pub(crate) use program::{Declared, Dependency, Program};
+pub use sharding::Shards;
 pub(crate) use snapshot::{Held, Hooks};
-pub use snapshot::{Json, Snapshot, SnapshotError, SnapshotReader, SnapshotWriter, State};
+pub use snapshot::{SerdeState, Snapshot, SnapshotError, SnapshotReader, SnapshotWriter, State};
 pub(crate) use start::start;
+pub use state_class::StateClass;
 pub use tasks::Restart;
 pub(crate) use tasks::{Replacement, Tasks};
 
@@ -59,14 +63,32 @@ pub(crate) const ACTIVATION: &str = "the activation";
 /// A module of an application: a name, and a factory that builds its services.
 ///
 /// ```
-/// # use outpost::{Module, BoxError};
-/// # use tonic_health::server::HealthReporter;
-/// # async fn health()
-/// # -> Result<tonic_health::pb::health_server::HealthServer<impl tonic_health::pb::health_server::Health>, BoxError> {
-/// #     Ok(tonic_health::server::health_reporter().1)
-/// # }
-/// let module = Module::new("health", health).depends_on("cart");
+/// use std::time::Duration;
+///
+/// use outpost::{BoxError, Budget, Module, SerdeState, Shards, State, StateClass};
+/// # use tonic_health::{pb::health_server::HealthServer as CartServer, server::HealthService as Cart};
+/// # type Carts = Vec<String>;
+/// # fn cart(_: State<SerdeState<Carts>>) -> Cart { unimplemented!() }
+///
+/// async fn new(carts: State<SerdeState<Carts>>) -> Result<CartServer<Cart>, BoxError> {
+///     Ok(CartServer::new(cart(carts)))
+/// }
+///
+/// let module = Module::new("cart", new)
+///     .state(StateClass::Checkpointed { every: Duration::from_secs(5) })
+///     .sharded(Shards::new(64).key("user_id"))
+///     .budget(Budget::new().concurrency(8).queue(100));
 /// ```
+///
+/// Each question has a default, and takes one answer. Two different answers fail the start of the application.
+///
+/// | question | answer | default |
+/// |---|---|---|
+/// | What happens to its state? | [`state`](Module::state), [`stateless`](Module::stateless) | a [`State`] moves; without one, the module stays on its node |
+/// | How many nodes host it? | [`replicated`](Module::replicated), [`on_every_node`](Module::on_every_node) | one |
+/// | Is it divided by key? | [`sharded`](Module::sharded) | no |
+/// | How much of a node may it use? | [`budget`](Module::budget) | no limit |
+/// | May clients call it? | [`public`](Module::public), [`internal`](Module::internal) | `ingress.unmarked_modules` |
 pub struct Module {
     pub(crate) name: String,
     pub(crate) services: Vec<&'static str>,
@@ -79,11 +101,9 @@ pub struct Module {
     pub(crate) answers: Vec<Answer>,
     /// A constructor for each `State` parameter of the factory.
     pub(crate) states: Vec<fn() -> Held>,
-    /// The time between two checkpoints.
-    pub(crate) checkpoint_every: Duration,
     pub(crate) exposed: Exposed,
-    pub(crate) budget: Budget,
-    pub(crate) sharding: Option<sharding::Registration>,
+    pub(crate) budget: placement::Budget,
+    pub(crate) sharding: Option<Shards>,
     pub(crate) factory: Arc<dyn ErasedFactory>,
 }
 
@@ -117,9 +137,8 @@ impl Module {
             state: (!needs.states.is_empty()).then_some(StateClass::Ephemeral),
             answers: Vec::new(),
             states: needs.states,
-            checkpoint_every: Duration::ZERO,
             exposed: Exposed::Unmarked,
-            budget: Budget::default(),
+            budget: placement::Budget::default(),
             sharding: None,
             factory: factory::erase(factory, needs.config),
         }
@@ -146,59 +165,20 @@ impl Module {
         self
     }
 
-    /// Declares that the module keeps nothing in memory that callers would miss. The cluster may move the module at any
-    /// time, and a placement may give it several hosts. By default, one node hosts it at a time.
+    /// Declares what happens to the module's state in a move and in a crash.
     ///
-    /// An exclusive module that declares nothing about its state stays where it is: it may hold data that exists nowhere
-    /// else. A factory that takes a [`State`] or [`Entities`] contradicts this declaration, and the start fails.
+    /// A factory that takes a [`State`] or [`Entities`] needs a class whose state moves, and [`StateClass::Checkpointed`]
+    /// needs such a factory. Otherwise the start fails.
     #[must_use]
-    pub fn stateless(mut self) -> Self {
-        self.answer(Question::State, ".stateless()".to_owned());
-        self.state = Some(StateClass::None);
-        self
+    pub fn state(self, class: StateClass) -> Self {
+        self.declare_state(class, format!(".state(StateClass::{class:?})"))
     }
 
-    /// Declares that the module keeps state in memory that can't move. One node hosts the module at a time, and no
-    /// placement can make it replicated. The cluster moves the module only when its node stops, and an operator can move it
-    /// only with `--lose-state`. The state is then lost.
-    ///
-    /// This is the default for an exclusive module that declares nothing about its state.
+    /// Declares that the module keeps nothing in memory that callers would miss, so the cluster may move it at any time.
+    /// This is short for [`StateClass::None`].
     #[must_use]
-    pub fn stateful(mut self) -> Self {
-        self.answer(Question::State, ".stateful()".to_owned());
-        self.state = Some(StateClass::Fixed);
-        self
-    }
-
-    /// Declares that the module's state moves with the module, and is lost when its node crashes. A [`State`] parameter of
-    /// the factory implies this. Without one, only the replies that are kept for the module's `DEDUPE` methods move.
-    #[must_use]
-    pub fn ephemeral(mut self) -> Self {
-        self.answer(Question::State, ".ephemeral()".to_owned());
-        self.state = Some(StateClass::Ephemeral);
-        self
-    }
-
-    /// Declares that the module's [`State`] moves with the module, and is also written to the object store of
-    /// `checkpoints.url`: after each move, and then in intervals of `every`. A crash loses only the changes since the last
-    /// checkpoint.
-    #[must_use]
-    pub fn checkpointed(mut self, every: Duration) -> Self {
-        self.answer(Question::State, format!(".checkpointed({every:?})"));
-        self.state = Some(StateClass::Checkpointed);
-        self.checkpoint_every = every;
-        self
-    }
-
-    /// Declares that the module keeps its state in a store of its own, such as a database, and fences its writes with
-    /// [`Context::fence`]. A crash loses nothing, and neither a replaced owner nor another cluster can write.
-    ///
-    /// A [`State`] beside the store moves with the module, but is lost in a crash. Use it for a cache, for example.
-    #[must_use]
-    pub fn durable(mut self) -> Self {
-        self.answer(Question::State, ".durable()".to_owned());
-        self.state = Some(StateClass::Durable);
-        self
+    pub fn stateless(self) -> Self {
+        self.declare_state(StateClass::None, ".stateless()".to_owned())
     }
 
     /// Declares that several nodes may host the module at the same time. The cluster chooses `hosts` nodes, unless the
@@ -219,56 +199,25 @@ impl Module {
         self
     }
 
-    /// Divides the module into 256 shards, which the cluster spreads over its nodes. The factory runs once for each shard,
-    /// with a [`State`] of its own. Each call goes to the shard of its key: `option (outpost.v1.key) = "user_id";`.
+    /// Divides the module into shards, which the cluster spreads over its nodes. The factory runs once for each shard, with
+    /// a [`State`] of its own. Each call goes to the shard of its key.
     ///
-    /// A module that a cluster has already hosted stays whole until an operator runs `outpost split`. A method without a
-    /// key is reported when the application starts.
+    /// A module that a cluster has already hosted stays whole until an operator runs `outpost split`.
     #[must_use]
-    pub fn sharded(mut self) -> Self {
-        self.sharding.get_or_insert_default();
+    pub fn sharded(mut self, shards: Shards) -> Self {
+        self.answer(Question::Shards, format!(".sharded({})", shards.describe()));
+        if self.sharding.is_none() {
+            self.answers.extend_from_slice(&shards.answers);
+        }
+        self.sharding = Some(shards);
         self
     }
 
-    /// Makes the module [`sharded`](Module::sharded), with 1 to 1,024 shards at first. From then on the cluster has the
-    /// count, and only `outpost split` changes it.
+    /// Limits the calls that the module runs and queues, gives it threads of its own, and says how often it may restart.
     #[must_use]
-    pub fn shards(mut self, count: u16) -> Self {
-        self.answer(Question::Shards, format!(".shards({count})"));
-        self.sharding.get_or_insert_default().count = count;
-        self
-    }
-
-    /// Makes the module [`sharded`](Module::sharded) by a field of its requests, for a `.proto` file that can't change:
-    /// `"user_id"`, or a path such as `"owner.id"`. Handles do not know this field, so local calls are encoded.
-    #[must_use]
-    pub fn keyed_by(mut self, field: &str) -> Self {
-        self.answer(Question::Key, format!(".keyed_by({field:?})"));
-        self.sharding.get_or_insert_default().key = Some(field.to_owned());
-        self
-    }
-
-    /// Gives one method another key than [`Module::keyed_by`]. `method` is its name in the `.proto` file.
-    #[must_use]
-    pub fn method_keyed_by(self, method: &str, field: &str) -> Self {
-        self.route(method, Routing::Key(field.to_owned()), format!(".method_keyed_by({method:?}, {field:?})"))
-    }
-
-    /// Lets any shard answer a method, as `option (outpost.v1.keyless) = ANY;` does.
-    #[must_use]
-    pub fn any_shard(self, method: &str) -> Self {
-        self.route(method, Routing::Any, format!(".any_shard({method:?})"))
-    }
-
-    /// Lets all shards answer a method that returns a stream, as `option (outpost.v1.keyless) = EACH;` does.
-    #[must_use]
-    pub fn each_shard(self, method: &str) -> Self {
-        self.route(method, Routing::Each, format!(".each_shard({method:?})"))
-    }
-
-    fn route(mut self, method: &str, routing: Routing, code: String) -> Self {
-        self.answer(Question::Routing(method.to_owned()), code);
-        self.sharding.get_or_insert_default().methods.insert(method.to_owned(), routing);
+    pub fn budget(mut self, budget: Budget) -> Self {
+        self.answer(Question::Budget, format!(".budget({})", budget.describe()));
+        self.budget = budget.0;
         self
     }
 
@@ -289,57 +238,17 @@ impl Module {
         self
     }
 
-    /// Sets the restart limit: the module's tasks may restart `max` times `within` this time, all together. One more failure
-    /// restarts the module with its [`State`]. After `max` such restarts in a row, the module moves to another node. The
-    /// default is 3 in 5 seconds.
-    ///
-    /// A [`stateful`](Module::stateful) module loses its memory in a restart. So it restarts only if it sets this limit.
-    ///
-    /// A placement document overrides this and the other values of the budget, under the same names. A value that is out of
-    /// range is reported when the application starts.
+    /// Adds encoded file descriptors, with all their imports. Nodes use them for server reflection, and to compare versions
+    /// of the program. Only services whose code was not generated by `outpost-build` need this.
     #[must_use]
-    pub fn restart(mut self, max: u32, within: Duration) -> Self {
-        self.budget.restart = Some(RestartLimit { max: max.into(), within });
+    pub fn descriptors(mut self, encoded: &'static [u8]) -> Self {
+        self.descriptors.push(encoded);
         self
     }
 
-    /// Limits the calls that the module runs at once on each node. A stream counts until it ends. Further calls wait in a
-    /// queue. A call that the queue has no room or no time for fails with RESOURCE_EXHAUSTED, and has not run.
-    #[must_use]
-    pub fn concurrency(mut self, calls: u32) -> Self {
-        self.budget.concurrency = Some(calls.into());
-        self
-    }
-
-    /// Limits the calls that wait behind [`Module::concurrency`]. The default is `cluster.max_waiting_calls`.
-    #[must_use]
-    pub fn queue(mut self, calls: u32) -> Self {
-        self.budget.queue = Some(calls.into());
-        self
-    }
-
-    /// Limits how long a call waits behind [`Module::concurrency`]. The default is 5 seconds.
-    #[must_use]
-    pub fn queue_timeout(mut self, timeout: Duration) -> Self {
-        self.budget.queue_timeout = Some(timeout);
-        self
-    }
-
-    /// Limits the bytes of the requests that wait behind [`Module::concurrency`]. The default is
-    /// `cluster.max_waiting_bytes`.
-    #[must_use]
-    pub fn queue_bytes(mut self, bytes: u64) -> Self {
-        self.budget.queue_bytes = Some(bytes);
-        self
-    }
-
-    /// Gives the module threads of its own, for code that computes or blocks. The factory, the calls and the tasks of the
-    /// module run there. On Linux, these threads have a lower priority than the shared ones.
-    ///
-    /// A task of `tokio::spawn` runs on the shared threads. Use [`Context::spawn`] for one that computes.
-    #[must_use]
-    pub fn threads(mut self, count: u16) -> Self {
-        self.budget.threads = Some(count.into());
+    fn declare_state(mut self, class: StateClass, code: String) -> Self {
+        self.answer(Question::State, code);
+        self.state = Some(class);
         self
     }
 
@@ -347,19 +256,25 @@ impl Module {
         self.answers.push(Answer { question, code });
     }
 
-    /// Returns the class of the module's state. Without a declaration, a replicated module has no state, and the state of
-    /// an exclusive module can't move.
-    pub(crate) fn class(&self) -> StateClass {
-        let unsaid = if self.kind == Kind::Exclusive { StateClass::Fixed } else { StateClass::None };
-        self.state.unwrap_or(unsaid)
+    /// Returns the class of the module's state, as the log has it.
+    pub(crate) fn class(&self) -> placement::StateClass {
+        match self.state {
+            Some(StateClass::None) => placement::StateClass::None,
+            Some(StateClass::Ephemeral) => placement::StateClass::Ephemeral,
+            Some(StateClass::Checkpointed { .. }) => placement::StateClass::Checkpointed,
+            Some(StateClass::Durable) => placement::StateClass::Durable,
+            Some(StateClass::Fixed) => placement::StateClass::Fixed,
+            None if self.kind == Kind::Exclusive => placement::StateClass::Fixed,
+            None => placement::StateClass::None,
+        }
     }
 
-    /// Adds encoded file descriptors, with all their imports. Nodes use them for server reflection, and to compare versions
-    /// of the program. Only services whose code was not generated by `outpost-build` need this.
-    #[must_use]
-    pub fn descriptors(mut self, encoded: &'static [u8]) -> Self {
-        self.descriptors.push(encoded);
-        self
+    /// Returns the time between two checkpoints, or zero if the module has none.
+    pub(crate) fn checkpoint_every(&self) -> Duration {
+        match self.state {
+            Some(StateClass::Checkpointed { every }) => every,
+            _ => Duration::ZERO,
+        }
     }
 }
 

@@ -684,7 +684,7 @@ fn runnables(
             config: configs.remove(name.as_str()).map(|config| Arc::new(Mutex::new(config))),
             state: module.states.first().copied(),
             class: module.class(),
-            checkpoint_every: module.checkpoint_every,
+            checkpoint_every: module.checkpoint_every(),
             supervisor: Arc::clone(&entry.supervisor),
             declared: Arc::new(DeclaredCalls { module: name.clone(), calls: program.calls[name].clone() }),
             slots: slots.collect(),
@@ -816,7 +816,7 @@ fn facts(
             queue_limits,
             hinted: Arc::clone(wake),
             lag,
-            layers: app.layers.clone(),
+            layers: app.interceptors.clone(),
         };
         Supervisor::new(
             ModuleFacts::new(name.clone(), terms),

@@ -39,33 +39,33 @@ pub fn nodes(count: usize) -> Setup {
         connect_admin: Arc::new(connection),
     };
     setup
-        .with("cluster.gossip_interval", "100ms")
-        .with("cluster.gossip_phi", "16")
-        .with("cluster.max_rebalancing", "0")
-        .with("cluster.lease", "3s")
-        .with("cluster.call_wait", "20s")
-        .with("checkpoints.url", "file://{folder}/checkpoints")
+        .set("cluster.gossip_interval", "100ms")
+        .set("cluster.gossip_phi", "16")
+        .set("cluster.max_rebalancing", "0")
+        .set("cluster.lease", "3s")
+        .set("cluster.call_wait", "20s")
+        .set("checkpoints.url", "file://{folder}/checkpoints")
 }
 
 impl Setup {
     /// Changes a setting of every node, such as `modules.cart.max_lines`, or a variable of OpenTelemetry.
     ///
     /// `{folder}` in the value stands for a temporary folder that all nodes share.
-    pub fn with(mut self, key: &str, value: &str) -> Self {
-        self = self.without(key);
+    pub fn set(mut self, key: &str, value: &str) -> Self {
+        self = self.unset(key);
         self.settings
             .insert(self.settings.partition_point(|(.., node)| node.is_none()), (key.into(), value.into(), None));
         self
     }
 
     /// Changes a setting of one node, such as `node.labels.gpu`.
-    pub fn with_of(mut self, node: &str, key: &str, value: &str) -> Self {
+    pub fn set_on(mut self, node: &str, key: &str, value: &str) -> Self {
         self.settings.push((key.to_owned(), value.to_owned(), Some(node.to_owned())));
         self
     }
 
     /// Gives a setting the default that it has in production.
-    pub fn without(mut self, key: &str) -> Self {
+    pub fn unset(mut self, key: &str) -> Self {
         self.settings.retain(|(known, _, node)| known != key || node.is_some());
         self
     }

@@ -87,7 +87,7 @@ impl Files {
     }
 
     fn cluster(&self, count: usize) -> Setup {
-        self.settings().iter().fold(nodes(count), |setup, (key, value)| setup.with(key, value))
+        self.settings().iter().fold(nodes(count), |setup, (key, value)| setup.set(key, value))
     }
 
     /// Two nodes, with `kinds` on one and `relay` on the other.
@@ -274,13 +274,13 @@ fn by_channel(declares: bool) -> App {
     };
     let relay = Module::new("relay", relay).stateless();
     let relay = if declares { relay.depends_on("kinds") } else { relay };
-    App::new("kinds", "1.0.0").with(Module::new("kinds", kinds).stateless()).with(relay)
+    App::new("kinds", "1.0.0").add(Module::new("kinds", kinds).stateless()).add(relay)
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn module_may_call_only_its_declared_dependencies() {
     for (declares, mode, served) in [(true, "enforce", true), (false, "enforce", false), (false, "audit", true)] {
-        let cluster = nodes(2).with("callers.mode", mode).start(move || by_channel(declares)).await;
+        let cluster = nodes(2).set("callers.mode", mode).start(move || by_channel(declares)).await;
         for apart in [false, true] {
             if apart {
                 cluster.move_module("relay", &cluster.node_without("relay").await).await;

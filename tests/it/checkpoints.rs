@@ -3,7 +3,7 @@
 use std::{fs, ops::RangeInclusive, path::PathBuf, time::Duration};
 
 use futures_util::future::join_all;
-use outpost::{App, BoxError, Json, Module, State, Stopped};
+use outpost::{App, BoxError, Module, SerdeState, State, StateClass, Stopped};
 use outpost_proto::admin::v1::{ClusterModule, DrainRequest};
 use outpost_testkit::{until, within};
 use outpost_tests::{
@@ -29,7 +29,7 @@ struct Ratings {
 }
 
 /// A module whose calls set the mean to their text, if they have one, and answer with the mean.
-struct Reviews(State<Json<Ratings>>);
+struct Reviews(State<SerdeState<Ratings>>);
 
 #[tonic::async_trait]
 impl Relay for Reviews {
@@ -43,7 +43,9 @@ impl Relay for Reviews {
 
 async fn start(setup: Setup, every: Duration) -> TestCluster {
     let reviews = |state| async { Ok::<_, BoxError>(RelayServer::new(Reviews(state))) };
-    let app = move || App::new("shop", "1.0.0").with(Module::new("reviews", reviews).checkpointed(every));
+    let app = move || {
+        App::new("shop", "1.0.0").add(Module::new("reviews", reviews).state(StateClass::Checkpointed { every }))
+    };
     let cluster = setup.start(app).await;
     cluster.host_of("reviews").await;
     cluster
@@ -65,7 +67,7 @@ async fn shown(cluster: &TestCluster, fact: impl Fn(&ClusterModule) -> bool) -> 
 
 /// Stops both nodes while `n2` has the module, and starts only `n1`, which is the one voter.
 async fn stop_all_and_start_without_the_owner() -> TestCluster {
-    let mut cluster = start(nodes(2).with("cluster.lease", "2s"), SELDOM).await;
+    let mut cluster = start(nodes(2).set("cluster.lease", "2s"), SELDOM).await;
     cluster.move_module("reviews", "n2").await;
     call(&cluster, "n1", "4.5").await;
     let stopped = join_all(["n1", "n2"].map(|node| cluster.take(node).stop())).await;
@@ -116,7 +118,7 @@ async fn report_of_a_loss_follows_from_what_was_read() {
 
 #[tokio::test]
 async fn checkpoints_of_an_earlier_cluster_are_named() {
-    let setup = nodes(1).with("checkpoints.url", "file://{folder}/checkpoints");
+    let setup = nodes(1).set("checkpoints.url", "file://{folder}/checkpoints");
     let mut cluster = start(setup, SELDOM).await;
     let earlier = cluster.view_at("n1").await.id;
     cluster.stop("n1").await;
@@ -142,7 +144,7 @@ async fn nan_fails_its_checkpoints_in_plain_sight_and_keeps_the_last_good_one() 
     const PROBLEMS: &str = r#"outpost_module_problems{module="reviews",kind="checkpoint"}"#;
     const FAILURES: &str = r#"outpost_module_problem_failures_total{module="reviews",kind="checkpoint"}"#;
     const AGE: &str = r#"outpost_module_checkpoint_age_seconds{module="reviews"}"#;
-    let mut cluster = start(nodes(1).with("metrics.listen", "127.0.0.1:0"), OFTEN).await;
+    let mut cluster = start(nodes(1).set("metrics.listen", "127.0.0.1:0"), OFTEN).await;
     call(&cluster, "n1", "NaN").await;
     let impaired = shown(&cluster, |it| it.state == "impaired").await;
     assert_eq!(impaired.impaired_by, ["checkpoint"]);

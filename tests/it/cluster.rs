@@ -13,7 +13,7 @@ use std::{
     time::Duration,
 };
 
-use outpost::{App, BoxError, Context, Failure, Module, Sources};
+use outpost::{App, BoxError, Context, Failure, Module, Sources, StateClass};
 use outpost_proto::{
     admin::v1::{
         self as admin, ApplyRequest, CordonRequest, Document, DrainRequest, ExplainRequest, ForgetRequest,
@@ -162,7 +162,7 @@ async fn call_by_stale_route_is_forwarded_within_hop_limit() {
 
 #[tokio::test]
 async fn call_to_lost_module_waits_then_fails_as_not_executed() {
-    let setup = nodes(2).with("cluster.call_wait", "1s").with("cluster.max_waiting_calls", "4");
+    let setup = nodes(2).set("cluster.call_wait", "1s").set("cluster.max_waiting_calls", "4");
     let (mut cluster, book) = witnessed(setup).await;
     cluster.move_module("kinds", "n2").await;
     cluster.host_of("kinds").await;
@@ -193,7 +193,7 @@ async fn call_to_lost_module_waits_then_fails_as_not_executed() {
 #[tokio::test]
 async fn waiting_calls_are_limited_in_bytes_and_block_no_others() {
     const EACH: usize = 60 << 10;
-    let setup = nodes(2).with("cluster.call_wait", "2s").with("cluster.max_waiting_bytes", "1500KiB");
+    let setup = nodes(2).set("cluster.call_wait", "2s").set("cluster.max_waiting_bytes", "1500KiB");
     let mut cluster = setup.start(outpost_tests::fleet).await;
     cluster.move_module("kinds", "n2").await;
     cluster.kill("n2");
@@ -217,7 +217,7 @@ async fn waiting_calls_are_limited_in_bytes_and_block_no_others() {
 
 #[tokio::test]
 async fn waiting_call_is_answered_when_its_module_returns() {
-    let (mut cluster, book) = witnessed(nodes(2).with("cluster.call_wait", "20s")).await;
+    let (mut cluster, book) = witnessed(nodes(2).set("cluster.call_wait", "20s")).await;
     cluster.move_module("kinds", "n2").await;
     cluster.host_of("kinds").await;
     cluster.kill("n2");
@@ -241,9 +241,9 @@ async fn take_over_skips_node_whose_factory_fails_and_says_why() {
                 false => Ok(EverywhereServer::new(Obedient::default())),
             })
         };
-        App::new("frail", "1.0.0").with(Module::new("frail", factory).stateless())
+        App::new("frail", "1.0.0").add(Module::new("frail", factory).stateless())
     };
-    let mut cluster = nodes(3).voters(3).with("cluster.lease", "2s").start_each(app).await;
+    let mut cluster = nodes(3).voters(3).set("cluster.lease", "2s").start_each(app).await;
     let home = cluster.host_of("frail").await;
     arm.store(true, Ordering::SeqCst);
     cluster.kill(&home);
@@ -265,7 +265,7 @@ async fn hundreds_of_modules_on_one_node_overflow_neither_gossip_nor_the_log() {
     let program = || {
         let filler =
             |number| Module::new(&format!("m{number:060}"), async || Ok::<_, BoxError>(outpost::testing::Nothing));
-        (0..400).map(filler).fold(app(Obedient::default()), App::with)
+        (0..400).map(filler).fold(app(Obedient::default()), App::add)
     };
     // The fillers declare no state, so they stay on the first node.
     let cluster = nodes(2).voters(1).start(program).await;
@@ -304,7 +304,7 @@ impl Relay for Teller {
 async fn small_remote_call_by_handle_bypasses_http() {
     let teller = || async { Ok::<_, BoxError>(RelayServer::new(Teller)) };
     let cluster =
-        nodes(2).start(move || App::new("teller", "1.0.0").with(Module::new("relay", teller).stateless())).await;
+        nodes(2).start(move || App::new("teller", "1.0.0").add(Module::new("relay", teller).stateless())).await;
     cluster.move_module("relay", "n2").await;
     let handle = cluster.handle::<RelayHandle>("n1");
     // While the nodes connect, calls take the long way.
@@ -335,9 +335,7 @@ fn strict(_: &str) -> App {
         if ours.is_empty() { Ok(request) } else { Err(Status::internal(format!("the module sees {ours:?}"))) }
     };
     let kinds = move || async move { Ok::<_, BoxError>(KindsServer::with_interceptor(Obedient::default(), none)) };
-    App::new("kinds", "1.0.0")
-        .with(Module::new("kinds", kinds).stateless())
-        .with(Module::new("relay", relay).stateless())
+    App::new("kinds", "1.0.0").add(Module::new("kinds", kinds).stateless()).add(Module::new("relay", relay).stateless())
 }
 
 #[tokio::test]
@@ -381,8 +379,8 @@ async fn stateful_module_moves_only_with_lose_state() {
     let book = Arc::new(Book::default());
     let cluster = nodes(2)
         .start_each(move |node| {
-            let kinds = witness::kinds_without_class(node, &book, &Obedient::default()).stateful();
-            App::new("kinds", "1.0.0").with(kinds).with(Module::new("relay", relay).stateless())
+            let kinds = witness::kinds_without_class(node, &book, &Obedient::default()).state(StateClass::Fixed);
+            App::new("kinds", "1.0.0").add(kinds).add(Module::new("relay", relay).stateless())
         })
         .await;
     assert_eq!(cluster.host_of("kinds").await, "n1");
@@ -448,7 +446,7 @@ async fn periodic_task_runs_only_where_its_module_serves() {
             });
             std::future::ready(Ok::<_, BoxError>(KindsServer::new(Obedient::default())))
         };
-        App::new("busy", "1.0.0").with(Module::new("kinds", new).stateless())
+        App::new("busy", "1.0.0").add(Module::new("kinds", new).stateless())
     };
     let cluster = nodes(2).start_each(app).await;
     for home in ["n2", "n1"] {
@@ -497,7 +495,7 @@ async fn stopping_node_hands_over_modules_and_no_call_fails() {
 
 #[tokio::test]
 async fn a_replicated_module_survives_the_crash_of_a_node() {
-    let setup = nodes(3).voters(3).with("cluster.prefer_local", "false");
+    let setup = nodes(3).voters(3).set("cluster.prefer_local", "false");
     let (mut cluster, book) = witnessed(setup).await;
     cluster.try_apply("[default]\nkind = \"replicated\"\nreplicas = \"every\"").await.unwrap();
     for name in ["kinds", "relay"] {
@@ -533,9 +531,8 @@ async fn a_replicated_module_survives_the_crash_of_a_node() {
 #[tokio::test]
 async fn calls_prefer_a_reachable_replica_in_their_zone() {
     let label = |zone: &str, hosts: &str| format!("{{ zone = \"{zone}\", hosts = \"{hosts}\" }}");
-    let setup =
-        nodes(4).with_of("n1", "node.labels", &label("a", "no")).with_of("n2", "node.labels", &label("a", "yes"));
-    let setup = setup.with_of("n3", "node.labels", &label("b", "yes")).with_of("n4", "node.labels", &label("b", "yes"));
+    let setup = nodes(4).set_on("n1", "node.labels", &label("a", "no")).set_on("n2", "node.labels", &label("a", "yes"));
+    let setup = setup.set_on("n3", "node.labels", &label("b", "yes")).set_on("n4", "node.labels", &label("b", "yes"));
     let (mut cluster, _) = witnessed(setup).await;
     let placement = "[module.kinds]\nkind = \"replicated\"\nreplicas = \"every\"\nrequire = { hosts = \"yes\" }";
     cluster.try_apply(placement).await.unwrap();
@@ -583,7 +580,7 @@ async fn first_answer(handle: &KindsHandle) -> String {
 
 #[tokio::test]
 async fn take_over_waits_for_the_lease_of_a_crashed_node() {
-    let setup = nodes(3).voters(3).with("cluster.lease", "2s").with("cluster.call_wait", "20s");
+    let setup = nodes(3).voters(3).set("cluster.lease", "2s").set("cluster.call_wait", "20s");
     let (mut cluster, book) = witnessed(setup).await;
     let leader = cluster.view_at("n1").await.leader;
     // One that leads, whose end the others notice later; and another one.
@@ -607,7 +604,7 @@ async fn take_over_waits_for_the_lease_of_a_crashed_node() {
 
 #[tokio::test]
 async fn modules_survive_the_crash_of_the_leader() {
-    let setup = nodes(3).voters(3).with("cluster.lease", "2s").with("cluster.call_wait", "20s");
+    let setup = nodes(3).voters(3).set("cluster.lease", "2s").set("cluster.call_wait", "20s");
     let (mut cluster, book) = witnessed(setup).await;
     let leader = cluster.view_at("n1").await.leader;
     if cluster.host_of("kinds").await != leader {
@@ -627,7 +624,7 @@ async fn modules_survive_the_crash_of_the_leader() {
 
 #[tokio::test]
 async fn restarted_node_regains_modules_before_its_lease_ends() {
-    let (mut cluster, book) = witnessed(nodes(2).with("cluster.lease", "60s").with("cluster.call_wait", "20s")).await;
+    let (mut cluster, book) = witnessed(nodes(2).set("cluster.lease", "60s").set("cluster.call_wait", "20s")).await;
     cluster.try_apply("[module.kinds]\npin = { node = \"n2\", reason = \"a test\" }").await.unwrap();
     let there = |view: &admin::Cluster| match settled(view, "kinds")? {
         (host, epoch) if host == "n2" => Ok(epoch),
@@ -650,7 +647,7 @@ async fn restarted_node_regains_modules_before_its_lease_ends() {
 
 #[tokio::test]
 async fn single_node_cluster_keeps_placement_after_restart() {
-    let (mut cluster, _) = witnessed(nodes(1).with("cluster.lease", "60s")).await;
+    let (mut cluster, _) = witnessed(nodes(1).set("cluster.lease", "60s")).await;
     cluster.try_apply("[module.kinds]\npin = { node = \"n1\", reason = \"a test\" }").await.unwrap();
     let before = cluster.view_at("n1").await;
     cluster.kill("n1");
@@ -664,7 +661,7 @@ async fn single_node_cluster_keeps_placement_after_restart() {
 #[tokio::test]
 #[ignore = "slow"]
 async fn older_node_of_same_name_yields_before_newer_serves() {
-    let (cluster, book) = witnessed(nodes(2).with("cluster.call_wait", "20s")).await;
+    let (cluster, book) = witnessed(nodes(2).set("cluster.call_wait", "20s")).await;
     cluster.try_apply("[module.kinds]\npin = { node = \"n2\", reason = \"a test\" }").await.unwrap();
     let pinned = |view: &admin::Cluster| match settled(view, "kinds")? {
         (host, _) if host == "n2" => Ok(()),
@@ -699,7 +696,7 @@ async fn older_node_of_same_name_yields_before_newer_serves() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
 async fn slow_resizing_a_cluster_to_five_and_three_loses_nothing() {
-    let (mut cluster, book) = witnessed(nodes(1).with("health.listen", "127.0.0.1:0")).await;
+    let (mut cluster, book) = witnessed(nodes(1).set("health.listen", "127.0.0.1:0")).await;
     let voters = |count: usize| {
         move |view: &admin::Cluster| {
             let voters: BTreeSet<&str> = view.voters.iter().map(|voter| voter.node.as_str()).collect();

@@ -234,7 +234,7 @@ async fn second_call_with_the_same_id_waits_for_the_first() {
 
 #[tokio::test]
 async fn oldest_kept_answers_are_dropped_at_the_limit() {
-    let (cluster, ledger) = cluster(nodes(1).with("cluster.dedupe_entries", "2")).await;
+    let (cluster, ledger) = cluster(nodes(1).set("cluster.dedupe_entries", "2")).await;
     let handle: DeliveriesHandle = cluster.handle("n1");
     for text in ["a", "b", "c", "c", "b", "a"] {
         handle.dedupe(with_id(work(text, Deed::Unspecified), text)).await.unwrap();
@@ -372,7 +372,7 @@ async fn stateless_module_loses_kept_answers_when_it_moves() {
 
 /// How the calls of one method end, on every way, that hold while the module moves, and for longer than that waits.
 async fn cut_off(method: Method) -> (Vec<(String, Result<Done, Status>)>, Arc<Ledger>) {
-    let (cluster, ledger) = cluster(nodes(2).with("cluster.seal_timeout", "300ms")).await;
+    let (cluster, ledger) = cluster(nodes(2).set("cluster.seal_timeout", "300ms")).await;
     let home = cluster.host_of("deliveries").await;
     let target = cluster.node_without("deliveries").await;
     let mut calls = tokio::task::JoinSet::new();
@@ -439,7 +439,7 @@ async fn deduplicated_call_cut_off_by_a_move_is_not_rerun() {
 
 #[tokio::test]
 async fn stream_resumes_over_moves_without_gap_or_duplicate() {
-    let (cluster, ledger) = cluster(nodes(2).with("cluster.stream_grace", "100ms")).await;
+    let (cluster, ledger) = cluster(nodes(2).set("cluster.stream_grace", "100ms")).await;
     let mut readers = tokio::task::JoinSet::new();
     for node in cluster.names() {
         for handle in [cluster.handle::<DeliveriesHandle>(&node), DeliveriesHandle::over(cluster.client(&node))] {
@@ -468,7 +468,7 @@ async fn stream_resumes_over_moves_without_gap_or_duplicate() {
 
 /// A cluster that goes on without the host of the module, and a handle at a node that stays.
 async fn with_victim() -> (TestCluster, Arc<Ledger>, String, DeliveriesHandle) {
-    let setup = nodes(3).voters(3).with("cluster.lease", "2s").with("cluster.call_wait", "20s");
+    let setup = nodes(3).voters(3).set("cluster.lease", "2s").set("cluster.call_wait", "20s");
     let (cluster, ledger) = cluster(setup).await;
     let leader = cluster.view_at("n1").await.leader;
     let mut others = cluster.names();
@@ -503,7 +503,7 @@ async fn idempotent_call_survives_the_crash_of_its_node() {
 
 #[tokio::test]
 async fn failed_retry_never_claims_the_call_was_not_executed() {
-    let setup = nodes(2).with("cluster.lease", "60s").with("cluster.call_wait", "1s");
+    let setup = nodes(2).set("cluster.lease", "60s").set("cluster.call_wait", "1s");
     let (mut cluster, ledger) = cluster(setup).await;
     cluster.move_module("deliveries", "n2").await;
     cluster.host_of("deliveries").await;
@@ -585,8 +585,8 @@ async fn status_returned_by_a_module_is_never_retried() {
     let relay = |deliveries: DeliveriesHandle| async move { Ok::<_, BoxError>(RelayServer::new(HandsOn(deliveries))) };
     let program = move |node: &str| {
         App::new("relays", "1")
-            .with(deliveries::module(node, &ledger).stateless())
-            .with(Module::new("relay", relay).stateless())
+            .add(deliveries::module(node, &ledger).stateless())
+            .add(Module::new("relay", relay).stateless())
     };
     let cluster = nodes(2).start_each(program).await;
     cluster.host_of("relay").await;

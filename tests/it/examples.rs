@@ -17,8 +17,8 @@ use tonic::{Code, Status};
 /// Three nodes with one database; a crash is noticed soon.
 async fn ledgers(database: &TempDir) -> TestCluster {
     let path = database.path().join("ledger.db");
-    let setup = nodes(3).voters(3).with("cluster.lease", "2s").with("cluster.call_wait", "20s");
-    setup.with("modules.ledger.database", path.to_str().unwrap()).start(ledger::app).await
+    let setup = nodes(3).voters(3).set("cluster.lease", "2s").set("cluster.call_wait", "20s");
+    setup.set("modules.ledger.database", path.to_str().unwrap()).start(ledger::app).await
 }
 
 /// Callers that book, each an entry of its own each time, and the same one again until it has an answer.
@@ -151,7 +151,7 @@ async fn a_hold_is_released_after_a_crash_unless_it_was_captured() {
     use wallets::v1::{Balance, DepositRequest, GetRequest, HoldId, HoldRequest, WalletHandle};
 
     let folder = TempDir::new().unwrap();
-    let setup = nodes(1).with("modules.wallets.database", folder.path().join("wallets.db").to_str().unwrap());
+    let setup = nodes(1).set("modules.wallets.database", folder.path().join("wallets.db").to_str().unwrap());
     let (mut cluster, owner) = (setup.start(wallets::app).await, || "ada".to_owned());
     let wallets: WalletHandle = cluster.handle("n1");
     wallets.deposit(DepositRequest { owner: owner(), cents: 500 }).await.unwrap();

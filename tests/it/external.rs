@@ -3,7 +3,7 @@
 use std::{net::Ipv4Addr, sync::Arc, time::Duration};
 
 use futures_util::StreamExt as _;
-use outpost::{App, Module};
+use outpost::{App, Budget, Module};
 use outpost_proto::admin::v1::{Document, MoveRequest, PlanRequest};
 use outpost_testkit::{Setup, TestCluster, until, view::module, within};
 use outpost_tests::{
@@ -33,12 +33,12 @@ use crate::versions::why;
 
 /// Returns a program that has no code for `kinds`.
 fn without_code() -> App {
-    let app = App::new("kinds", "1.0.0").with(Module::external::<KindsHandle>("kinds"));
-    app.with(Module::new("relay", relay).stateless())
+    let app = App::new("kinds", "1.0.0").add(Module::external::<KindsHandle>("kinds"));
+    app.add(Module::new("relay", relay).stateless())
 }
 
 fn calling(address: &str) -> Setup {
-    nodes(1).with("external.kinds.address", address)
+    nodes(1).set("external.kinds.address", address)
 }
 
 fn ask(deed: Deed) -> Ask {
@@ -67,7 +67,7 @@ async fn move_out(cluster: &TestCluster, module: &str, address: &str, lose_state
 #[tokio::test(flavor = "multi_thread")]
 async fn module_leaves_the_program_and_returns_without_a_failed_call() {
     let outside = Outside::start();
-    let cluster = nodes(3).with("external.kinds.address", &outside.url()).start(|| app(Obedient::default())).await;
+    let cluster = nodes(3).set("external.kinds.address", &outside.url()).start(|| app(Obedient::default())).await;
     let load = Load::start(&cluster, &cluster.names());
     for node in ["n2", "n3", "n1"] {
         load.more(50).await;
@@ -87,7 +87,7 @@ async fn module_leaves_the_program_and_returns_without_a_failed_call() {
 #[tokio::test]
 async fn calls_mean_the_same_outside_the_program() {
     let outside = Outside::start();
-    let cluster = calling(&outside.url()).with("metrics.listen", "127.0.0.1:0").start(without_code).await;
+    let cluster = calling(&outside.url()).set("metrics.listen", "127.0.0.1:0").start(without_code).await;
     let (kinds, relay): (KindsHandle, RelayHandle) = (cluster.handle("n1"), cluster.handle("n1"));
     let status = relay.unary(ask(Deed::Fail)).await.unwrap_err();
     assert_eq!((status.message(), status.details()), (failure().message(), failure().details()));
@@ -118,12 +118,15 @@ async fn calls_mean_the_same_outside_the_program() {
 async fn policy_and_budget_guard_an_external_module() {
     let (outside, policy) = (Outside::start(), tempfile::NamedTempFile::new().unwrap());
     std::fs::write(&policy, "kinds.modules = []").unwrap();
-    let setup = calling(&outside.url()).with("callers.policy", policy.path().to_str().unwrap());
+    let setup = calling(&outside.url()).set("callers.policy", policy.path().to_str().unwrap());
     let cluster = setup.start(without_code).await;
     let status = cluster.handle::<RelayHandle>("n1").unary(Ask::default()).await.unwrap_err();
     assert_eq!((status.code(), outside.calls().len()), (Code::PermissionDenied, 0));
 
-    let budgeted = || App::new("kinds", "1").with(Module::external::<KindsHandle>("kinds").concurrency(1).queue(0));
+    let budgeted = || {
+        App::new("kinds", "1")
+            .add(Module::external::<KindsHandle>("kinds").budget(Budget::new().concurrency(1).queue(0)))
+    };
     let cluster = calling(&outside.url()).start(budgeted).await;
     let kinds: KindsHandle = cluster.handle("n1");
     let second = async {
@@ -179,8 +182,8 @@ async fn shares<const N: usize>(cluster: &TestCluster, servers: [&Outside; N]) -
 async fn lost_server_is_reported_or_tried_again_as_the_method_says() {
     let (ledger, address) = (Arc::new(Ledger::default()), ports::reserve());
     let outside = Outside::at(address, Server::builder(), &ledger);
-    let program = || App::new("work", "1").with(Module::external::<DeliveriesHandle>("work"));
-    let cluster = nodes(1).with("external.work.address", &outside.url()).start(program).await;
+    let program = || App::new("work", "1").add(Module::external::<DeliveriesHandle>("work"));
+    let cluster = nodes(1).set("external.work.address", &outside.url()).start(program).await;
     let handle: DeliveriesHandle = cluster.handle("n1");
     let held = |text: &str| Work { text: text.into(), deed: delivery::Deed::Hold.into(), ..Work::default() };
     let crash = async {
@@ -201,7 +204,7 @@ async fn node_shows_its_certificate_and_the_current_token() {
     let tls = ServerTlsConfig::new().identity(authority.server_files().identity());
     let server = Server::builder().tls_config(tls.client_ca_root(Certificate::from_pem(authority.pem()))).unwrap();
     let outside = Outside::at(ports::reserve(), server, &Arc::default());
-    let setup = calling(&format!("https://localhost:{}", outside.address.port())).with("cluster.call_wait", "100ms");
+    let setup = calling(&format!("https://localhost:{}", outside.address.port())).set("cluster.call_wait", "100ms");
 
     // The system's authorities do not know this server.
     let cluster = setup.clone().start(without_code).await;
@@ -217,8 +220,8 @@ async fn node_shows_its_certificate_and_the_current_token() {
         [("authorities", &authorities), ("certificate", &own.certificate), ("key", &own.key), ("token", &token)];
     let setup = files
         .iter()
-        .fold(setup, |setup, (key, path)| setup.with(&format!("external.kinds.{key}"), path.to_str().unwrap()));
-    let cluster = setup.without("cluster.call_wait").start(without_code).await;
+        .fold(setup, |setup, (key, path)| setup.set(&format!("external.kinds.{key}"), path.to_str().unwrap()));
+    let cluster = setup.unset("cluster.call_wait").start(without_code).await;
     let shown = async || {
         let mut request = Request::new(Ask::default());
         request.metadata_mut().insert("authorization", "Bearer of-the-client".parse().unwrap());
@@ -245,7 +248,7 @@ async fn move_out_is_refused_if_the_server_is_absent_or_differs() {
         Module::new("kinds", async || Ok::<_, Status>(KindsServer::new(Obedient::default())))
             .descriptors(with_changed_field())
     };
-    let other = nodes(1).start(move || App::new("other", "1").with(changed())).await;
+    let other = nodes(1).start(move || App::new("other", "1").add(changed())).await;
     let ledger = Arc::new(Ledger::default());
     let unrelated = nodes(1).start_each(move |node| deliveries::app(node, &ledger)).await;
     let cluster = nodes(1).start(|| app(Obedient::default())).await;
@@ -285,8 +288,8 @@ async fn module_with_state_leaves_only_if_its_state_may_be_lost() {
 async fn only_an_operator_of_all_modules_chooses_an_address() {
     let (authority, outside) = (Arc::new(Authority::new()), Outside::start());
     let rights = authority.write("operators.toml", "[tests]\nscope = 'operate'\nmodules = ['kinds']");
-    let setup = outpost_tests::cluster::secured_nodes(1, &authority).with("admin.operators", rights.to_str().unwrap());
-    let cluster = setup.with("external.kinds.address", &outside.url()).start(|| app(Obedient::default())).await;
+    let setup = outpost_tests::cluster::secured_nodes(1, &authority).set("admin.operators", rights.to_str().unwrap());
+    let cluster = setup.set("external.kinds.address", &outside.url()).start(|| app(Obedient::default())).await;
     let status = move_out(&cluster, "kinds", "https://elsewhere.example", false).await.unwrap_err();
     assert_eq!(status.code(), Code::PermissionDenied, "{status}");
     cluster.move_module("kinds", "external").await;
@@ -296,7 +299,7 @@ async fn only_an_operator_of_all_modules_chooses_an_address() {
 #[tokio::test]
 async fn address_that_leads_back_to_the_cluster_ends_the_call() {
     let own = ports::reserve();
-    let cluster = calling(&format!("http://{own}")).with("ingress.listen", &own.to_string()).start(without_code).await;
+    let cluster = calling(&format!("http://{own}")).set("ingress.listen", &own.to_string()).start(without_code).await;
     let status = cluster.handle::<KindsHandle>("n1").unary(Ask::default()).await.unwrap_err();
     assert!(status.code() == Code::FailedPrecondition && status.message().contains("leads back"), "{status}");
 }

@@ -697,7 +697,7 @@ async fn module_sees_the_address_of_an_external_caller() {
 /// `kinds` says what it is by `mark`; `relay` is public, and calls it.
 fn marked(mark: fn(Module) -> Module) -> App {
     let kinds = Module::new("kinds", || async { Ok::<_, BoxError>(KindsServer::new(Obedient::default())) });
-    App::new("kinds", "1.0.0").with(mark(kinds.stateless())).with(Module::new("relay", relay).stateless().public())
+    App::new("kinds", "1.0.0").add(mark(kinds.stateless())).add(Module::new("relay", relay).stateless().public())
 }
 
 #[tokio::test]

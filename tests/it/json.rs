@@ -99,7 +99,7 @@ async fn a_wrong_request_learns_the_remedy() {
 #[tokio::test]
 async fn an_internal_module_refuses_json_before_it_is_read() {
     let node =
-        App::new("library", "1").with(library::module().internal()).start(&Sources::on_free_ports()).await.unwrap();
+        App::new("library", "1").add(library::module().internal()).start(&Sources::on_free_ports()).await.unwrap();
     for line in ["POST /library.v1.Library/Get", "POST /v1/books/a:publish"] {
         assert!(
             error(&send(node.ingress_address(), line, &[JSON], "no JSON").await).starts_with("403 permission_denied")

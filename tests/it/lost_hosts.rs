@@ -18,8 +18,8 @@ use crate::external::verdict;
 async fn start(rules: &str, hosts: usize) -> (TestCluster, Arc<Ledger>) {
     let ledger = Arc::new(Ledger::default());
     let shared = Arc::clone(&ledger);
-    let setup = nodes(4).voters(1).with("cluster.max_voters", "1").with("cluster.lease", "2s");
-    let setup = setup.with("node.labels.role", "host").with_of("n1", "node.labels.role", "caller");
+    let setup = nodes(4).voters(1).set("cluster.max_voters", "1").set("cluster.lease", "2s");
+    let setup = setup.set("node.labels.role", "host").set_on("n1", "node.labels.role", "caller");
     let cluster = setup.start_each(move |node| deliveries::stateless_app(node, &shared)).await;
     cluster.apply(&format!("[module.deliveries]\nrequire = {{ role = 'host' }}\n{rules}")).await;
     cluster.hosts_of("deliveries", hosts).await;

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, fs, path::Path, sync::Arc, time::Duration};
 
-use outpost::{App, BoxError, Module, Node, Sources, StartError};
+use outpost::{App, BoxError, Module, Node, Sources, StartError, StateClass};
 use outpost_proto::keys::metadata::CALL_ID;
 use outpost_tests::{
     Obedient, app,
@@ -41,7 +41,7 @@ async fn put(cluster: &TestCluster, module: &str, node: &str) {
 
 /// Nodes, of which `n1` hosts `kinds` and `n2` `relay`.
 async fn apart() -> TestCluster {
-    let cluster = nodes(2).with("metrics.listen", "127.0.0.1:0").start(|| app(Obedient::default())).await;
+    let cluster = nodes(2).set("metrics.listen", "127.0.0.1:0").start(|| app(Obedient::default())).await;
     put(&cluster, "kinds", "n1").await;
     put(&cluster, "relay", "n2").await;
     cluster
@@ -67,17 +67,17 @@ async fn exposed_metrics_match_their_documentation() {
             kinds()
         };
         App::new("store", "1.0.0")
-            .with(store::store::<Whole>(node).checkpointed(Duration::from_secs(60)))
-            .with(Module::new("kinds", stalls).stateless())
-            .with(Module::new("relay", relay).stateless())
-            .with(Module::external::<outpost_tests::v1::EverywhereHandle>("outside"))
+            .add(store::store::<Whole>(node).state(StateClass::Checkpointed { every: Duration::from_secs(60) }))
+            .add(Module::new("kinds", stalls).stateless())
+            .add(Module::new("relay", relay).stateless())
+            .add(Module::external::<outpost_tests::v1::EverywhereHandle>("outside"))
     };
     let cluster = cluster::secured_nodes(2, &authority)
-        .with("external.outside.address", "http://127.0.0.1:1")
-        .with("metrics.listen", "127.0.0.1:0")
-        .with("supervision.stall", "50ms")
-        .with_of("n1", "ingress.tls.certificate", files.certificate.to_str().unwrap())
-        .with_of("n1", "ingress.tls.key", files.key.to_str().unwrap())
+        .set("external.outside.address", "http://127.0.0.1:1")
+        .set("metrics.listen", "127.0.0.1:0")
+        .set("supervision.stall", "50ms")
+        .set_on("n1", "ingress.tls.certificate", files.certificate.to_str().unwrap())
+        .set_on("n1", "ingress.tls.key", files.key.to_str().unwrap())
         .start_each(program)
         .await;
     let home = cluster.host_of("store").await;
@@ -355,7 +355,7 @@ async fn policy_refusals_are_counted_also_in_audit_mode() {
 
 #[tokio::test]
 async fn metrics_show_leader_voters_and_live_nodes() {
-    let mut cluster = nodes(3).voters(3).with("metrics.listen", "127.0.0.1:0").start(|| app(Obedient::default())).await;
+    let mut cluster = nodes(3).voters(3).set("metrics.listen", "127.0.0.1:0").start(|| app(Obedient::default())).await;
     let view = cluster.view_at("n1").await;
     for name in cluster.names() {
         let node = cluster.node(&name);
@@ -392,7 +392,7 @@ async fn metrics_show_leader_voters_and_live_nodes() {
 
 #[tokio::test]
 async fn move_is_counted_once_and_instance_metric_follows() {
-    let cluster = nodes(2).with("metrics.listen", "127.0.0.1:0").start_each(store::app::<Whole>).await;
+    let cluster = nodes(2).set("metrics.listen", "127.0.0.1:0").start_each(store::app::<Whole>).await;
     let (from, to) = (cluster.host_of("store").await, cluster.node_without("store").await);
     let changes = async |change: &str| {
         let mut changes = 0.0;
@@ -436,7 +436,7 @@ async fn move_is_counted_once_and_instance_metric_follows() {
 async fn expiry_metric_follows_a_replaced_certificate() {
     let authority = Arc::new(Authority::new());
     let cluster = cluster::secured_nodes(1, &authority)
-        .with("metrics.listen", "127.0.0.1:0")
+        .set("metrics.listen", "127.0.0.1:0")
         .start(|| app(Obedient::default()))
         .await;
     let (node, expiry) = (cluster.node("n1"), "outpost_certificate_expiry_timestamp_seconds");

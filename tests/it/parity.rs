@@ -7,7 +7,7 @@ mod observed;
 use std::{pin::Pin, sync::atomic::Ordering, time::Duration};
 
 use futures_util::{FutureExt as _, StreamExt as _};
-use outpost::{App, BoxError, Handle as _, Module, Sources};
+use outpost::{App, BoxError, Budget, Handle as _, Module, Sources};
 use outpost_tests::{
     Marker, Obedient, Seen, app,
     cluster::{Setup, TestCluster, nodes},
@@ -202,15 +202,15 @@ fn intercepted(kinds: Obedient) -> App {
         let kinds = kinds.clone();
         async move { Ok::<_, BoxError>(KindsServer::with_interceptor(kinds, Ok)) }
     };
-    App::new("kinds", "1.0.0")
-        .with(Module::new("kinds", kinds).stateless())
-        .with(Module::new("relay", relay).stateless())
+    App::new("kinds", "1.0.0").add(Module::new("kinds", kinds).stateless()).add(Module::new("relay", relay).stateless())
 }
 
 fn on_own_threads(kinds: Obedient) -> App {
     let kinds = move || std::future::ready(Ok::<_, BoxError>(KindsServer::new(kinds.clone())));
     let modules = [Module::new("kinds", kinds), Module::new("relay", relay)];
-    modules.into_iter().fold(App::new("kinds", "1.0.0"), |app, it| app.with(it.stateless().threads(1).concurrency(64)))
+    modules.into_iter().fold(App::new("kinds", "1.0.0"), |app, it| {
+        app.add(it.stateless().budget(Budget::new().threads(1).concurrency(64)))
+    })
 }
 
 fn ask(deed: Deed) -> Ask {

@@ -23,7 +23,7 @@ use crate::external::{explains, verdict};
 async fn pool(setup: Setup, rules: &str) -> (TestCluster, DeliveriesHandle, Arc<Ledger>) {
     let ledger = Arc::new(Ledger::default());
     let shared = Arc::clone(&ledger);
-    let setup = setup.with("node.labels.gpu", "\"true\"").with_of("n1", "node.labels.gpu", "\"false\"");
+    let setup = setup.set("node.labels.gpu", "\"true\"").set_on("n1", "node.labels.gpu", "\"false\"");
     let cluster = setup.start_each(move |node| deliveries::stateless_app(node, &shared)).await;
     cluster.apply(&format!("[module.deliveries]\nkind = 'pool'\nrequire = {{ gpu = 'true' }}\n{rules}")).await;
     let handle = cluster.handle("n1");
@@ -36,7 +36,7 @@ fn held(text: &str) -> Work {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn calls_take_free_hosts_then_wait_and_then_are_refused() {
-    let setup = nodes(3).with("metrics.listen", "127.0.0.1:0");
+    let setup = nodes(3).set("metrics.listen", "127.0.0.1:0");
     let (cluster, handle, ledger) = pool(setup, "min = 2\nconcurrency = 2\nqueue = 1").await;
     cluster.hosts_of("deliveries", 2).await;
     let calls = join_all((0..5).map(|_| handle.once(held("job"))));
@@ -65,7 +65,7 @@ async fn pool_without_a_fitting_node_says_what_it_lacks() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn pool_grows_from_nothing_tells_its_hook_and_shrinks() {
-    let setup = nodes(1).with("pools.deliveries.command", r#"["sh", "-c", "echo {hosts} >> {folder}/wanted"]"#);
+    let setup = nodes(1).set("pools.deliveries.command", r#"["sh", "-c", "echo {hosts} >> {folder}/wanted"]"#);
     let (mut cluster, handle, ledger) = pool(setup, "max = 2\nidle = '300ms'").await;
     cluster.hosts_of("deliveries", 0).await;
     let file = cluster.folder().join("wanted");
@@ -95,13 +95,13 @@ async fn pool_grows_from_nothing_tells_its_hook_and_shrinks() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn failing_hook_is_reported() {
-    let (cluster, ..) = pool(nodes(1).with("pools.deliveries.command", r#"["false"]"#), "").await;
+    let (cluster, ..) = pool(nodes(1).set("pools.deliveries.command", r#"["false"]"#), "").await;
     explains(&cluster, "deliveries", "the hook of [pools.deliveries] failed").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn lost_host_is_reported_or_tried_again_as_the_method_says() {
-    let (mut cluster, handle, ledger) = pool(nodes(2).with("cluster.lease", "3s"), "min = 1\nconcurrency = 2").await;
+    let (mut cluster, handle, ledger) = pool(nodes(2).set("cluster.lease", "3s"), "min = 1\nconcurrency = 2").await;
     assert_eq!(cluster.host_of("deliveries").await, "n2");
     let crash = async {
         ledger.begun("once", 1).await;
@@ -120,7 +120,7 @@ async fn lost_host_is_reported_or_tried_again_as_the_method_says() {
 async fn end_of_a_caller_cancels_its_call_and_frees_its_seat() {
     let kinds = Obedient::default();
     let shared = kinds.clone();
-    let mut cluster = nodes(3).with_of("n1", "node.labels.big", "yes").start(move || app(shared.clone())).await;
+    let mut cluster = nodes(3).set_on("n1", "node.labels.big", "yes").start(move || app(shared.clone())).await;
     cluster.apply("[module.kinds]\nkind = 'pool'\nmin = 1\nmax = 1\nrequire = { big = 'yes' }").await;
     explains(&cluster, "kinds", "kind = pool").await;
     cluster.host_of("kinds").await;

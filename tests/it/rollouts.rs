@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use outpost::{App, BoxError, Entities, EntityState, Json, Module, State};
+use outpost::{App, BoxError, Entities, EntityState, Module, SerdeState, Shards, State, StateClass};
 use outpost_proto::admin::v1::{Cluster, TopRequest};
 use outpost_testkit::until;
 use outpost_tests::{
@@ -24,7 +24,7 @@ use tonic::{Request, Response, Status};
 
 use crate::versions::why;
 
-type Amounts<T> = State<Json<BTreeMap<String, T>>>;
+type Amounts<T> = State<SerdeState<BTreeMap<String, T>>>;
 
 /// A module whose calls add their text as a key, or remove it if it is there.
 struct Carts<T>(Amounts<T>);
@@ -73,8 +73,8 @@ async fn start(
     first: impl Fn() -> Module + Send + Sync + 'static,
     next: fn(&str) -> Module,
 ) -> TestCluster {
-    let app = move |node: &str| App::new("shop", node).with(if node == "n1" { first() } else { next(node) });
-    setup.with("health.listen", "127.0.0.1:0").start_each(app).await
+    let app = move |node: &str| App::new("shop", node).add(if node == "n1" { first() } else { next(node) });
+    setup.set("health.listen", "127.0.0.1:0").start_each(app).await
 }
 
 async fn readiness(cluster: &TestCluster, node: &str) -> (u16, String) {
@@ -105,7 +105,7 @@ async fn add_unready(cluster: &mut TestCluster, node: &str, name: &str) -> Strin
 #[tokio::test(flavor = "multi_thread")]
 async fn node_is_ready_only_once_it_has_read_the_state() {
     let next = |node: &str| if node == "wider" { carts::<i64>() } else { carts::<String>() };
-    let setup = nodes(1).with_of("forced", "cluster.incompatible_versions", "join");
+    let setup = nodes(1).set_on("forced", "cluster.incompatible_versions", "join");
     let mut cluster = start(setup, carts::<u8>, next).await;
     let handle: RelayHandle = cluster.handle("n1");
     let tea = Ask { text: "tea".to_owned(), ..Ask::default() };
@@ -130,7 +130,7 @@ async fn node_is_ready_only_once_it_has_read_the_state() {
 /// Starts a module of entities with the state `i64`, and adds to one of them.
 async fn with_an_entity(tune: Tune, next: fn(&str) -> Module) -> TestCluster {
     let rig = Arc::new(Rig::default());
-    let cluster = start(nodes(1), move || keyed::counter(&rig, tune).shards(4), next).await;
+    let cluster = start(nodes(1), move || keyed::counter(&rig, tune).sharded(Shards::new(4)), next).await;
     let step = Step { key: "ada".to_owned(), amount: 1000, ..Step::default() };
     cluster.handle::<CounterHandle>("n1").add(step).await.unwrap();
     cluster
@@ -138,7 +138,7 @@ async fn with_an_entity(tune: Tune, next: fn(&str) -> Module) -> TestCluster {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn node_that_cannot_read_one_entity_is_not_ready() {
-    let mut cluster = with_an_entity(|entities, _| entities, |_| counter::<u8>().shards(4)).await;
+    let mut cluster = with_an_entity(|entities, _| entities, |_| counter::<u8>().sharded(Shards::new(4))).await;
     let reason = add_unready(&mut cluster, "narrower", "counter").await;
     assert!(reason.contains(r#"entity "ada""#), "{reason}");
 }
@@ -147,10 +147,10 @@ async fn node_that_cannot_read_one_entity_is_not_ready() {
 async fn shard_whose_owner_is_down_goes_to_a_node_that_can_read_it() {
     let rig = Arc::new(Rig::default());
     let app = move |node: &str| match node {
-        "changed" => App::new("shop", "2").with(counter::<String>().durable()),
-        _ => App::new("shop", "1").with(keyed::counter(&rig, |it, rows| it.store(rows)).durable()),
+        "changed" => App::new("shop", "2").add(counter::<String>().state(StateClass::Durable)),
+        _ => App::new("shop", "1").add(keyed::counter(&rig, |it, rows| it.store(rows)).state(StateClass::Durable)),
     };
-    let mut cluster = nodes(3).with("health.listen", "127.0.0.1:0").with("cluster.lease", "5s").start_each(app).await;
+    let mut cluster = nodes(3).set("health.listen", "127.0.0.1:0").set("cluster.lease", "5s").start_each(app).await;
     cluster.move_module("counter", "n3").await;
     cluster.kill("n3");
     let is_dead = |view: &Cluster| view.nodes.iter().any(|it| it.name == "n3" && it.state == "dead");
@@ -167,7 +167,7 @@ async fn shard_whose_owner_is_down_goes_to_a_node_that_can_read_it() {
 #[tokio::test(flavor = "multi_thread")]
 async fn changed_type_is_noticed_while_all_entities_sleep_in_their_store() {
     let sleepy: Tune = |entities, rows| entities.store(rows).idle(Duration::from_millis(1));
-    let next = |node: &str| if node == "same" { counter::<i64>() } else { counter::<String>() }.shards(4);
+    let next = |node: &str| if node == "same" { counter::<i64>() } else { counter::<String>() }.sharded(Shards::new(4));
     let mut cluster = with_an_entity(sleepy, next).await;
     until("the entity to leave memory", async || {
         let top = cluster.any_admin().top(TopRequest { module: "counter".to_owned(), window_ms: 1 }).await.unwrap();

@@ -19,7 +19,7 @@ use std::{
 };
 
 use futures_util::future::join_all;
-use outpost::{App, Module};
+use outpost::{App, Module, Shards, StateClass};
 use outpost_proto::admin::v1::{ClusterModule, DrainRequest, SplitRequest, TopRequest, TopResponse};
 use outpost_testkit::{until, within};
 use outpost_tests::{
@@ -40,12 +40,12 @@ const IN_MEMORY: Tune = |entities, _| entities;
 const STORED: Tune = |entities, rows| entities.store(rows);
 
 fn app(module: Module) -> App {
-    App::new("keyed", "1.0.0").with(module)
+    App::new("keyed", "1.0.0").add(module)
 }
 
 /// Returns nodes that spread their shards.
 fn balanced(count: usize) -> Setup {
-    nodes(count).voters(1).with("cluster.max_rebalancing", "2")
+    nodes(count).voters(1).set("cluster.max_rebalancing", "2")
 }
 
 /// Starts nodes with module `counter`, and returns a handle at the first one.
@@ -195,7 +195,7 @@ async fn drain(cluster: &TestCluster, node: &str) {
 /// INV-2, INV-3 and INV-6 for shards.
 #[tokio::test(flavor = "multi_thread")]
 async fn new_node_gets_its_share_and_drained_node_gives_all_in_few_entries() {
-    let (mut cluster, counters, _) = start(balanced(1), IN_MEMORY, Module::sharded).await;
+    let (mut cluster, counters, _) = start(balanced(1), IN_MEMORY, |it| it.sharded(Shards::default())).await;
     assert!(cluster.view_at("n1").await.index < 20, "256 shards take a few entries");
     let load = Load::on(&cluster, &["n1"], 300);
     load.more(1200).await;
@@ -211,8 +211,9 @@ async fn new_node_gets_its_share_and_drained_node_gives_all_in_few_entries() {
 #[tokio::test(flavor = "multi_thread")]
 async fn thousands_of_keys_are_linearizable_through_moves_splits_and_a_crash() {
     let few_in_memory: Tune = |entities, rows| entities.store(rows).memory(20_000);
-    let setup = nodes(3).voters(1).with("cluster.lease", "2s");
-    let (mut cluster, counters, _) = start(setup, few_in_memory, |it| it.shards(8).durable()).await;
+    let setup = nodes(3).voters(1).set("cluster.lease", "2s");
+    let (mut cluster, counters, _) =
+        start(setup, few_in_memory, |it| it.sharded(Shards::new(8)).state(StateClass::Durable)).await;
     let load = Load::on(&cluster, &["n1", "n2"], 2000);
     for (shard, node) in [("counter/0", "n2"), ("counter", "n3"), ("counter/1", "n1"), ("counter/2", "n2")] {
         load.more(2000).await;
@@ -229,7 +230,7 @@ async fn thousands_of_keys_are_linearizable_through_moves_splits_and_a_crash() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn top_names_the_busiest_key_and_its_shard() {
-    let (cluster, counters, _) = start(balanced(2), IN_MEMORY, |it| it.shards(4)).await;
+    let (cluster, counters, _) = start(balanced(2), IN_MEMORY, |it| it.sharded(Shards::new(4))).await;
     let shard = at_rest(&cluster, "counter", |_| true).await.shard_of("ada").name.clone();
     let calls = async {
         for other in 0.. {
@@ -247,7 +248,7 @@ async fn top_names_the_busiest_key_and_its_shard() {
 #[tokio::test]
 async fn shard_restarts_alone_with_its_entities() {
     let impatient: Tune = |it, rows| it.store(rows).store_timeout(Duration::from_millis(50));
-    let (cluster, counters, rig) = start(nodes(1), impatient, |it| it.shards(4)).await;
+    let (cluster, counters, rig) = start(nodes(1), impatient, |it| it.sharded(Shards::new(4))).await;
     rig.saves.shut(true);
     // The save before a firing is never answered.
     let later = Some(Box::new(Later { step: Some(Box::new(add("ada", 1))), ..Later::default() }));

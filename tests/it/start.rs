@@ -14,8 +14,8 @@ use std::{
 };
 
 use outpost::{
-    App, BoxError, Config, Context, Json, Module, ModuleName, Node, ProgramError, Secret, Sources, StartError, State,
-    Stopped,
+    App, BoxError, Config, Context, Module, ModuleName, Node, ProgramError, Secret, SerdeState, Sources, StartError,
+    State, Stopped,
     config::{ConfigError, Span},
     services,
 };
@@ -147,7 +147,7 @@ async fn unregistered_dependency_is_refused() {
     assert_eq!((module.as_str(), service.as_str()), ("relay", "kinds.v1.Kinds"));
     assert_eq!(known, &["relay"]);
 
-    let errors = program_errors(program().with(Module::new("kinds", kinds).depends_on("nobody"))).await;
+    let errors = program_errors(program().add(Module::new("kinds", kinds).depends_on("nobody"))).await;
     let [ProgramError::NoModule { module, dependency, .. }] = errors.as_slice() else { panic!("{errors:?}") };
     assert_eq!((module.as_str(), dependency.as_str()), ("kinds", "nobody"));
 }
@@ -220,7 +220,7 @@ async fn panic_in_state_default_or_error_display_is_reported() {
     }
     impl std::error::Error for Unspeakable {}
 
-    let made = |_: State<Json<Table>>| async { kinds().await };
+    let made = |_: State<SerdeState<Table>>| async { kinds().await };
     let failed = || async { if true { Err(BoxError::from(Unspeakable)) } else { kinds().await } };
     let state = "while it made its state: there is no empty one";
     assert_panicked(program().module("broken", made).module("relay", relay), state).await;
@@ -274,7 +274,7 @@ async fn factories_that_call_each_other_are_named() {
     }
     for app in [
         program().module("one", calls_relay).module("two", calls_kinds),
-        program().module("one", calls_relay).with(Module::new("two", calls_kinds_by_channel).depends_on("one")),
+        program().module("one", calls_relay).add(Module::new("two", calls_kinds_by_channel).depends_on("one")),
         program().module("two", swallows_the_error).module("one", calls_relay),
     ] {
         let error = start_error(app).await;
@@ -300,7 +300,7 @@ async fn three_factories_in_a_circle_are_named() {
         health().await
     }
     let error =
-        start_error(program().module("a", first).with(Module::new("b", second).depends_on("c")).module("c", third))
+        start_error(program().module("a", first).add(Module::new("b", second).depends_on("c")).module("c", third))
             .await;
     let StartError::FactoryCycle(circle) = &error else { panic!("{error:?}") };
     let mut circle = names(circle);
@@ -340,10 +340,9 @@ async fn factory_cycle_through_a_running_module_is_reported() {
         HealthClient::new(context.channel()).check(HealthCheckRequest::default()).await?;
         told().await
     }
-    let error = start_error(
-        program().module("asked-back", asked_back).with(Module::new("asks", asks).depends_on("asked-back")),
-    )
-    .await;
+    let error =
+        start_error(program().module("asked-back", asked_back).add(Module::new("asks", asks).depends_on("asked-back")))
+            .await;
     let StartError::FactoryCycle(circle) = &error else { panic!("{error:?}") };
     assert!(names(circle).contains(&"asks"), "{circle:?}");
 }
@@ -366,7 +365,7 @@ async fn a_factory_may_call_a_module_that_starts_later() {
             }
             Ok::<_, BoxError>(KindsServer::new(Obedient::default()))
         };
-        let node = start(program().with(module).module("late", late)).await;
+        let node = start(program().add(module).module("late", late)).await;
         let relay: RelayHandle = node.handle().unwrap();
         assert_eq!(relay.unary(Ask::default()).await.unwrap().get_ref().text, "early");
     }
@@ -395,7 +394,7 @@ async fn third_party_service_runs_as_a_module_unchanged() {
         Ok(server)
     }
     let module = Module::new("health", own_health).descriptors(tonic_health::pb::FILE_DESCRIPTOR_SET);
-    let node = start(program().with(module).module("kinds", kinds)).await;
+    let node = start(program().add(module).module("kinds", kinds)).await;
     let channel = Endpoint::try_from(format!("http://{}", node.ingress_address())).unwrap().connect_lazy();
     let about = HealthCheckRequest { service: "of the module".to_owned() };
     let answer = HealthClient::new(channel).check(about.clone()).await.unwrap();
@@ -478,7 +477,7 @@ fn with_desk() -> App {
 }
 
 fn config_errors(sources: &Sources) -> Vec<ConfigError> {
-    match with_desk().load(sources) {
+    match with_desk().settings(sources) {
         Err(StartError::Config(errors)) => errors,
         other => panic!("{other:?}"),
     }

@@ -9,7 +9,7 @@ use std::{
     time::Duration,
 };
 
-use outpost::{App, BoxError, Module};
+use outpost::{App, BoxError, Module, StateClass};
 use outpost_proto::admin::v1::{self as admin, AbortMoveRequest, CordonRequest, DrainRequest, EventsRequest};
 use outpost_testkit::{until, within};
 use outpost_tests::{
@@ -192,7 +192,7 @@ async fn state_is_kept_while_no_node_can_serve_it() {
     let needs = Arc::clone(&there);
     let app = move |node: &str| {
         let needs = Arc::clone(&needs);
-        App::new("store", "1.0.0").with(store::needy::<Whole>(node, move || needs.load(Ordering::SeqCst)))
+        App::new("store", "1.0.0").add(store::needy::<Whole>(node, move || needs.load(Ordering::SeqCst)))
     };
     let cluster = nodes(2).start_each(app).await;
     let home = cluster.host_of("store").await;
@@ -221,7 +221,7 @@ async fn drain_moves_module_elsewhere_when_a_target_refuses() {
     let app = move |node: &str| {
         let (drains, first, me) = (Arc::clone(&drains), Arc::clone(&first), node.to_owned());
         let there = move || !drains.load(Ordering::SeqCst) || *first.get_or_init(|| me.clone()) != me;
-        App::new("store", "1.0.0").with(store::needy::<Whole>(node, there))
+        App::new("store", "1.0.0").add(store::needy::<Whole>(node, there))
     };
     let cluster = nodes(3).start_each(app).await;
     let home = cluster.host_of("store").await;
@@ -243,7 +243,7 @@ async fn drain_moves_module_elsewhere_when_a_target_refuses() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn stream_ends_at_a_move_and_resumes_at_the_new_node() {
-    let cluster = nodes(2).with("cluster.stream_grace", "100ms").start_each(store::app::<Whole>).await;
+    let cluster = nodes(2).set("cluster.stream_grace", "100ms").start_each(store::app::<Whole>).await;
     cluster.host_of("store").await;
     let mut client = StoreClient::new(cluster.client("n2"));
     let append = |id: &str| AppendRequest { id: id.to_owned(), take_ms: 0 };
@@ -278,7 +278,7 @@ async fn stream_ends_at_a_move_and_resumes_at_the_new_node() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn endless_call_is_cut_off_by_move_with_unknown_outcome() {
-    let cluster = nodes(2).with("cluster.seal_timeout", "200ms").start_each(store::app::<Whole>).await;
+    let cluster = nodes(2).set("cluster.seal_timeout", "200ms").start_each(store::app::<Whole>).await;
     cluster.host_of("store").await;
     let handles: Vec<StoreHandle> = vec![cluster.handle("n1"), cluster.handle("n2")];
     let mut calls = JoinSet::new();
@@ -347,10 +347,10 @@ async fn moving_module_admits_calls_its_running_call_awaits() {
         };
         let inner = |outer: RelayHandle| std::future::ready(Ok::<_, BoxError>(EverywhereServer::new(Inner(outer))));
         App::new("nested", "1.0.0")
-            .with(Module::new("outer", outer).ephemeral())
-            .with(Module::new("inner", inner).stateless())
+            .add(Module::new("outer", outer).state(StateClass::Ephemeral))
+            .add(Module::new("inner", inner).stateless())
     };
-    let patient = nodes(2).with("cluster.seal_timeout", "15s").with("cluster.handover_timeout", "20s");
+    let patient = nodes(2).set("cluster.seal_timeout", "15s").set("cluster.handover_timeout", "20s");
     let cluster = patient.start_each(app).await;
     cluster.move_module("inner", "n2").await;
     let request = EventsRequest { after: 0, follow: true };
@@ -482,8 +482,8 @@ async fn source_serves_on_when_the_target_of_a_move_dies() {
 #[tokio::test(flavor = "multi_thread")]
 async fn operator_can_abort_a_move() {
     let cluster = nodes(2)
-        .with("cluster.seal_timeout", "20s")
-        .with("cluster.handover_timeout", "25s")
+        .set("cluster.seal_timeout", "20s")
+        .set("cluster.handover_timeout", "25s")
         .start_each(store::app::<Whole>)
         .await;
     cluster.host_of("store").await;
@@ -519,7 +519,7 @@ async fn operator_can_abort_a_move() {
 
 /// How long a crash may take to be noticed, and made up for, in these.
 fn quick() -> outpost_tests::cluster::Setup {
-    nodes(3).voters(3).with("cluster.lease", "2s").with("cluster.call_wait", "20s")
+    nodes(3).voters(3).set("cluster.lease", "2s").set("cluster.call_wait", "20s")
 }
 
 /// The list, once another node than that has it. What was sent to a node at the moment of its crash may have run.
@@ -550,10 +550,10 @@ async fn crash_loses_only_changes_after_the_last_checkpoint() {
     let folder = tempfile::tempdir().unwrap();
     let url = format!("file://{}", folder.path().display());
     let app = |node: &str| {
-        let store = store::store::<Whole>(node).checkpointed(Duration::from_millis(50));
-        outpost::App::new("store", "1.0.0").with(store)
+        let store = store::store::<Whole>(node).state(StateClass::Checkpointed { every: Duration::from_millis(50) });
+        outpost::App::new("store", "1.0.0").add(store)
     };
-    let mut cluster = quick().with("checkpoints.url", &url).start_each(app).await;
+    let mut cluster = quick().set("checkpoints.url", &url).start_each(app).await;
     let home = cluster.host_of("store").await;
     let other = cluster.node_without("store").await;
     let handle: StoreHandle = cluster.handle(&other);

@@ -15,7 +15,7 @@ use std::{
     time::Duration,
 };
 
-use outpost::{App, BoxError, Context, Json, Module, Restart, State};
+use outpost::{App, BoxError, Context, Module, Restart, SerdeState, State};
 use outpost_proto::admin::v1::{ExplainRequest, SupervisedModule, TreeRequest};
 use outpost_testkit::{until, within};
 use outpost_tests::{
@@ -75,7 +75,7 @@ impl Script {
 struct Patient {
     node: String,
     ctx: Context,
-    sum: State<Json<i64>>,
+    sum: State<SerdeState<i64>>,
     script: Arc<Script>,
 }
 
@@ -163,7 +163,7 @@ impl Ward {
         let shared = Arc::clone(&script);
         let app = move |node: &str| {
             let (node, script) = (node.to_owned(), Arc::clone(&shared));
-            let patient = move |ctx: Context, sum: State<Json<i64>>| {
+            let patient = move |ctx: Context, sum: State<SerdeState<i64>>| {
                 script.starts.fetch_add(1, SeqCst);
                 let patient = Patient { node: node.clone(), ctx, sum, script: Arc::clone(&script) };
                 begin(&patient);
@@ -171,12 +171,12 @@ impl Ward {
             };
             let patient = match sum {
                 Sum::Parameter => Module::new("patient", patient),
-                Sum::Own => Module::new("patient", move |ctx: Context| patient(ctx, State::new(Json::default()))),
+                Sum::Own => Module::new("patient", move |ctx: Context| patient(ctx, State::new(SerdeState::default()))),
             };
             let neighbour = || async { Ok::<_, BoxError>(KindsServer::new(Obedient::default())) };
-            App::new("ward", "1.0.0").with(register(patient)).with(Module::new("neighbour", neighbour).stateless())
+            App::new("ward", "1.0.0").add(register(patient)).add(Module::new("neighbour", neighbour).stateless())
         };
-        Self { cluster: setup.with("health.listen", "127.0.0.1:0").start_each(app).await, script }
+        Self { cluster: setup.set("health.listen", "127.0.0.1:0").start_each(app).await, script }
     }
 
     fn call(&self, node: &str, text: &str) -> impl Future<Output = Result<Answer, Status>> + use<> {

@@ -27,7 +27,7 @@ async fn three_nodes_start_as_three_voters() {
 
 #[tokio::test]
 async fn cut_stalls_calls_between_two_nodes_until_it_heals() {
-    let cluster = nodes(2).with("cluster.lease", "8s").start(|| app(Obedient::default())).await;
+    let cluster = nodes(2).set("cluster.lease", "8s").start(|| app(Obedient::default())).await;
     assert_eq!(cluster.host_of("kinds").await, "n1");
     let call = async |node, limit| {
         let mut request = Request::new(Ask::default());

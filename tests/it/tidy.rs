@@ -121,9 +121,9 @@ fn placement_depends_on_no_runtime_and_no_random_source() {
 
 #[test]
 fn every_setting_is_documented_with_its_default() {
-    let loaded = outpost::App::new("app", "1").load(&outpost::Sources::default()).unwrap();
+    let settings = outpost::App::new("app", "1").settings(&outpost::Sources::default()).unwrap();
     let page = read("docs/configuration.md");
-    for entry in loaded.entries() {
+    for entry in settings {
         let row = format!("| `{}` | `{}` |", entry.key, entry.value);
         assert!(page.contains(&row), "docs/configuration.md has no row that begins {row}");
     }

@@ -38,8 +38,8 @@ pub(crate) fn traced<T>(message: T, flags: &str) -> Request<T> {
 
 pub(crate) fn exporting(count: usize, collector: &Collector, sampler: &str) -> Setup {
     nodes(count)
-        .with("OTEL_EXPORTER_OTLP_ENDPOINT", &format!("http://{}", collector.address))
-        .with("OTEL_TRACES_SAMPLER", sampler)
+        .set("OTEL_EXPORTER_OTLP_ENDPOINT", &format!("http://{}", collector.address))
+        .set("OTEL_TRACES_SAMPLER", sampler)
 }
 
 /// Stops all nodes, so that the collector has all spans.
@@ -105,7 +105,7 @@ async fn trace_leaves_the_program_as_the_edge_has_decided() {
         request.metadata_mut().insert("echo-trace", seen);
         Ok(request)
     };
-    let outside = nodes(1).start(move || app(Obedient::default()).layer(echo)).await;
+    let outside = nodes(1).start(move || app(Obedient::default()).interceptor(echo)).await;
     for (variable, sampler, sent, passed, spans) in [
         (("OTEL_SDK_DISABLED", "TRUE"), "always_on", "03", "03", ""),
         (("OTEL_TRACES_EXPORTER", "none"), "always_on", "01", "01", ""),
@@ -115,7 +115,7 @@ async fn trace_leaves_the_program_as_the_edge_has_decided() {
     ] {
         let (collector, kinds) = (Collector::start(Server::builder()).await, KindsHandle::over(outside.client("n1")));
         let factory = move || relay(kinds.clone());
-        let setup = exporting(1, &collector, sampler).with(variable.0, variable.1);
+        let setup = exporting(1, &collector, sampler).set(variable.0, variable.1);
         let cluster = setup.start(move || App::new("front", "1").module("relay", factory.clone())).await;
         let answer = RelayClient::new(cluster.client("n1")).unary(traced(Ask::default(), sent)).await.unwrap();
         stop(cluster).await;
@@ -132,14 +132,11 @@ async fn spans_go_by_tls_and_exemplars_lead_to_them() -> Result<(), BoxError> {
     let identity = Identity::from_pem(std::fs::read(files.certificate)?, std::fs::read(files.key)?);
     let collector = Collector::start(Server::builder().tls_config(ServerTlsConfig::new().identity(identity))?).await;
     let cluster = nodes(1)
-        .with("metrics.listen", "127.0.0.1:0")
-        .with("OTEL_EXPORTER_OTLP_ENDPOINT", &format!("https://localhost:{}", collector.address.port()))
-        .with(
-            "OTEL_EXPORTER_OTLP_CERTIFICATE",
-            &authority.write("authority.pem", authority.pem()).display().to_string(),
-        )
-        .with("OTEL_SERVICE_NAME", "wins")
-        .with("OTEL_RESOURCE_ATTRIBUTES", "service.name=loses,team=a%20b");
+        .set("metrics.listen", "127.0.0.1:0")
+        .set("OTEL_EXPORTER_OTLP_ENDPOINT", &format!("https://localhost:{}", collector.address.port()))
+        .set("OTEL_EXPORTER_OTLP_CERTIFICATE", &authority.write("authority.pem", authority.pem()).display().to_string())
+        .set("OTEL_SERVICE_NAME", "wins")
+        .set("OTEL_RESOURCE_ATTRIBUTES", "service.name=loses,team=a%20b");
     let cluster = cluster.start(|| app(Obedient::default())).await;
     for deed in [Deed::Refuse, Deed::Panic] {
         KindsClient::new(cluster.client("n1")).unary(Ask { deed: deed.into(), ..Ask::default() }).await.unwrap_err();
@@ -172,7 +169,7 @@ async fn wrong_variable_stops_the_start_and_is_named() {
 
 #[tokio::test]
 async fn errors_of_direct_calls_are_exact_and_strangers_add_no_series() {
-    let cluster = nodes(1).with("metrics.listen", "127.0.0.1:0").start(|| app(Obedient::default())).await;
+    let cluster = nodes(1).set("metrics.listen", "127.0.0.1:0").start(|| app(Obedient::default())).await;
     let relay: RelayHandle = cluster.handle("n1");
     for deed in [Deed::Unspecified, Deed::Refuse].repeat(500) {
         let _ = relay.unary(Ask { deed: deed.into(), ..Ask::default() }).await;
@@ -197,7 +194,7 @@ async fn kept_answer_is_behind_the_layers() {
     let layer = |mut request: Request<()>| {
         request.metadata_mut().remove("pass").map(|_| request).ok_or(Status::unauthenticated(""))
     };
-    let cluster = nodes(1).start_each(move |node| deliveries::app(node, &Arc::default()).layer(layer)).await;
+    let cluster = nodes(1).start_each(move |node| deliveries::app(node, &Arc::default()).interceptor(layer)).await;
     let adding = |key: &'static str| {
         move |mut request: Request<()>| {
             request.metadata_mut().insert(key, 1.into());

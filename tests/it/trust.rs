@@ -379,7 +379,7 @@ async fn revoked_node_is_shut_out_and_the_others_go_on() {
     let authority = Arc::new(Authority::new());
     let lists = authority.write("revocations.pem", &authority.revocations(&[]));
     let book = Arc::new(Book::default());
-    let setup = cluster::secured_nodes(3, &authority).with("trust.revocations", lists.to_str().unwrap());
+    let setup = cluster::secured_nodes(3, &authority).set("trust.revocations", lists.to_str().unwrap());
     let cluster = setup.start_each(move |node| witness::app(node, &book)).await;
     let homes = [cluster.host_of("kinds").await, cluster.host_of("relay").await];
     let gone = cluster.names().into_iter().find(|name| !homes.contains(name)).unwrap();
@@ -466,7 +466,7 @@ async fn operators_are_limited_to_their_scope() {
     };
     let operators = authority.write("operators.toml", &file("read"));
     let book = Arc::new(Book::default());
-    let setup = cluster::secured_nodes(2, &authority).with("admin.operators", operators.to_str().unwrap());
+    let setup = cluster::secured_nodes(2, &authority).set("admin.operators", operators.to_str().unwrap());
     let cluster = setup.start_each(move |node| witness::app(node, &book)).await;
     let at = cluster.node("n1").admin_address().unwrap();
     let client = |name: &str| AdminClient::new(connection(at, &authority.credentials(&operator(name))));
@@ -574,7 +574,7 @@ async fn operators_may_show_a_token_in_place_of_a_certificate() {
     );
     let operators = authority.write("operators.toml", &file);
     let book = Arc::new(Book::default());
-    let setup = cluster::secured_nodes(2, &authority).with("admin.operators", operators.to_str().unwrap());
+    let setup = cluster::secured_nodes(2, &authority).set("admin.operators", operators.to_str().unwrap());
     let cluster = setup.start_each(move |node| witness::app(node, &book)).await;
     let at = |node: &str| cluster.node(node).admin_address().unwrap();
     let client = |node: &str| AdminClient::new(nameless(at(node), &authority));

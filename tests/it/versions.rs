@@ -52,11 +52,11 @@ async fn upgraded(setup: Setup) -> (TestCluster, Arc<AtomicBool>) {
     let app = move |node: &str| {
         let kinds = witness::kinds(node, &book, &Obedient::default());
         match switch.load(Ordering::Relaxed) {
-            false => App::new("kinds", "1.0.0").with(kinds).with(Module::new("relay", relay).stateless()),
+            false => App::new("kinds", "1.0.0").add(kinds).add(Module::new("relay", relay).stateless()),
             // Reflection is another story: this descriptor has no other than this service.
-            true => App::new("kinds", "2.0.0")
-                .with(kinds.descriptors(*CHANGED))
-                .with(Module::new("relay", relay).stateless()),
+            true => {
+                App::new("kinds", "2.0.0").add(kinds.descriptors(*CHANGED)).add(Module::new("relay", relay).stateless())
+            }
         }
     };
     (setup.start_each(app).await, changed)
@@ -85,7 +85,7 @@ async fn incompatible_version_is_refused_and_difference_named() {
 #[tokio::test]
 #[ignore = "slow"]
 async fn incompatible_node_gets_module_after_old_nodes_leave() {
-    let setup = nodes(1).with("cluster.incompatible_versions", "join");
+    let setup = nodes(1).set("cluster.incompatible_versions", "join");
     let (mut cluster, changed) = upgraded(setup).await;
     changed.store(true, Ordering::Relaxed);
     cluster.add("n2").await;
@@ -101,7 +101,7 @@ async fn incompatible_node_gets_module_after_old_nodes_leave() {
 #[tokio::test]
 #[ignore = "slow"]
 async fn returning_node_is_compared_with_current_versions() {
-    let joins = |setup: Setup, node| setup.with_of(node, "cluster.incompatible_versions", "join");
+    let joins = |setup: Setup, node| setup.set_on(node, "cluster.incompatible_versions", "join");
     let (mut cluster, changed) = upgraded(joins(joins(nodes(3), "n1"), "n2")).await;
     cluster.stop("n3").await;
     changed.store(true, Ordering::Relaxed);

@@ -23,21 +23,21 @@ pub fn nodes(count: usize) -> Setup {
     let filter = tracing_subscriber::EnvFilter::from_default_env();
     let _ = tracing_subscriber::fmt().with_env_filter(filter).with_writer(std::io::stderr).try_init();
     let setup = outpost_testkit::nodes(count).voters(1).without_relays();
-    setup.without("cluster.lease").without("cluster.call_wait").without("checkpoints.url")
+    setup.unset("cluster.lease").unset("cluster.call_wait").unset("checkpoints.url")
 }
 
 /// Puts a proxy in front of a node. Other nodes reach the node through the proxy.
 pub async fn behind_proxy(setup: Setup, node: &str) -> (Setup, Proxy) {
     let listen = ports::reserve();
     let proxy = Proxy::before(listen).await;
-    let setup = setup.with_of(node, "cluster.listen", &listen.to_string());
-    (setup.with_of(node, "cluster.advertise", &proxy.address.to_string()), proxy)
+    let setup = setup.set_on(node, "cluster.listen", &listen.to_string());
+    (setup.set_on(node, "cluster.advertise", &proxy.address.to_string()), proxy)
 }
 
 /// Returns a setup whose nodes and operators have certificates of this authority, and whose gossip is encrypted.
 pub fn secured_nodes(count: usize, authority: &Arc<Authority>) -> Setup {
     let (issuer, authority) = (Arc::clone(authority), Arc::clone(authority));
-    nodes(count).with("cluster.name", "test").with_trust(
+    nodes(count).set("cluster.name", "test").with_trust(
         move |node, folder, sources| secure(&issuer, node, &trust_in(folder, node), sources),
         move |address| authority::connection(address, &authority.credentials(&authority::operator("tests"))),
     )

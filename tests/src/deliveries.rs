@@ -7,7 +7,7 @@ use std::{
     time::Duration,
 };
 
-use outpost::{App, BoxError, Module};
+use outpost::{App, BoxError, Module, StateClass};
 use tokio::{
     sync::{Notify, watch},
     time::{sleep, timeout},
@@ -177,11 +177,11 @@ pub(crate) fn server(node: &str, ledger: &Arc<Ledger>) -> DeliveriesServer<Worke
 /// Returns an application with this module, without state.
 #[must_use]
 pub fn stateless_app(node: &str, ledger: &Arc<Ledger>) -> App {
-    App::new("deliveries", "1.0.0").with(module(node, ledger).stateless())
+    App::new("deliveries", "1.0.0").add(module(node, ledger).stateless())
 }
 
 /// Returns an application with this module, whose kept answers move with it.
 #[must_use]
 pub fn app(node: &str, ledger: &Arc<Ledger>) -> App {
-    App::new("deliveries", "1.0.0").with(module(node, ledger).ephemeral())
+    App::new("deliveries", "1.0.0").add(module(node, ledger).state(StateClass::Ephemeral))
 }

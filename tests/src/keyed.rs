@@ -13,7 +13,9 @@ use futures_util::{
     StreamExt as _,
     stream::{self, BoxStream},
 };
-use outpost::{BoxError, Context, Entities, Entity, HashRange, Json, Key, Module, State, Store, Stored, fence::Fence};
+use outpost::{
+    BoxError, Context, Entities, Entity, HashRange, Key, Module, SerdeState, State, Store, Stored, fence::Fence,
+};
 use tokio::sync::watch;
 use tonic::{Request, Response, Status, Streaming};
 
@@ -283,7 +285,7 @@ impl KeyedCounter for Counters {
 /// Returns module `visits`.
 #[must_use]
 pub fn visits() -> Module {
-    Module::new("visits", async |ctx: Context, book: State<Json<BTreeMap<i64, i64>>>| {
+    Module::new("visits", async |ctx: Context, book: State<SerdeState<BTreeMap<i64, i64>>>| {
         book.on_split(|book, range| book.retain(|owner, _| range.contains(owner)));
         Ok::<_, BoxError>(VisitsServer::new(Book { ctx, book }))
     })
@@ -291,7 +293,7 @@ pub fn visits() -> Module {
 
 struct Book {
     ctx: Context,
-    book: State<Json<BTreeMap<i64, i64>>>,
+    book: State<SerdeState<BTreeMap<i64, i64>>>,
 }
 
 impl Book {

@@ -49,5 +49,5 @@ pub fn module() -> Module {
 /// Returns [`crate::app`] with the module `library`.
 #[must_use]
 pub fn app(kinds: Obedient) -> App {
-    crate::app(kinds).with(module())
+    crate::app(kinds).add(module())
 }

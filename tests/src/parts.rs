@@ -6,7 +6,7 @@ use std::{
     task::{Context, Poll},
 };
 
-use outpost::{App, BoxError, Json, Module, State};
+use outpost::{App, BoxError, Module, SerdeState, State};
 use tonic::{body::Body, server::NamedService};
 
 /// The number of modules.
@@ -117,7 +117,7 @@ const NAMES: [&str; PARTS] = [
 
 /// The service with the number `N`. It counts its calls, and answers with an empty message.
 #[derive(Clone)]
-struct Part<const N: usize>(State<Json<u64>>);
+struct Part<const N: usize>(State<SerdeState<u64>>);
 
 impl<const N: usize> NamedService for Part<N> {
     const NAME: &'static str = NAMES[N];
@@ -139,8 +139,8 @@ impl<const N: usize> tower_service::Service<http::Request<Body>> for Part<N> {
 }
 
 fn part<const N: usize>(app: App) -> App {
-    let new = |state: State<Json<u64>>| async move { Ok::<_, BoxError>(Part::<N>(state)) };
-    app.with(Module::new(&format!("p{N:02}"), new))
+    let new = |state: State<SerdeState<u64>>| async move { Ok::<_, BoxError>(Part::<N>(state)) };
+    app.add(Module::new(&format!("p{N:02}"), new))
 }
 
 /// Returns an application with the modules `p00` to `p99`.

@@ -8,7 +8,7 @@ use std::{
     time::Duration,
 };
 
-use outpost::{App, BoxError, Context, Module, Snapshot, SnapshotReader, SnapshotWriter, State};
+use outpost::{App, BoxError, Context, Module, Shards, Snapshot, SnapshotReader, SnapshotWriter, State, StateClass};
 use prost::{Message as _, bytes::Bytes};
 use tokio::{
     sync::{self, watch},
@@ -412,17 +412,16 @@ pub fn durable(node: &str, database: &Endpoint) -> Module {
             Ok::<_, BoxError>(StoreServer::new(service))
         }
     };
-    Module::new("store", factory).durable()
+    Module::new("store", factory).state(StateClass::Durable)
 }
 
 /// Returns an application with the module `store`.
 #[must_use]
 pub fn app<T: Keeps>(node: &str) -> App {
-    App::new("store", "1.0.0").with(store::<T>(node))
+    App::new("store", "1.0.0").add(store::<T>(node))
 }
 
-/// Shards a store by the keys of its registers, without a change of its `.proto` file.
-#[must_use]
-pub fn with_keys(store: Module) -> Module {
-    store.keyed_by("key").method_keyed_by("Append", "id").any_shard("List").any_shard("Fill").each_shard("Follow")
+/// Returns shards by the keys of a store's registers, which need no change of its `.proto` file.
+pub fn shards(count: u16) -> Shards {
+    Shards::new(count).key("key").method_key("Append", "id").any_shard("List").any_shard("Fill").each_shard("Follow")
 }

@@ -9,7 +9,7 @@ use std::{
     time::Duration,
 };
 
-use outpost::{App, BoxError, Entities, Entity, HashRange, Key, Module, Store, Stored};
+use outpost::{App, BoxError, Entities, Entity, HashRange, Key, Module, Shards, StateClass, Store, Stored};
 use serde::{Deserialize, Serialize};
 use tonic::{Request, Response, Status};
 
@@ -53,11 +53,11 @@ pub(super) async fn add(scores: &ScoreHandle, number: usize) -> u64 {
 pub(super) fn app(load: Option<Duration>) -> App {
     let score = Module::new("score", move |scores: Entities<Score>| async move {
         let scores = if let Some(load) = load { scores.store(Delay(load)) } else { scores };
-        Ok::<_, BoxError>(ScoreServer::new(scores.serve(Scores)))
+        Ok::<_, BoxError>(ScoreServer::new(scores.memory(4 << 30).serve(Scores)))
     });
     App::new("scores", "1")
-        .with(if load.is_some() { score.durable() } else { score }.sharded())
-        .with(Module::new("plain", async || Ok::<_, BoxError>(PlainServer::new(Map::default()))).stateless())
+        .add(if load.is_some() { score.state(StateClass::Durable) } else { score }.sharded(Shards::default()))
+        .add(Module::new("plain", async || Ok::<_, BoxError>(PlainServer::new(Map::default()))).stateless())
 }
 
 struct Scores;

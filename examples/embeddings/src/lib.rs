@@ -5,7 +5,7 @@
 //!         └▶ embeddings: on any free host with enough memory, and on no host while nobody searches
 //! ```
 
-use outpost::{App, Module};
+use outpost::{App, Budget, Module};
 
 mod model;
 mod search;
@@ -25,6 +25,6 @@ pub mod v1 {
 #[must_use]
 pub fn app() -> App {
     shop::app()
-        .with(Module::new("embeddings", model::new).stateless().threads(1))
-        .with(Module::new("search", search::new).stateless())
+        .add(Module::new("embeddings", model::new).stateless().budget(Budget::new().threads(1)))
+        .add(Module::new("search", search::new).stateless())
 }

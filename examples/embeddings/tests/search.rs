@@ -6,7 +6,7 @@ const MODEL: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../target/model");
 
 #[tokio::test(flavor = "multi_thread")]
 async fn empty_pool_gets_a_host_for_a_search_and_gives_it_back() {
-    let setup = outpost_testkit::nodes(3).with("modules.embeddings.model", MODEL);
+    let setup = outpost_testkit::nodes(3).set("modules.embeddings.model", MODEL);
     let cluster = setup.start(embeddings::app).await;
     cluster.apply(&include_str!("../placement.toml").replace("10s", "1s")).await;
     cluster.hosts_of("embeddings", 0).await;

@@ -24,5 +24,5 @@ async fn greeter() -> Result<GreeterServer<MyGreeter>, outpost::BoxError> {
 fn main() -> std::process::ExitCode {
     // It keeps nothing in memory, so the cluster may move it at any time.
     let greeter = outpost::Module::new("greeter", greeter).stateless();
-    outpost::App::new("hello", "1.0.0").with(greeter).main()
+    outpost::App::new("hello", "1.0.0").add(greeter).main()
 }

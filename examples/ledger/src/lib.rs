@@ -11,7 +11,7 @@
 
 use std::{path::PathBuf, sync::Arc};
 
-use outpost::{App, BoxError, Config, Context, Module};
+use outpost::{App, BoxError, Config, Context, Module, StateClass};
 use serde::{Deserialize, Serialize};
 use tonic::{Request, Response, Status};
 
@@ -41,7 +41,7 @@ const MAX_ID_BYTES: usize = 128;
 /// Returns the application.
 #[must_use]
 pub fn app() -> App {
-    App::new("ledger", env!("CARGO_PKG_VERSION")).with(Module::new("ledger", new).durable())
+    App::new("ledger", env!("CARGO_PKG_VERSION")).add(Module::new("ledger", new).state(StateClass::Durable))
 }
 
 /// The configuration of the ledger, under `[modules.ledger]`.

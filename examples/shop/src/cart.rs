@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use outpost::{BoxError, Config, Json, State};
+use outpost::{BoxError, Config, SerdeState, State};
 use serde::{Deserialize, Serialize};
 use tonic::{Request, Response, Status};
 
@@ -39,7 +39,7 @@ impl Default for CartConfig {
 /// Never.
 pub async fn new(
     config: Config<CartConfig>,
-    carts: State<Json<Carts>>,
+    carts: State<SerdeState<Carts>>,
     catalog: CatalogHandle,
 ) -> Result<CartServer<Cart>, BoxError> {
     carts.on_split(|carts, range| carts.by_user.retain(|user, _| range.contains(user)));
@@ -50,7 +50,7 @@ pub async fn new(
 #[derive(Debug)]
 pub struct Cart {
     bounds: CartConfig,
-    carts: State<Json<Carts>>,
+    carts: State<SerdeState<Carts>>,
     catalog: CatalogHandle,
 }
 
@@ -180,7 +180,7 @@ mod tests {
     #[tokio::test]
     async fn only_products_of_the_catalog_fit_into_a_cart() {
         let catalog = CatalogHandle::over(CatalogServer::new(Mugs));
-        let carts = State::new(Json::new(Carts::default()));
+        let carts = State::new(SerdeState::new(Carts::default()));
         let cart = CartHandle::over(new(Config::new(BOUNDS), carts, catalog).await.unwrap());
         let add = |product: &str| CartAddRequest { user_id: "ada".into(), product_id: product.into(), quantity: 1 };
         assert_eq!(cart.add(add("mug")).await.unwrap().into_inner().lines.len(), 1);
@@ -192,7 +192,7 @@ mod tests {
 
     #[tokio::test]
     async fn carts_written_by_another_version_load() {
-        let carts = State::new(Json::new(Carts::default()));
+        let carts = State::new(SerdeState::new(Carts::default()));
         let newer = r#"{"by_user":{"ada":{"mug":2}},"of_a_later_version":[1]}"#;
         for written in [WRITTEN, newer] {
             State::load(&carts, written).await.unwrap();

@@ -17,7 +17,7 @@
 
 use std::time::Duration;
 
-use outpost::{App, Module};
+use outpost::{App, Budget, Module, Shards, StateClass};
 
 pub mod cart;
 pub mod catalog;
@@ -50,15 +50,19 @@ pub mod v1 {
 #[must_use]
 pub fn app() -> App {
     App::new("shop", env!("CARGO_PKG_VERSION"))
-        .with(Module::new("catalog", catalog::new).on_every_node())
-        .with(Module::new("pricing", pricing::new).on_every_node())
-        .with(Module::new("cart", cart::new).ephemeral().shards(12))
-        .with(Module::new("payment", payment::new).checkpointed(Duration::from_secs(1)))
-        .with(Module::new("shipping", shipping::new).checkpointed(Duration::from_secs(5)))
-        .with(Module::new("orders", orders::new).checkpointed(Duration::from_secs(5)))
-        .with(Module::new("checkout", checkout::new).stateless())
+        .add(Module::new("catalog", catalog::new).on_every_node())
+        .add(Module::new("pricing", pricing::new).on_every_node())
+        .add(Module::new("cart", cart::new).state(StateClass::Ephemeral).sharded(Shards::new(12)))
+        .add(Module::new("payment", payment::new).state(StateClass::Checkpointed { every: Duration::from_secs(1) }))
+        .add(Module::new("shipping", shipping::new).state(StateClass::Checkpointed { every: Duration::from_secs(5) }))
+        .add(Module::new("orders", orders::new).state(StateClass::Checkpointed { every: Duration::from_secs(5) }))
+        .add(Module::new("checkout", checkout::new).stateless())
         // Ranking computes, and no buyer should wait for it at the checkout.
-        .with(Module::new("recommendations", recommendations::new).replicated(2).threads(1).concurrency(32).queue(256))
-        .with(Module::new("reviews", reviews::new).checkpointed(Duration::from_secs(30)))
-        .with(Module::new("support", support::new).stateless())
+        .add(
+            Module::new("recommendations", recommendations::new)
+                .replicated(2)
+                .budget(Budget::new().threads(1).concurrency(32).queue(256)),
+        )
+        .add(Module::new("reviews", reviews::new).state(StateClass::Checkpointed { every: Duration::from_secs(30) }))
+        .add(Module::new("support", support::new).stateless())
 }

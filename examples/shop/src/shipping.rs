@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use outpost::{BoxError, Config, Context, Json, State};
+use outpost::{BoxError, Config, Context, SerdeState, State};
 use serde::{Deserialize, Serialize};
 use tonic::{Request, Response, Status};
 
@@ -53,7 +53,7 @@ impl Default for ShippingConfig {
 pub async fn new(
     ctx: Context,
     config: Config<ShippingConfig>,
-    parcels: State<Json<Parcels>>,
+    parcels: State<SerdeState<Parcels>>,
 ) -> Result<ShippingServer<Shipping>, BoxError> {
     Ok(ShippingServer::new(Shipping { config: config.into_inner(), ids: Ids::new("PARCEL", ctx), parcels }))
 }
@@ -63,7 +63,7 @@ pub async fn new(
 pub struct Shipping {
     config: ShippingConfig,
     ids: Ids,
-    parcels: State<Json<Parcels>>,
+    parcels: State<SerdeState<Parcels>>,
 }
 
 /// The parcels that were sent.

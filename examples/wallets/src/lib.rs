@@ -10,7 +10,7 @@ mod database;
 
 use std::{collections::BTreeMap, path::PathBuf, sync::Arc, time::Duration};
 
-use outpost::{App, BoxError, Config, Context, Entities, Entity, Keyed, Module};
+use outpost::{App, BoxError, Config, Context, Entities, Entity, Keyed, Module, Shards, StateClass};
 use serde::{Deserialize, Serialize};
 use tokio::sync::OnceCell;
 use tonic::Status;
@@ -41,7 +41,8 @@ pub fn app() -> App {
     // The factory runs once for each shard. All shards of a node share one connection.
     let shared = Arc::new(OnceCell::new());
     let factory = move |ctx, config, wallets| new(ctx, config, wallets, Arc::clone(&shared));
-    App::new("wallets", env!("CARGO_PKG_VERSION")).with(Module::new("wallets", factory).sharded().durable())
+    App::new("wallets", env!("CARGO_PKG_VERSION"))
+        .add(Module::new("wallets", factory).sharded(Shards::default()).state(StateClass::Durable))
 }
 
 /// The configuration, under `[modules.wallets]`.

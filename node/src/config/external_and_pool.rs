@@ -10,33 +10,31 @@ use super::Settings;
 /// Settings for a module while it is outside the program. The node reads the files again when they change.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
-pub struct ExternalSettings {
+pub(crate) struct ExternalSettings {
     /// The address of the service, if the placement names none.
-    pub address: Option<String>,
+    pub(crate) address: Option<String>,
     /// Certificates of the authorities that may sign the service's certificate, in PEM. Without it, those of the system.
-    pub authorities: Option<PathBuf>,
+    pub(crate) authorities: Option<PathBuf>,
     /// The certificate chain that the node shows to the service, in PEM.
-    pub certificate: Option<PathBuf>,
+    pub(crate) certificate: Option<PathBuf>,
     /// The private key of that certificate, in PEM.
-    pub key: Option<PathBuf>,
+    pub(crate) key: Option<PathBuf>,
     /// A file with a bearer token. It replaces the `authorization` of each call.
-    pub token: Option<PathBuf>,
+    pub(crate) token: Option<PathBuf>,
     /// The name in the service's certificate, if it is not that of the address.
-    pub server_name: Option<String>,
+    pub(crate) server_name: Option<String>,
     /// Whether the node leaves out the comparison by server reflection.
-    pub skip_reflection: bool,
+    pub(crate) skip_reflection: bool,
 }
 
 /// The hooks that learn how many hosts a pool wants. The node that leads the cluster calls them.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
-pub struct PoolSettings {
+pub(crate) struct PoolSettings {
     /// A program and its arguments, in which `{hosts}` stands for the number.
-    pub command: Vec<String>,
+    pub(crate) command: Vec<String>,
     /// The name of a Deployment in the node's namespace, whose replicas follow the number.
-    pub deployment: Option<String>,
+    pub(crate) deployment: Option<String>,
 }
 
 impl Settings {

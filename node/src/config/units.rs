@@ -76,18 +76,18 @@ impl fmt::Display for Size {
 
 /// An address to listen on, written `"127.0.0.1:7000"` or `"[::]:7000"`. Port 0 is any free port.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Listen(SocketAddr);
+pub(crate) struct Listen(SocketAddr);
 
 impl Listen {
     /// Returns an address that other machines can't reach.
     #[must_use]
-    pub fn loopback(port: u16) -> Self {
+    pub(crate) fn loopback(port: u16) -> Self {
         Self((Ipv4Addr::LOCALHOST, port).into())
     }
 
     /// Returns the address.
     #[must_use]
-    pub const fn address(self) -> SocketAddr {
+    pub(crate) const fn address(self) -> SocketAddr {
         self.0
     }
 }

@@ -517,7 +517,7 @@ impl Driver {
                     %module,
                     service = slot.service(),
                     "nodes do not retry this module's DEDUPE methods, because its kept answers can't move to another \
-                     node; declare the module `.ephemeral()`"
+                     node; declare the module `.state(StateClass::Ephemeral)`"
                 );
             }
         }

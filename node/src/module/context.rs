@@ -123,6 +123,12 @@ impl Context {
         self.ownership.hooks().last_save = Some(Arc::new(save));
     }
 
+    /// Sets the work that prepares the instance's entities. It runs after all hooks of [`Context::on_activate`], since it
+    /// reads the store whose fence they raise.
+    pub(super) fn after_activation(&self, prepare: impl Fn(u64) -> Work + Send + Sync + 'static) {
+        self.ownership.hooks().after_activation = Some(Arc::new(prepare));
+    }
+
     /// Registers a hook that runs whenever this instance becomes the one that serves. The hook gets the new epoch. It runs
     /// after the module's state was restored, and before the first call. Callers wait meanwhile.
     ///
@@ -170,7 +176,7 @@ impl Context {
     /// finish, for `cluster.seal_timeout` at most.
     ///
     /// An error or a panic is a failure. `outpost tree` shows it. Restarts count against the module's
-    /// [limit](crate::Module::restart).
+    /// [limit](crate::Budget::restart_limit).
     ///
     /// ```
     /// # use outpost::{BoxError, Context, Restart};
@@ -310,8 +316,18 @@ debug_fields!(Owned { epoch });
 
 #[derive(Default)]
 struct InstanceHooks {
-    on_activate: Vec<Arc<dyn Fn(u64) -> Work + Send + Sync>>,
+    on_activate: Vec<ActivationHook>,
+    after_activation: Option<ActivationHook>,
     last_save: Option<Arc<dyn Fn() -> Work + Send + Sync>>,
+}
+
+type ActivationHook = Arc<dyn Fn(u64) -> Work + Send + Sync>;
+
+impl InstanceHooks {
+    /// Returns the hooks of an activation, in their order.
+    fn of_activation(&self) -> Vec<ActivationHook> {
+        self.on_activate.iter().chain(&self.after_activation).cloned().collect()
+    }
 }
 
 /// The ownership of an instance outside of any node.
@@ -360,7 +376,7 @@ impl Ownership {
 
     /// Returns whether the module has hooks to run before it serves.
     pub(crate) fn has_hooks(&self) -> bool {
-        !self.hooks().on_activate.is_empty()
+        !self.hooks().of_activation().is_empty()
     }
 
     pub(crate) fn drop_hooks(&self) {
@@ -380,7 +396,7 @@ impl Ownership {
         self.set(epoch);
         let claim = self.0.state.borrow().claim(&self.0.module);
         *self.0.claim.lock().unwrap_or_else(PoisonError::into_inner) = claim;
-        let hooks = self.hooks().on_activate.clone();
+        let hooks = self.hooks().of_activation();
         for hook in hooks {
             let run = AssertUnwindSafe(async move { hook(epoch.0).await }).catch_unwind();
             run.await.unwrap_or_else(|panic| {

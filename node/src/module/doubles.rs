@@ -7,11 +7,11 @@ use futures_util::{
     future::{self, BoxFuture},
 };
 
-use super::{Built, ErasedFactory, Module, ServiceSet, Supply, factory};
+use super::{Built, ErasedFactory, Module, ServiceSet, Supply, factory, state_class::StateClass};
 use crate::{
     BoxError,
     config::ModuleConfig,
-    placement::{Count, Kind, StateClass},
+    placement::{Count, Kind},
 };
 
 impl Module {

@@ -14,6 +14,7 @@ mod answers;
 mod doubt;
 mod entity;
 mod eviction;
+mod memory;
 mod orders;
 mod parking;
 mod reminder;
@@ -40,6 +41,7 @@ use crate::{machine::ClusterClock, placement::StateClass};
 use alarm::Pace;
 use doubt::{Doubts, Gaps};
 pub use entity::{Entity, EntityState};
+use memory::NodeMemory;
 pub use reminder::Reminder;
 use store::ErasedStore;
 pub use store::{Store, Stored};
@@ -76,6 +78,7 @@ pub struct Entities<T> {
 /// The limits that all shards of a module share on one node.
 #[derive(Debug)]
 pub(crate) struct Throttles {
+    memory: Arc<NodeMemory>,
     loads: Semaphore,
     reminders: Pace,
     /// Held by a reminder that was under way at a crash. So it takes no other such reminder down with it.
@@ -101,7 +104,7 @@ impl<T: EntityState> Parameter for Entities<T> {
             health: StoreHealth::new(supply.context.clone()),
             doubts: Doubts::default(),
             idle: None,
-            memory: 64 << 20,
+            memory: 256 << 20,
             max_wait: Duration::from_secs(5),
             max_loads: 64,
             reminder_rate: 1000,
@@ -117,7 +120,7 @@ impl<T: EntityState> Parameter for Entities<T> {
 impl<T: EntityState> Entities<T> {
     /// Keeps the entities in a store. An entity is loaded by its first call. It is saved when it leaves memory, when a
     /// reminder fires, and when its node stops and no other node takes it. In a
-    /// [`durable`](crate::Module::durable) module, each change is saved before its call is answered.
+    /// [durable](crate::StateClass::Durable) module, each change is saved before its call is answered.
     #[must_use]
     pub fn store(self, store: impl Store<T>) -> Self {
         Self { store: Some(Box::new(store)), idle: self.idle.or(Some(Duration::from_secs(15 * 60))), ..self }
@@ -141,11 +144,12 @@ impl<T: EntityState> Entities<T> {
         Self { idle: Some(after), ..self }
     }
 
-    /// Limits the memory of this shard's entities, in bytes. The default is 64 MiB. An entity counts with its fixed size
-    /// and the length of its encoding, which is measured within a second of a change.
+    /// Limits the memory of the entities on a node, in bytes, for all shards of the module together. The default is 256 MiB.
+    /// An entity counts with its fixed size and the length of its encoding, which is measured within a second of a change.
     ///
-    /// Above the limit, the least recently used entities go to the store. If there is no store, or if all are in use,
-    /// calls with new keys fail with RESOURCE_EXHAUSTED.
+    /// At the limit, each shard with more than an equal share sends its least recently used entities to the store, within a
+    /// second. If there is no store, or if all are in use, calls with new keys fail with RESOURCE_EXHAUSTED. A shard that
+    /// moves to the node brings all its entities along, even beyond the limit.
     #[must_use]
     pub fn memory(self, bytes: u64) -> Self {
         Self { memory: bytes, ..self }
@@ -178,14 +182,13 @@ impl<T: EntityState> Entities<T> {
 
     /// Joins the entities with their methods. The result implements tonic's trait of the service.
     ///
-    /// Call this after the [`Context::on_activate`] that raises the store's fence: hooks run in their order, and the
-    /// entities add one that reads the store.
+    /// The entities first use their store after all hooks of [`Context::on_activate`], so such a hook can raise its fence.
     pub fn serve<S>(self, methods: S) -> Keyed<S, T> {
         let entities = Arc::new(self);
         let context = &entities.context;
         if entities.store.is_some() || entities.is_durable() {
             let activated = Arc::clone(&entities);
-            context.on_activate(move |epoch| Arc::clone(&activated).activate(epoch));
+            context.after_activation(move |epoch| Arc::clone(&activated).activate(epoch).boxed());
         }
         if entities.store.is_some() {
             let saved = Arc::clone(&entities);
@@ -204,6 +207,7 @@ impl<T: EntityState> Entities<T> {
 
     fn throttles(&self) -> &Throttles {
         self.throttles.get_or_init(|| Throttles {
+            memory: Arc::new(NodeMemory::new(self.memory)),
             loads: Semaphore::new(self.max_loads.into()),
             reminders: Pace::new(self.reminder_rate),
             suspect: Mutex::default(),

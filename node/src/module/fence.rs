@@ -8,7 +8,7 @@
 //! expired. And a second cluster knows nothing of the first one's leases. So the database has the last word: it keeps a
 //! token for each shard, which names the cluster, the epoch and the process that may write.
 //!
-//! The rule, for a module that is [`durable`](crate::Module::durable):
+//! The rule, for a module that is [durable](crate::StateClass::Durable):
 //! 1. Once, execute [`Dialect::table`].
 //! 2. In [`Context::on_activate`](crate::Context::on_activate), execute [`Fence::raise`]. Then read and check the token as in
 //!    step 3. Only then load what the module keeps of the database in memory.

@@ -10,6 +10,7 @@ use outpost_proto::{
     id::{BadModuleName, ModuleName},
 };
 
+use super::answer::{Answer, Question};
 pub(crate) use crate::call::startup::Graph;
 use crate::placement::{Budget, Count, Kind, StateClass};
 
@@ -20,26 +21,6 @@ pub(crate) enum Dependency {
     Service(&'static str),
     /// A module, by its name.
     Module(String),
-}
-
-/// A question that a registration answers once at most.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Question {
-    State,
-    Hosts,
-    Clients,
-    Shards,
-    Key,
-    /// The routing of the method with this name.
-    Routing(String),
-}
-
-/// An answer of a registration.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Answer {
-    pub(crate) question: Question,
-    /// The answer as its author has written it: `.stateless()`.
-    pub(crate) code: String,
 }
 
 /// A module as the application registered it.
@@ -88,7 +69,10 @@ impl Declared<'_> {
             values.push(("replicated", "it asks for 0 hosts; ask for 1 or more".to_owned()));
         }
         if self.class == StateClass::Checkpointed && self.checkpoint_every.is_zero() {
-            values.push(("checkpointed", "the time between two checkpoints is 0; choose a longer one".to_owned()));
+            values.push((
+                "StateClass::Checkpointed",
+                "`every` is 0; choose a longer time between two checkpoints".to_owned(),
+            ));
         }
         for (key, problem) in values {
             faults.push(ProgramError::Value { module: name.clone(), key, problem });
@@ -123,7 +107,9 @@ pub enum ProgramError {
         second: ModuleName,
     },
     /// A registration gives two answers to one question.
-    #[error("module `{module}` is registered with both `{first}` and `{second}`; remove one of the two")]
+    #[error(
+        "module `{module}` is registered with both `{first}` and `{second}`, which answer the same question; keep one of the two"
+    )]
     Contradiction {
         /// The module.
         module: ModuleName,

@@ -1,31 +1,91 @@
-//! Combines a module's registration with the options of its `.proto` files, into the routing of each method.
+//! Defines [`Shards`], and combines it with the options of the `.proto` files into the routing of each method.
 
 use std::collections::BTreeMap;
 
 use outpost_proto::{descriptors, routing::Routing, shard::MAX_SHARDS};
 
+use super::answer::{Answer, Question};
 use crate::{
     call::shard::key_field::{KeyReader, Lookup, Router},
     placement::{KeyField, Keys, Sharding},
 };
 
-/// The sharding that a registration asks for.
-#[derive(Debug)]
-pub(crate) struct Registration {
-    pub(super) count: u16,
+/// The division of a module into shards, and the way in which a call finds its shard. The argument of
+/// [`Module::sharded`](crate::Module::sharded).
+///
+/// Usually the `.proto` file names the key: `option (outpost.v1.key) = "user_id";`. If that file can't change, name the key
+/// here. A method without a key fails the start of the application.
+///
+/// ```
+/// use outpost::{Module, Shards};
+///
+/// fn by_the_proto_file(cart: Module) -> Module {
+///     cart.sharded(Shards::default())
+/// }
+///
+/// fn by_the_registration(cart: Module) -> Module {
+///     cart.sharded(Shards::new(64).key("user_id").each_shard("List"))
+/// }
+/// ```
+#[derive(Debug, Clone)]
+#[must_use]
+pub struct Shards {
+    count: u16,
     /// The key of the methods for which nothing else is declared.
-    pub(super) key: Option<String>,
+    key: Option<String>,
     /// The routing of methods, by their names.
-    pub(super) methods: BTreeMap<String, Routing>,
+    methods: BTreeMap<String, Routing>,
+    pub(super) answers: Vec<Answer>,
 }
 
-impl Default for Registration {
+impl Default for Shards {
+    /// Returns 256 shards.
     fn default() -> Self {
-        Self { count: 256, key: None, methods: BTreeMap::new() }
+        Self::new(256)
     }
 }
 
-impl Registration {
+impl Shards {
+    /// Begins with 1 to 1,024 shards. From then on the cluster has the count, and only `outpost split` changes it.
+    pub fn new(count: u16) -> Self {
+        Self { count, key: None, methods: BTreeMap::new(), answers: Vec::new() }
+    }
+
+    /// Names the field of the requests that is the key: `"user_id"`, or a path such as `"owner.id"`. Handles do not know
+    /// this field, so local calls are encoded.
+    pub fn key(mut self, field: &str) -> Self {
+        self.answers.push(Answer { question: Question::Key, code: format!(".key({field:?})") });
+        self.key = Some(field.to_owned());
+        self
+    }
+
+    /// Gives one method another key than [`Shards::key`]. `method` is its name in the `.proto` file.
+    pub fn method_key(self, method: &str, field: &str) -> Self {
+        self.route(method, Routing::Key(field.to_owned()), format!(".method_key({method:?}, {field:?})"))
+    }
+
+    /// Lets any shard answer a method, as `option (outpost.v1.keyless) = ANY;` does.
+    pub fn any_shard(self, method: &str) -> Self {
+        self.route(method, Routing::Any, format!(".any_shard({method:?})"))
+    }
+
+    /// Lets all shards answer a method that returns a stream, as `option (outpost.v1.keyless) = EACH;` does.
+    pub fn each_shard(self, method: &str) -> Self {
+        self.route(method, Routing::Each, format!(".each_shard({method:?})"))
+    }
+
+    fn route(mut self, method: &str, routing: Routing, code: String) -> Self {
+        self.answers.push(Answer { question: Question::Routing(method.to_owned()), code });
+        self.methods.insert(method.to_owned(), routing);
+        self
+    }
+
+    /// Returns the code that has made this value, for an error.
+    pub(super) fn describe(&self) -> String {
+        let calls: String = self.answers.iter().map(|answer| answer.code.as_str()).collect();
+        format!("Shards::new({}){calls}", self.count)
+    }
+
     /// Returns the routing for this node, and its description for the cluster. `sets` has the encoded descriptors of the
     /// services.
     ///
@@ -49,7 +109,7 @@ impl Registration {
                 let (path, short) = (format!("/{name}/{}", method.name()), method.name());
                 unused.remove(short);
                 let remedy = format!(
-                    "the registration can say `.method_keyed_by(\"{short}\", \"FIELD\")`, `.any_shard(\"{short}\")` or \
+                    "its `Shards` can say `.method_key(\"{short}\", \"FIELD\")`, `.any_shard(\"{short}\")` or \
                      `.each_shard(\"{short}\")`"
                 );
                 let routing = match (Routing::declared(&method)?, self.methods.get(short).cloned()) {
@@ -61,7 +121,7 @@ impl Registration {
                 let routing = routing.ok_or_else(|| {
                     format!(
                         "{path} has no key; write `option (outpost.v1.key) = \"FIELD\";` in the service, or \
-                         `.keyed_by(\"FIELD\")` at the registration; for this method alone, {remedy}"
+                         `.key(\"FIELD\")` at its `Shards`; for this method alone, {remedy}"
                     )
                 })?;
                 let fields = routing.fields(&method).map_err(|problem| format!("{problem}; {remedy}"))?;
@@ -83,9 +143,7 @@ impl Registration {
             return Err(format!("its services have no method `{method}`; write the name as the .proto file does"));
         }
         if let Some(key) = self.key.as_ref().filter(|key| keys.0.values().all(|used| used.name != **key)) {
-            return Err(format!(
-                "no method uses `.keyed_by(\"{key}\")`, since the .proto file names other keys; remove it"
-            ));
+            return Err(format!("no method uses `.key(\"{key}\")`, since the .proto file names other keys; remove it"));
         }
         Ok((router, Sharding { count: self.count, keys }))
     }

@@ -24,7 +24,7 @@ use crate::{BoxError, host::census::Census};
 ///
 /// A module takes its state as a parameter of its factory, [`State<T>`]. The state is empty at first, made by `Default`.
 /// When the module moves, the old instance writes its state and the new instance reads it, while neither runs a call. After
-/// a crash, a [`checkpointed`](crate::Module::checkpointed) module gets its last checkpoint.
+/// a crash, a [checkpointed](crate::StateClass::Checkpointed) module gets its last checkpoint.
 ///
 /// ```
 /// use outpost::{BoxError, Snapshot, SnapshotReader, SnapshotWriter};
@@ -47,7 +47,7 @@ use crate::{BoxError, host::census::Census};
 /// }
 /// ```
 ///
-/// For a state that serde can write, [`Json`] implements all this.
+/// For a state that serde can write, [`SerdeState`] implements all this.
 ///
 /// # Pre-copy
 /// While a module writes its state at the end of a move, its callers wait. A module with much state can have most of it
@@ -189,7 +189,19 @@ impl<T> Deref for State<T> {
     }
 }
 
-/// A state that serde writes as JSON. For small states, say below a megabyte.
+/// A lock around a value that serde can write, which makes the value a [`Snapshot`]. The value moves as JSON. For small
+/// states, say below a megabyte.
+///
+/// ```
+/// use std::collections::BTreeMap;
+///
+/// use outpost::{SerdeState, State};
+///
+/// // A factory takes this as a parameter. A test makes one.
+/// let visits: State<SerdeState<BTreeMap<String, u64>>> = State::new(SerdeState::default());
+/// *visits.write().entry("ada".to_owned()).or_default() += 1;
+/// assert_eq!(visits.read()["ada"], 1);
+/// ```
 ///
 /// The snapshot is taken under the lock, so it is the state at one moment. With `#[serde(default)]` on fields, a new
 /// version of the program reads what the old one wrote.
@@ -197,12 +209,12 @@ impl<T> Deref for State<T> {
 /// JSON has no NaN, no infinity, and only texts and numbers as keys of maps. While the state holds such a value, each snapshot
 /// fails, and names the field.
 #[derive(Debug, Default)]
-pub struct Json<T> {
+pub struct SerdeState<T> {
     content: RwLock<T>,
     retain: OnceLock<fn(&mut T, HashRange)>,
 }
 
-impl<T> Json<T> {
+impl<T> SerdeState<T> {
     /// Creates a state with this content.
     pub fn new(content: T) -> Self {
         Self { content: RwLock::new(content), retain: OnceLock::new() }
@@ -225,7 +237,7 @@ impl<T> Json<T> {
     }
 }
 
-impl<T> Snapshot for Json<T>
+impl<T> Snapshot for SerdeState<T>
 where
     T: Default + Serialize + DeserializeOwned + Send + Sync + 'static,
 {
@@ -548,8 +560,8 @@ mod tests {
 
     #[tokio::test]
     async fn json_state_round_trips_through_snapshot() {
-        let state = Json::new(BTreeMap::from([("a".to_owned(), 1), ("b".to_owned(), 2)]));
-        let copy: Json<BTreeMap<String, i32>> = Json::default();
+        let state = SerdeState::new(BTreeMap::from([("a".to_owned(), 1), ("b".to_owned(), 2)]));
+        let copy: SerdeState<BTreeMap<String, i32>> = SerdeState::default();
         let snapshot = written(&state, 1 << 20).await.unwrap();
         Hooks::restore(&copy, &mut SnapshotReader::of(snapshot)).await.unwrap();
         assert_eq!(*copy.read(), *state.read());
@@ -559,7 +571,7 @@ mod tests {
 
     #[tokio::test]
     async fn oversized_state_error_names_limit_and_setting() {
-        let state = Json::new("x".repeat(100));
+        let state = SerdeState::new("x".repeat(100));
         let error = written(&state, 64).await.unwrap_err().to_string();
         assert_eq!(error, "the state has more than 64 bytes; raise `cluster.max_state_size`, or keep less");
     }

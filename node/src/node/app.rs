@@ -3,13 +3,14 @@
 use std::sync::{Arc, atomic::AtomicI64};
 
 use super::Node;
+use crate::{
+    config::Setting,
+    machine::Switch,
+    observe::interceptor::{Interceptor, Interceptors},
+};
 pub(crate) use crate::{
     config::{Loaded, Sources},
     module::{Declared, Factory, Module, Program, StartError},
-};
-use crate::{
-    machine::Switch,
-    observe::interceptor::{Interceptor, Interceptors},
 };
 
 /// A program made of modules.
@@ -29,7 +30,7 @@ pub struct App {
     pub(crate) name: String,
     pub(crate) version: String,
     pub(crate) modules: Vec<Module>,
-    pub(crate) layers: Interceptors,
+    pub(crate) interceptors: Interceptors,
     pub(crate) switch: Option<Arc<dyn Switch>>,
     /// The milliseconds by which a test sets the node's clock ahead.
     pub(crate) clock_error: Arc<AtomicI64>,
@@ -43,7 +44,7 @@ impl App {
             name: name.to_owned(),
             version: version.to_owned(),
             modules: Vec::new(),
-            layers: Vec::new(),
+            interceptors: Vec::new(),
             switch: None,
             clock_error: Arc::default(),
         }
@@ -56,21 +57,22 @@ impl App {
         F: Factory<P>,
         P: Send + 'static,
     {
-        self.with(Module::new(name, factory))
+        self.add(Module::new(name, factory))
     }
 
     /// Adds a module that needs more than a name and a factory.
     #[must_use]
-    pub fn with(mut self, module: Module) -> Self {
+    #[expect(clippy::should_implement_trait, reason = "`app + module` would not chain")]
+    pub fn add(mut self, module: Module) -> Self {
         self.modules.push(module);
         self
     }
 
-    /// Runs an interceptor around each call of each module, on the node that serves the call. The first layer is the
+    /// Runs an interceptor around each call of each module, on the node that serves the call. The first one is the
     /// outermost. A tower layer needs encoded messages, and so belongs in the factory of one module.
     #[must_use]
-    pub fn layer(mut self, interceptor: impl Interceptor) -> Self {
-        self.layers.push(Arc::new(interceptor));
+    pub fn interceptor(mut self, interceptor: impl Interceptor) -> Self {
+        self.interceptors.push(Arc::new(interceptor));
         self
     }
 
@@ -87,18 +89,23 @@ impl App {
                 kind: module.kind,
                 class: module.class(),
                 states: module.states.len(),
-                checkpoint_every: module.checkpoint_every,
+                checkpoint_every: module.checkpoint_every(),
                 budget: module.budget.clone(),
             })
             .collect();
         Program::check(&declared).map_err(StartError::Program)
     }
 
-    /// Reads the settings, and each module's configuration.
+    /// Returns each setting that a node would have with these sources, as `APP config` prints it. Starts nothing.
     ///
     /// # Errors
     /// [`StartError::Config`] with every fault.
-    pub fn load(&self, sources: &Sources) -> Result<Loaded, StartError> {
+    pub fn settings(&self, sources: &Sources) -> Result<Vec<Setting>, StartError> {
+        Ok(self.load(sources)?.entries().to_vec())
+    }
+
+    /// Reads the settings, and each module's configuration.
+    pub(crate) fn load(&self, sources: &Sources) -> Result<Loaded, StartError> {
         let modules: Vec<_> =
             self.modules.iter().map(|module| (module.name.as_str(), module.factory.config().copied())).collect();
         Loaded::load(sources, &modules).map_err(StartError::Config)

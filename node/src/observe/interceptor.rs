@@ -6,7 +6,7 @@ use tonic::{Code, Request, Status};
 
 /// Code that sees the method, the metadata and the outcome of calls. It never sees a message, so direct calls stay direct.
 ///
-/// [`App::layer`](crate::App::layer) runs an interceptor where a module serves a call, and
+/// [`App::interceptor`](crate::App::interceptor) runs an interceptor where a module serves a call, and
 /// [`Handle::with_interceptor`](crate::Handle::with_interceptor) where a call is made. Each tonic interceptor that is `Clone`
 /// is one too. It is cloned for each call, so its state belongs in an `Arc`.
 pub trait Interceptor: Send + Sync + 'static {

@@ -16,7 +16,7 @@ fn starts_on_n1(book: &Arc<Book>, error: Option<&'static str>) -> impl Fn(&str) 
             "n1" => witness::kinds(node, &book, &Obedient::default()),
             _ => Module::new("kinds", factory).stateless(),
         };
-        App::new("kinds", "1.0.0").with(kinds).with(Module::new("relay", relay).stateless())
+        App::new("kinds", "1.0.0").add(kinds).add(Module::new("relay", relay).stateless())
     }
 }
 
@@ -52,7 +52,7 @@ async fn module_stays_when_it_fails_to_start_at_the_target() {
 #[tokio::test]
 async fn module_stays_when_its_start_at_the_target_times_out() {
     let book = Arc::new(Book::default());
-    let setup = nodes(2).with("cluster.move_timeout", "1s");
+    let setup = nodes(2).set("cluster.move_timeout", "1s");
     let cluster = setup.start_each(starts_on_n1(&book, None)).await;
     let told = move_in_vain(&cluster, &book).await;
     assert!(told.contains("kinds stays on n1") && told.contains("cluster.move_timeout"), "{told}");

@@ -38,8 +38,8 @@ async fn very_long_error_message_arrives_and_ends_no_other_call() {
     let kinds = || async { Ok::<_, BoxError>(KindsServer::new(Obedient::default())) };
     let app = move |_: &str| {
         App::new("many", "1.0.0")
-            .with(Module::new("relay", wordy).stateless())
-            .with(Module::new("kinds", kinds).stateless())
+            .add(Module::new("relay", wordy).stateless())
+            .add(Module::new("kinds", kinds).stateless())
     };
     let cluster = nodes(2).start_each(app).await;
     cluster.move_module("relay", "n2").await;
@@ -96,7 +96,7 @@ async fn stopping_node_finishes_sending_its_answers() {
 
 #[tokio::test]
 async fn client_stream_limit_does_not_apply_between_nodes() {
-    let cluster = nodes(2).with("ingress.max_concurrent_streams", "10").start(|| app(Obedient::default())).await;
+    let cluster = nodes(2).set("ingress.max_concurrent_streams", "10").start(|| app(Obedient::default())).await;
     cluster.host_of("kinds").await;
     let kinds = cluster.handle(&cluster.node_without("kinds").await);
     let mut open = Vec::new();

@@ -17,7 +17,7 @@ const PROTOCOLS: [&str; 3] = ["application/grpc", "application/grpc-web", "appli
 async fn two_nodes() -> (TestCluster, Arc<Seen>) {
     let kinds = Obedient::default();
     let seen = Arc::clone(&kinds.seen);
-    let cluster = nodes(2).with("ingress.grpc_web", "true").start(move || app(kinds.clone())).await;
+    let cluster = nodes(2).set("ingress.grpc_web", "true").start(move || app(kinds.clone())).await;
     cluster.host_of("kinds").await;
     (cluster, seen)
 }
@@ -104,8 +104,8 @@ async fn response_that_an_external_server_resets_is_broken() {
             connections.spawn(serve_halves(socket));
         }
     });
-    let program = || App::new("kinds", "1.0.0").with(Module::external::<KindsHandle>("kinds"));
-    let cluster = nodes(1).with("external.kinds.address", &address).start(program).await;
+    let program = || App::new("kinds", "1.0.0").add(Module::external::<KindsHandle>("kinds"));
+    let cluster = nodes(1).set("external.kinds.address", &address).start(program).await;
     let kinds: KindsHandle = cluster.handle("n1");
     let mut answers = kinds.server_stream(Ask::default()).await.unwrap().into_inner();
     answers.message().await.unwrap().unwrap();

@@ -79,7 +79,7 @@ async fn interceptors_spans_and_figures_see_each_call_once() {
         let (collector, layer) = (Collector::start(Server::builder()).await, Witness("layer", Arc::default()));
         let mut witnesses = vec![layer.clone()];
         let setup = |nodes| exporting(nodes, &collector, "parentbased_always_off");
-        let mut fixture = Fixture::with(layout, setup, move |app| app.layer(layer.clone())).await;
+        let mut fixture = Fixture::with(layout, setup, move |app| app.interceptor(layer.clone())).await;
         if let Kinds::Handle(handle) = &mut fixture.kinds {
             witnesses.insert(0, Witness("handle", Arc::default()));
             *handle = handle.with_interceptor(witnesses[0].clone());

@@ -3,6 +3,7 @@
 use std::pin::pin;
 
 use futures_util::FutureExt as _;
+use outpost::{Shards, StateClass};
 
 use super::*;
 
@@ -35,7 +36,7 @@ async fn reads_run_together_and_a_write_runs_alone() {
 #[tokio::test]
 async fn circle_is_refused_at_once_over_nodes_and_threads() {
     let patient: Tune = |entities, _| entities.max_wait(Duration::from_secs(3600));
-    let (cluster, counters, _) = start(balanced(2), patient, |it| it.shards(2)).await;
+    let (cluster, counters, _) = start(balanced(2), patient, |it| it.sharded(Shards::new(2))).await;
     at_rest(&cluster, "counter", |it| shares(it) == [1, 1]).await;
     for budget in ["", "[module.counter]\nthreads = 1"] {
         cluster.try_apply(budget).await.unwrap();
@@ -122,7 +123,7 @@ async fn idle_entity_ends() {
 
 #[tokio::test]
 async fn durable_entity_shows_only_what_its_store_has() {
-    let (_cluster, counters, rig) = start(nodes(1), STORED, Module::durable).await;
+    let (_cluster, counters, rig) = start(nodes(1), STORED, |it| it.state(StateClass::Durable)).await;
     counters.add(add("ada", 1)).await.unwrap();
     assert_eq!(rig.stored("ada"), Some(1));
     counters.add(Step { panics: true, ..add("ada", 10) }).await.unwrap_err();
@@ -144,8 +145,12 @@ async fn durable_entity_shows_only_what_its_store_has() {
 
 #[tokio::test]
 async fn entities_load_lazily_after_a_crash_and_few_at_once() {
-    let (mut cluster, counters, rig) =
-        start(nodes(1), |it, rows| it.store(rows).max_loads(3), |it| it.shards(8).durable()).await;
+    let (mut cluster, counters, rig) = start(
+        nodes(1),
+        |it, rows| it.store(rows).max_loads(3),
+        |it| it.sharded(Shards::new(8)).state(StateClass::Durable),
+    )
+    .await;
     let keys: Vec<String> = (0..20).map(|key| key.to_string()).collect();
     join_all(keys.iter().map(|key| counters.add(add(key, 1)))).await;
     cluster.kill("n1");
@@ -161,6 +166,53 @@ async fn entities_load_lazily_after_a_crash_and_few_at_once() {
 }
 
 #[tokio::test]
+async fn memory_is_one_limit_for_the_shards_of_a_node_and_a_move_frees_it() {
+    let (mut cluster, counters, _) = start(nodes(1), |it, _| it.memory(4000), |it| it.sharded(Shards::new(16))).await;
+    // An entity takes more than 100 bytes.
+    let fill = async |prefix: &str| {
+        let mut kept = 0;
+        while kept <= 40 && counters.add(add(&format!("{prefix}{kept}"), 1)).await.is_ok() {
+            kept += 1;
+        }
+        kept
+    };
+    let kept = fill("a").await;
+    assert!((10..=40).contains(&kept), "{kept}");
+    for key in 0..50 {
+        refused(counters.add(add(&format!("b{key}"), 1)).await, Code::ResourceExhausted, "`Entities::memory`");
+    }
+    cluster.add("n2").await;
+    let shard = counters.add(add("a0", 0)).await.unwrap().into_inner().shard;
+    cluster.move_module(&shard, "n2").await;
+    // The keys of the shards that have stayed are refused until their node has freed the one that has left.
+    until("room on n1", async || {
+        for key in 0..50 {
+            match counters.add(add(&format!("b{key}"), 1)).await {
+                Ok(count) if count.get_ref().shard != shard => return Ok(()),
+                _ => {}
+            }
+        }
+        Err("n1 is full".to_owned())
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn shards_of_a_full_node_send_entities_to_the_store() {
+    let (_cluster, counters, rig) =
+        start(nodes(1), |it, rows| it.store(rows).memory(8000), |it| it.sharded(Shards::new(8))).await;
+    for key in 0..160 {
+        counters.add(add(&key.to_string(), 1)).await.unwrap();
+    }
+    // An entity takes more than 100 bytes, and only an eviction saves it.
+    until("evictions", async || {
+        let unsaved = (0..160).filter(|key| rig.stored(&key.to_string()).is_none()).count();
+        if unsaved <= 80 { Ok(()) } else { Err(format!("{unsaved} entities are only in memory")) }
+    })
+    .await;
+}
+
+#[tokio::test]
 async fn entities_that_the_store_refuses_keep_no_others_in_memory() {
     let (_cluster, counters, _) = start(nodes(1), |it, rows| it.store(rows).memory(4000), |it| it).await;
     for key in (0..10).map(|key| format!("huge-{key}")).chain((0..20).map(|key| key.to_string())) {
@@ -173,9 +225,10 @@ async fn entities_that_the_store_refuses_keep_no_others_in_memory() {
 async fn stuck_writer_holds_up_no_move_and_a_durable_version_saves_what_it_gets() {
     let rig = Arc::new(Rig::default());
     let shared = Arc::clone(&rig);
-    let program =
-        move |node: &str| app(if node == "n1" { counter(&shared, STORED) } else { counter(&shared, STORED).durable() });
-    let cluster = nodes(2).voters(1).with("cluster.seal_timeout", "100ms").start_each(program).await;
+    let program = move |node: &str| {
+        app(if node == "n1" { counter(&shared, STORED) } else { counter(&shared, STORED).state(StateClass::Durable) })
+    };
+    let cluster = nodes(2).voters(1).set("cluster.seal_timeout", "100ms").start_each(program).await;
     let counters: CounterHandle = cluster.handle("n2");
     counters.add(add("ada", 7)).await.unwrap();
     assert_eq!(rig.stored("ada"), None);
@@ -210,7 +263,8 @@ async fn dedupe_keeps_a_busy_error_only_if_the_method_has_begun() {
 
 #[tokio::test]
 async fn store_wins_over_the_clean_copy_in_a_checkpoint() {
-    let (mut cluster, counters, rig) = start(nodes(1), STORED, |it| it.checkpointed(Duration::from_secs(60))).await;
+    let (mut cluster, counters, rig) =
+        start(nodes(1), STORED, |it| it.state(StateClass::Checkpointed { every: Duration::from_secs(60) })).await;
     rig.store("ada", 1);
     assert_eq!(value(&counters, "ada").await, 1);
     counters.add(add("bob", 5)).await.unwrap();

@@ -1,15 +1,15 @@
 //! How a call finds its shard.
 
 use futures_util::{TryStreamExt as _, stream};
+use outpost::Shards;
 use outpost_tests::{
     keyed::{
         v1::{Guest, Owner, VisitsHandle, counter_client::CounterClient, visits_client::VisitsClient},
         visits,
     },
     store::{
-        Whole, store,
+        Whole, shards, store,
         v1::{AddRequest, StoreHandle},
-        with_keys,
     },
 };
 use tonic::codec::CompressionEncoding::{Gzip, Zstd};
@@ -21,7 +21,7 @@ fn guest(id: i64, luggage: usize) -> Guest {
 }
 
 async fn two_nodes() -> (TestCluster, ClusterModule) {
-    let cluster = balanced(2).start(|| app(visits().shards(4))).await;
+    let cluster = balanced(2).start(|| app(visits().sharded(Shards::new(4)))).await;
     let placed = at_rest(&cluster, "visits", |it| shares(it) == [2, 2]).await;
     (cluster, placed)
 }
@@ -81,8 +81,10 @@ async fn any_stays_on_the_node_and_each_hears_all_shards_once() {
 
 #[tokio::test]
 async fn bad_key_is_refused_with_its_field() {
-    let program = |_: &str| app(visits().shards(2)).with(counter(&Arc::default(), IN_MEMORY).shards(2));
-    let cluster = balanced(1).with("ingress.max_message_size", "64KiB").start_each(program).await;
+    let program = |_: &str| {
+        app(visits().sharded(Shards::new(2))).add(counter(&Arc::default(), IN_MEMORY).sharded(Shards::new(2)))
+    };
+    let cluster = balanced(1).set("ingress.max_message_size", "64KiB").start_each(program).await;
     let (mut client, invalid) = (VisitsClient::new(cluster.client("n1")), Code::InvalidArgument);
     refused(cluster.handle::<VisitsHandle>("n1").visit(Guest::default()).await, invalid, "`owner.id` is missing");
     refused(client.visit(Guest::default()).await, invalid, "`owner.id` is missing");
@@ -99,19 +101,21 @@ async fn registration_shards_a_service_and_other_keys_are_refused() {
     let program = |node: &str| {
         let plain = store::<Whole>(node);
         app(match node {
-            "other-key" => with_keys(plain).method_keyed_by("Put", "value"),
+            "other-key" => plain.sharded(shards(256).method_key("Put", "value")),
             "no-shards" => plain,
-            "no-key" => plain.sharded(),
-            "no-field" => plain.keyed_by("key"),
-            "no-method" => with_keys(plain).any_shard("list"),
-            "no-stream" => plain
-                .keyed_by("key")
-                .method_keyed_by("Append", "id")
-                .any_shard("Fill")
-                .each_shard("Follow")
-                .each_shard("List"),
-            "n1" => with_keys(plain).shards(4),
-            _ => with_keys(plain).shards(9),
+            "no-key" => plain.sharded(Shards::default()),
+            "no-field" => plain.sharded(Shards::default().key("key")),
+            "no-method" => plain.sharded(shards(256).any_shard("list")),
+            "no-stream" => plain.sharded(
+                Shards::default()
+                    .key("key")
+                    .method_key("Append", "id")
+                    .any_shard("Fill")
+                    .each_shard("Follow")
+                    .each_shard("List"),
+            ),
+            "n1" => plain.sharded(shards(4)),
+            _ => plain.sharded(shards(9)),
         })
     };
     let mut cluster = balanced(1).start_each(program).await;

@@ -1,5 +1,6 @@
 //! Only a success ends a reminder. One that keeps failing, or takes its node down, is parked.
 
+use outpost::StateClass;
 use outpost_proto::admin::v1::{Reminder, UnparkRequest};
 use outpost_tests::scrape;
 
@@ -28,7 +29,7 @@ async fn unpark(cluster: &TestCluster, key: &str, cancel: bool) -> u64 {
 async fn reminder_outlives_any_error_and_waits_for_an_operator_after_its_last_attempt() {
     let tune: Tune = |it, rows| it.store(rows).reminder_attempts(2);
     let (mut cluster, counters, rig) =
-        start(nodes(2).with("metrics.listen", "127.0.0.1:0"), tune, Module::durable).await;
+        start(nodes(2).set("metrics.listen", "127.0.0.1:0"), tune, |it| it.state(StateClass::Durable)).await;
     rig.refusals.store(1, SeqCst);
     counters.add(reminded(add("eve", 1))).await.unwrap();
     listed(&cluster, |list| list.total == 0).await;
@@ -58,7 +59,7 @@ async fn reminder_outlives_any_error_and_waits_for_an_operator_after_its_last_at
 #[tokio::test]
 async fn reminders_that_panic_restart_nothing_and_fire_on_no_half_change() {
     let tune: Tune = |it, rows| it.store(rows).reminder_attempts(3);
-    let cases: [(Register, u32, i64); 2] = [(Module::durable, 3, 0), (|it| it, 1, 1)];
+    let cases: [(Register, u32, i64); 2] = [(|it| it.state(StateClass::Durable), 3, 0), (|it| it, 1, 1)];
     for (register, attempts, left) in cases {
         let (cluster, counters, _) = start(nodes(1), tune, register).await;
         let epoch = at_rest(&cluster, "counter", |_| true).await.epoch;
@@ -74,8 +75,11 @@ async fn reminders_that_panic_restart_nothing_and_fire_on_no_half_change() {
 
 #[tokio::test]
 async fn reminder_that_was_under_way_at_two_crashes_is_parked_and_takes_no_other_with_it() {
-    let cases: [(Tune, Register); 3] =
-        [(STORED, Module::durable), (STORED, |it| it), (IN_MEMORY, |it| it.checkpointed(Duration::from_secs(3600)))];
+    let cases: [(Tune, Register); 3] = [
+        (STORED, |it| it.state(StateClass::Durable)),
+        (STORED, |it| it),
+        (IN_MEMORY, |it| it.state(StateClass::Checkpointed { every: Duration::from_secs(3600) })),
+    ];
     join_all(cases.map(async |(tune, register)| {
         let (mut cluster, counters, rig) = start(nodes(1), tune, register).await;
         rig.calls.shut(true);

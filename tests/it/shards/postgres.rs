@@ -3,7 +3,7 @@
 use std::process::Stdio;
 
 use outpost::{
-    BoxError, Context,
+    BoxError, Context, StateClass,
     fence::{Dialect, Fence, Fenced},
 };
 use outpost_proto::admin::v1::AdoptRequest;
@@ -140,7 +140,7 @@ async fn adoption_takes_all_shards_of_the_other_cluster_even_from_a_frozen_owner
         });
         async { Ok::<_, BoxError>(KindsServer::new(Obedient::default())) }
     };
-    let cluster = nodes(1).start(move || app(Module::new("counter", factory.clone()).durable())).await;
+    let cluster = nodes(1).start(move || app(Module::new("counter", factory.clone()).state(StateClass::Durable))).await;
     let advice = |view: &_| advised(&module(view, "counter")?.troubles).ok_or_else(String::new);
     let from = cluster.wait_until("the advice", advice).await;
     cluster.any_admin().adopt(AdoptRequest { module: "counter".to_owned(), from, by: String::new() }).await.unwrap();

@@ -1,5 +1,6 @@
 //! Reminders fire, whatever happens to their entity meanwhile.
 
+use outpost::{Shards, StateClass};
 use outpost_proto::admin::v1::{RemindersRequest, RemindersResponse};
 use outpost_tests::scrape;
 
@@ -22,7 +23,8 @@ pub(super) async fn listed(cluster: &TestCluster, fact: impl Fn(&RemindersRespon
 #[tokio::test]
 async fn reminders_follow_moves_and_splits_and_take_effect_once() {
     let setup = nodes(2).voters(1);
-    let (cluster, counters, _) = start(setup, |it, rows| it.store(rows).memory(8000), |it| it.shards(1)).await;
+    let (cluster, counters, _) =
+        start(setup, |it, rows| it.store(rows).memory(8000), |it| it.sharded(Shards::new(1))).await;
     counters.add(later("ada", 3_600_000, 0)).await.unwrap();
     for key in 0..60 {
         counters.add(later(&key.to_string(), key * 10, 0)).await.unwrap();
@@ -40,7 +42,7 @@ async fn reminders_follow_moves_and_splits_and_take_effect_once() {
 
 #[tokio::test]
 async fn periodic_reminder_repeats_until_it_is_cancelled() {
-    let (cluster, counters, rig) = start(nodes(1).with("metrics.listen", "127.0.0.1:0"), IN_MEMORY, |it| it).await;
+    let (cluster, counters, rig) = start(nodes(1).set("metrics.listen", "127.0.0.1:0"), IN_MEMORY, |it| it).await;
     refused(counters.add(Step { key: "bob".into(), ..later("ada", 0, 0) }).await, Code::Internal, "the entity's key");
     counters.add(later("ada", 0, 1)).await.unwrap();
     until("three firings", async || (rig.firings.load(SeqCst) >= 3).then_some(()).ok_or_else(String::new)).await;
@@ -60,8 +62,12 @@ async fn periodic_reminder_repeats_until_it_is_cancelled() {
 
 #[tokio::test]
 async fn durable_reminders_outlive_failures_and_a_crash_and_catch_up_at_their_rate() {
-    let (mut cluster, counters, rig) =
-        start(nodes(1), |it, rows| it.store(rows).reminder_rate(50), |it| it.shards(4).durable()).await;
+    let (mut cluster, counters, rig) = start(
+        nodes(1),
+        |it, rows| it.store(rows).reminder_rate(50),
+        |it| it.sharded(Shards::new(4)).state(StateClass::Durable),
+    )
+    .await;
     let keys: Vec<String> = (0..25).map(|key| key.to_string()).collect();
     rig.calls.shut(true);
     for key in &keys {

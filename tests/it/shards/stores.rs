@@ -1,6 +1,7 @@
 //! Entities and a store that fails, hangs, is restored, or belongs to another cluster.
 
 use futures_util::FutureExt as _;
+use outpost::{Shards, StateClass};
 use outpost_proto::admin::v1::AdoptRequest;
 use outpost_tests::{
     keyed::v1::counter_client::CounterClient,
@@ -47,11 +48,11 @@ async fn second_process_in_one_folder_is_refused_and_the_first_goes_on_after_a_r
 
 #[tokio::test]
 async fn other_cluster_is_refused_at_any_epoch_until_it_adopts_the_data() {
-    let (first, counters, rig) = start(nodes(1), FENCED, Module::durable).await;
+    let (first, counters, rig) = start(nodes(1), FENCED, |it| it.state(StateClass::Durable)).await;
     counters.add(add("ada", 100)).await.unwrap();
     let shared = Arc::clone(&rig);
-    let setup = nodes(1).with("cluster.epochs_above", "1000");
-    let second = setup.start(move || app(counter(&shared, FENCED).durable())).await;
+    let setup = nodes(1).set("cluster.epochs_above", "1000");
+    let second = setup.start(move || app(counter(&shared, FENCED).state(StateClass::Durable))).await;
     let advice = |view: &_| advised(&module(view, "counter")?.troubles).ok_or_else(String::new);
     let from = second.wait_until("the advice", advice).await;
     counters.add(add("ada", 1)).await.unwrap();
@@ -67,7 +68,7 @@ async fn other_cluster_is_refused_at_any_epoch_until_it_adopts_the_data() {
 
 #[tokio::test]
 async fn fence_that_is_behind_activates_the_shard_anew() {
-    let (cluster, counters, rig) = start(nodes(2), FENCED, Module::durable).await;
+    let (cluster, counters, rig) = start(nodes(2), FENCED, |it| it.state(StateClass::Durable)).await;
     join_all(["ada", "bob"].map(|key| counters.add(add(key, 1)))).await;
     let backup = rig.backup();
     cluster.move_module("counter", "n2").await;
@@ -83,7 +84,8 @@ async fn fence_that_is_behind_activates_the_shard_anew() {
 
 #[tokio::test]
 async fn failure_of_the_store_shows_until_it_ends_without_a_call() {
-    let (cluster, counters, rig) = start(nodes(1), STORED, |it| it.shards(4).durable()).await;
+    let (cluster, counters, rig) =
+        start(nodes(1), STORED, |it| it.sharded(Shards::new(4)).state(StateClass::Durable)).await;
     counters.add(add("ada", 1)).await.unwrap();
     rig.is_broken.store(true, SeqCst);
     counters.add(add("ada", 10)).await.unwrap_err();
@@ -97,7 +99,7 @@ async fn failure_of_the_store_shows_until_it_ends_without_a_call() {
 async fn save_that_may_arrive_late_blocks_only_its_key_until_a_new_epoch() {
     let tune: Tune = |it, rows| it.store(rows).store_timeout(Duration::from_millis(300));
     for never_returns in [true, false] {
-        let (cluster, counters, rig) = start(nodes(1), tune, Module::durable).await;
+        let (cluster, counters, rig) = start(nodes(1), tune, |it| it.state(StateClass::Durable)).await;
         let before = at_rest(&cluster, "counter", |_| true).await.epoch;
         join_all(["ada", "bob"].map(|key| counters.add(add(key, 1)))).await;
         // A shard restarts only while its store answers.
@@ -124,7 +126,7 @@ async fn save_that_may_arrive_late_blocks_only_its_key_until_a_new_epoch() {
 
 #[tokio::test]
 async fn damaged_row_harms_only_its_key() {
-    let (mut cluster, counters, rig) = start(nodes(1), STORED, Module::durable).await;
+    let (mut cluster, counters, rig) = start(nodes(1), STORED, |it| it.state(StateClass::Durable)).await;
     join_all(["ada", "bob"].map(|key| counters.add(add(key, 1)))).await;
     cluster.kill("n1");
     rig.set_reminders("ada", b"no reminders");
@@ -140,7 +142,7 @@ async fn damaged_row_harms_only_its_key() {
 
 #[tokio::test]
 async fn stop_of_the_last_node_saves_its_entities_or_says_that_it_could_not() {
-    let (mut cluster, counters, rig) = start(nodes(1), STORED, |it| it.shards(2)).await;
+    let (mut cluster, counters, rig) = start(nodes(1), STORED, |it| it.sharded(Shards::new(2))).await;
     counters.add(add("ada", 1)).await.unwrap();
     assert_eq!(cluster.stop("n1").await.states_lost, 0);
     assert_eq!(rig.stored("ada"), Some(1));
@@ -153,7 +155,7 @@ async fn stop_of_the_last_node_saves_its_entities_or_says_that_it_could_not() {
 
 /// Lets the owner crash after the effect of a call, and before its answer.
 async fn add_once_through_a_crash(tune: Tune, register: Register, step: Step, is_durable: bool) {
-    let setup = nodes(2).with("cluster.lease", "2s").with("cluster.call_wait", "20s");
+    let setup = nodes(2).set("cluster.lease", "2s").set("cluster.call_wait", "20s");
     let (mut cluster, _, rig) = start(setup, tune, register).await;
     cluster.move_module("counter", "n2").await;
     let mut client = CounterClient::new(cluster.client("n1"));
@@ -176,7 +178,7 @@ async fn add_once_through_a_crash(tune: Tune, register: Register, step: Step, is
 #[tokio::test]
 async fn dedupe_doubles_no_effect_through_a_crash() {
     tokio::join!(
-        add_once_through_a_crash(STORED, Module::durable, add("ada", 100), true),
+        add_once_through_a_crash(STORED, |it| it.state(StateClass::Durable), add("ada", 100), true),
         // A method in memory may have had an effect elsewhere.
         add_once_through_a_crash(IN_MEMORY, |it| it, waiting(add("ada", 100)), false),
     );
@@ -184,7 +186,7 @@ async fn dedupe_doubles_no_effect_through_a_crash() {
 
 #[tokio::test]
 async fn error_of_a_save_is_not_the_answer_of_an_id_whether_or_not_the_store_has_the_change() {
-    let (_cluster, counters, rig) = start(nodes(1), STORED, Module::durable).await;
+    let (_cluster, counters, rig) = start(nodes(1), STORED, |it| it.state(StateClass::Durable)).await;
     for (key, fault) in [("ada", &rig.is_broken), ("bob", &rig.loses_answers)] {
         fault.store(true, SeqCst);
         let saves = rig.saves.arrivals();

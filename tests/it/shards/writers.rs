@@ -1,6 +1,7 @@
 //! A method that may change its entity runs to its end, and each error of an entity says whether the method has run.
 
 use futures_util::FutureExt as _;
+use outpost::{Shards, StateClass};
 use outpost_tests::keyed::v1::counter_client::CounterClient;
 
 use super::*;
@@ -37,7 +38,7 @@ async fn caller_that_hangs_up_leaves_no_half_change_on_any_path() {
 
 #[tokio::test]
 async fn deadline_ends_the_wait_of_the_caller_and_not_the_calls_of_the_method() {
-    let (_cluster, counters, rig) = start(nodes(1), STORED, Module::durable).await;
+    let (_cluster, counters, rig) = start(nodes(1), STORED, |it| it.state(StateClass::Durable)).await;
     rig.calls.shut(true);
     let mut request = tonic::Request::new(Step { then: Some(Box::new(add("bob", 1))), ..in_halves("ada") });
     request.set_timeout(Duration::from_millis(50));
@@ -51,8 +52,8 @@ async fn deadline_ends_the_wait_of_the_caller_and_not_the_calls_of_the_method() 
 
 #[tokio::test]
 async fn move_for_balance_is_given_up_for_a_slow_call() {
-    let setup = balanced(2).with("cluster.seal_timeout", "50ms");
-    let (cluster, counters, rig) = start(setup, IN_MEMORY, |it| it.shards(2)).await;
+    let setup = balanced(2).set("cluster.seal_timeout", "50ms");
+    let (cluster, counters, rig) = start(setup, IN_MEMORY, |it| it.sharded(Shards::new(2))).await;
     cluster.apply("[module.counter]\npin = { node = \"n1\", reason = \"a test\" }").await;
     let shards = at_rest(&cluster, "counter", |it| shares(it) == [2]).await;
     let key_of =
@@ -80,7 +81,7 @@ async fn move_for_balance_is_given_up_for_a_slow_call() {
 
 #[tokio::test]
 async fn half_change_of_a_forced_cut_is_reported_with_its_key() {
-    let (cluster, counters, rig) = start(nodes(2).with("cluster.seal_timeout", "50ms"), IN_MEMORY, |it| it).await;
+    let (cluster, counters, rig) = start(nodes(2).set("cluster.seal_timeout", "50ms"), IN_MEMORY, |it| it).await;
     rig.calls.shut(true);
     let moved = rig.calls.reached(1).then(|()| cluster.move_module("counter", "n2"));
     let (cut, _) = tokio::join!(counters.add(in_halves("ada")), moved);
@@ -97,7 +98,7 @@ async fn half_change_of_a_forced_cut_is_reported_with_its_key() {
 
 #[tokio::test]
 async fn entity_that_a_method_replaces_is_saved_under_its_own_key() {
-    let (_cluster, counters, rig) = start(nodes(1), STORED, Module::durable).await;
+    let (_cluster, counters, rig) = start(nodes(1), STORED, |it| it.state(StateClass::Durable)).await;
     counters.add_once(with_id(add("ada", 1), "first")).await.unwrap();
     counters.add(Step { replaces: true, ..add("ada", 70) }).await.unwrap();
     assert_eq!([rig.stored("ada"), rig.stored("another key")], [Some(70), None]);
@@ -108,7 +109,7 @@ async fn entity_that_a_method_replaces_is_saved_under_its_own_key() {
 #[tokio::test]
 async fn errors_of_entities_tell_their_outcome_on_each_path() {
     let tune: Tune = |it, rows| it.store(rows).max_wait(Duration::from_millis(20));
-    let (cluster, counters, rig) = start(nodes(2), tune, Module::durable).await;
+    let (cluster, counters, rig) = start(nodes(2), tune, |it| it.state(StateClass::Durable)).await;
     rig.is_damaged.store(true, SeqCst);
     rig.calls.shut(true);
     assert!(counters.add(waiting(add("busy", 0))).now_or_never().is_none());

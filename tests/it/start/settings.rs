@@ -91,9 +91,9 @@ async fn flag_overrides_environment_which_overrides_file() {
     for (name, value) in [("GREETING", "environment"), ("SEATS", "2")] {
         sources.environment.push((format!("OUTPOST_MODULES__FRONT_DESK__{name}"), value.to_owned()));
     }
-    let loaded = with_desk().load(&sources).unwrap();
+    let settings = with_desk().settings(&sources).unwrap();
     let entry = |key: &str| {
-        let entry = loaded.entries().iter().find(|entry| entry.key == format!("modules.front-desk.{key}")).unwrap();
+        let entry = settings.iter().find(|entry| entry.key == format!("modules.front-desk.{key}")).unwrap();
         (entry.value.clone(), entry.origin.clone())
     };
     let told = |value: &str, origin: &str| (value.to_owned(), origin.to_owned());
@@ -109,11 +109,11 @@ async fn flag_overrides_environment_which_overrides_file() {
 
 #[test]
 fn value_set_by_an_inline_table_shows_its_origin() {
-    let loaded = with_desk().load(&flag("modules.front-desk", "{ seats = 2 }")).unwrap();
-    let seats = loaded.entries().iter().find(|entry| entry.key == "modules.front-desk.seats").unwrap();
+    let settings = with_desk().settings(&flag("modules.front-desk", "{ seats = 2 }")).unwrap();
+    let seats = settings.iter().find(|entry| entry.key == "modules.front-desk.seats").unwrap();
     assert_eq!((seats.value.as_str(), seats.origin.as_str()), ("2", "flag --set modules.front-desk"));
-    let loaded = with_desk().load(&variable("OUTPOST_LOG", "{ filter = \"warn\" }")).unwrap();
-    let filter = loaded.entries().iter().find(|entry| entry.key == "log.filter").unwrap();
+    let settings = with_desk().settings(&variable("OUTPOST_LOG", "{ filter = \"warn\" }")).unwrap();
+    let filter = settings.iter().find(|entry| entry.key == "log.filter").unwrap();
     assert_eq!((filter.value.as_str(), filter.origin.as_str()), ("\"warn\"", "environment variable OUTPOST_LOG"));
 }
 
@@ -126,10 +126,10 @@ fn a_secret_is_never_shown() {
         variable("OUTPOST_MODULES__FRONT_DESK__PASSWORD", PASSWORD),
         flag("modules.front-desk.password", PASSWORD),
     ] {
-        let loaded = with_desk().load(&sources).unwrap();
-        let shown = format!("{loaded:?} {}", serde_json::to_string(loaded.entries()).unwrap());
+        let settings = with_desk().settings(&sources).unwrap();
+        let shown = format!("{settings:?} {}", serde_json::to_string(&settings).unwrap());
         assert!(!shown.contains("hunter2"), "{shown}");
-        let entry = loaded.entries().iter().find(|entry| entry.key == "modules.front-desk.password").unwrap();
+        let entry = settings.iter().find(|entry| entry.key == "modules.front-desk.password").unwrap();
         assert_eq!(entry.value, "\"***\"", "that there is one is shown");
         assert!(
             !format!("{:?}", Config::new(Desk { password: Secret::new(PASSWORD), ..Desk::default() }))
@@ -159,11 +159,11 @@ fn a_secret_is_never_shown() {
         by_flag = by_flag.set(&format!("modules.front-desk.{key}"), value);
         for sources in [file.sources(), by_flag] {
             // A flag's value may be taken as text where text belongs.
-            let Err(error) = with_desk().load(&sources) else { continue };
+            let Err(error) = with_desk().settings(&sources) else { continue };
             let shown = format!("{error:?} {error}");
             assert!(!shown.contains("hunter2"), "{wrong}: {shown}");
         }
-        assert!(with_desk().load(&file.sources()).is_err(), "{wrong}");
+        assert!(with_desk().settings(&file.sources()).is_err(), "{wrong}");
     }
 }
 

@@ -1,6 +1,7 @@
 //! Limits of calls, threads of a module's own, and overload.
 
 use futures_util::future::join_all;
+use outpost::Budget;
 use tokio::task::JoinSet;
 
 use super::*;
@@ -20,7 +21,7 @@ async fn each_part_of_a_budget_refuses_by_its_name_on_every_path() {
     for (rule, text) in
         [("queue = 0", "`queue = 0`"), ("queue_timeout = \"10ms\"", "\"10ms\"`"), ("queue_bytes = 8", "= 8`")]
     {
-        let ward = Ward::start(nodes(2), |it| it.concurrency(1), |_| {}).await;
+        let ward = Ward::start(nodes(2), |it| it.budget(Budget::new().concurrency(1)), |_| {}).await;
         ward.try_apply(&format!("[module.patient]\n{rule}")).await.unwrap();
         ward.tree_shows("n1", |it| it.budget == ["concurrency = 1", rule]).await;
         let running = JoinSet::from_iter([ward.call("n1", "wait")]);
@@ -40,7 +41,13 @@ async fn each_part_of_a_budget_refuses_by_its_name_on_every_path() {
 
 #[tokio::test]
 async fn queued_calls_follow_a_module_that_moves() {
-    let ward = Ward::with_sum(Sum::Own, nodes(2), |it| it.stateless().concurrency(1).queue_timeout(LONG), |_| {}).await;
+    let ward = Ward::with_sum(
+        Sum::Own,
+        nodes(2),
+        |it| it.stateless().budget(Budget::new().concurrency(1).queue_timeout(LONG)),
+        |_| {},
+    )
+    .await;
     let _running = JoinSet::from_iter([ward.call("n1", "wait")]);
     ward.script_shows(|it| it.held.load(SeqCst) == 1).await;
     let queued = JoinSet::from_iter(["n1", "n2", "n1", "n2"].map(|node| ward.call(node, "")));
@@ -53,7 +60,12 @@ async fn queued_calls_follow_a_module_that_moves() {
 /// The test has one shared thread, so it would hang if the module blocked that one.
 #[tokio::test]
 async fn module_that_blocks_its_own_threads_delays_nobody_and_keeps_its_permit() {
-    let ward = Ward::start(nodes(1), |it| it.threads(2).concurrency(2).queue(0), |it| it.script.note(thread())).await;
+    let ward = Ward::start(
+        nodes(1),
+        |it| it.budget(Budget::new().threads(2).concurrency(2).queue(0)),
+        |it| it.script.note(thread()),
+    )
+    .await;
     assert_eq!(ward.script.notes(), ["patient"], "the factory runs there too");
     let mut blocked = JoinSet::from_iter([ward.call("n1", "block")]);
     let mut client = RelayClient::new(ward.client("n1"));
@@ -88,7 +100,7 @@ async fn placement_gives_and_takes_threads_without_a_restart() {
 
 #[tokio::test]
 async fn overloaded_threads_refuse_calls_before_they_run() {
-    for register in [(|it| it) as fn(Module) -> Module, |it| it.threads(1)] {
+    for register in [(|it| it) as fn(Module) -> Module, |it| it.budget(Budget::new().threads(1))] {
         let ward = Ward::start(nodes(1), register, |_| {}).await;
         // The clients have a thread of their own. They bring two seconds of work, and wait for one.
         let address = ward.node("n1").ingress_address();
@@ -116,7 +128,8 @@ async fn overloaded_threads_refuse_calls_before_they_run() {
 
 #[tokio::test]
 async fn invalid_budget_of_a_registration_fails_the_start() {
-    let app = outpost_tests::app(Obedient::default()).with(Module::new("other", outpost_tests::relay).concurrency(0));
+    let app = outpost_tests::app(Obedient::default())
+        .add(Module::new("other", outpost_tests::relay).budget(Budget::new().concurrency(0)));
     let error = app.start(&outpost::Sources::on_free_ports()).await.unwrap_err().to_string();
     assert!(error.contains("module `other` has an invalid `concurrency`: 0 is out of range"), "{error}");
 }

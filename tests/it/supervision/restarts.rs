@@ -1,5 +1,6 @@
 //! The levels above a task: the module restarts, the module moves, the node is not ready.
 
+use outpost::{Budget, StateClass};
 use outpost_tests::scrape::probe;
 
 use super::*;
@@ -53,7 +54,7 @@ async fn tasks_share_one_limit_and_end_before_their_successors_begin() {
             it.script.note("ended");
         });
     };
-    let ward = Ward::start(nodes(1), |it| it.restart(3, LONG), begin).await;
+    let ward = Ward::start(nodes(1), |it| it.budget(Budget::new().restart_limit(3, LONG)), begin).await;
     ward.script.crashes.add_permits(3);
     assert_eq!(ward.tree_shows("n1", |it| it.tasks.iter().any(|task| task.restarts == 3)).await.failures_in_a_row, 0);
     ward.script.crashes.add_permits(1);
@@ -70,7 +71,12 @@ async fn callers_wait_within_their_deadlines_while_a_restart_fails() {
         }
         it.works();
     };
-    let ward = Ward::start(nodes(1).with("cluster.call_wait", "20s"), |it| it.restart(0, 100 * MS), begin).await;
+    let ward = Ward::start(
+        nodes(1).set("cluster.call_wait", "20s"),
+        |it| it.budget(Budget::new().restart_limit(0, 100 * MS)),
+        begin,
+    )
+    .await;
     ward.call("n1", "").await.unwrap();
     ward.script.crashes.add_permits(1);
     ward.tree_shows("n1", |it| it.state == "failed" && it.last_error.ends_with("no connection")).await;
@@ -100,7 +106,8 @@ fn cannot_restart_on_n1(it: &Patient) {
 
 #[tokio::test]
 async fn module_that_cannot_restart_makes_its_node_unready_until_it_may_move_with_its_state() {
-    let ward = Ward::start(nodes(2), |it| it.restart(0, 100 * MS), cannot_restart_on_n1).await;
+    let ward =
+        Ward::start(nodes(2), |it| it.budget(Budget::new().restart_limit(0, 100 * MS)), cannot_restart_on_n1).await;
     ward.try_apply("[module.patient]\npin = { node = \"n1\", reason = \"test\" }").await.unwrap();
     ward.call("n1", "").await.unwrap();
     let ready = async |wanted: u16, text: &str| {
@@ -134,7 +141,12 @@ async fn module_that_is_down_when_its_move_is_taken_back_still_restarts() {
         });
         patient.works();
     };
-    let ward = Ward::start(nodes(2).with("cluster.call_wait", "20s"), |it| it.restart(0, 100 * MS), begin).await;
+    let ward = Ward::start(
+        nodes(2).set("cluster.call_wait", "20s"),
+        |it| it.budget(Budget::new().restart_limit(0, 100 * MS)),
+        begin,
+    )
+    .await;
     ward.call("n1", "").await.unwrap();
     ward.script.crashes.add_permits(1);
     ward.event("move-aborted", "no connection").await;
@@ -165,9 +177,13 @@ async fn hook_that_runs_again_starts_its_task_once_and_keeps_no_instance_alive()
 
 #[tokio::test]
 async fn other_hosts_answer_for_a_replica_that_is_down() {
-    let ward =
-        Ward::with_sum(Sum::Own, nodes(2), |it| it.stateless().on_every_node().restart(0, LONG), cannot_restart_on_n1)
-            .await;
+    let ward = Ward::with_sum(
+        Sum::Own,
+        nodes(2),
+        |it| it.stateless().on_every_node().budget(Budget::new().restart_limit(0, LONG)),
+        cannot_restart_on_n1,
+    )
+    .await;
     ward.hosts_of("patient", 2).await;
     ward.script.crashes.add_permits(1);
     ward.tree_shows("n1", |it| it.failures_in_a_row > 0).await;
@@ -177,7 +193,7 @@ async fn other_hosts_answer_for_a_replica_that_is_down() {
 
 #[tokio::test]
 async fn module_that_fails_everywhere_tries_each_node_once() {
-    let ward = Ward::start(nodes(2), |it| it.restart(1, 200 * MS), Patient::works).await;
+    let ward = Ward::start(nodes(2), |it| it.budget(Budget::new().restart_limit(1, 200 * MS)), Patient::works).await;
     ward.script.crashes.add_permits(10_000);
     ward.tree_shows("n2", |it| it.state == "failed" && it.failures_in_a_row >= 8).await;
     assert_eq!(ward.events("patient").await.iter().filter(|event| event.0 == "move-begun").count(), 1);
@@ -211,7 +227,7 @@ async fn failed_health_checks_and_repeated_panics_restart_a_module() {
 /// INV-11.
 #[tokio::test]
 async fn module_that_would_lose_its_memory_restarts_only_if_it_asks_for_that() {
-    let ward = Ward::with_sum(Sum::Own, nodes(1), Module::stateful, Patient::works).await;
+    let ward = Ward::with_sum(Sum::Own, nodes(1), |it| it.state(StateClass::Fixed), Patient::works).await;
     ward.try_apply("[default]\nrestart = { max = 0, within = \"10ms\" }").await.unwrap();
     ward.tree_shows("n1", |it| !it.budget.is_empty()).await;
     ward.script.crashes.add_permits(2);
@@ -241,7 +257,7 @@ async fn failure_leaves_the_status_when_the_module_has_restarted() {
         assert!(patient.script.starts.load(SeqCst) == 1 || *patient.script.released.borrow(), "no connection");
         patient.works();
     };
-    let ward = Ward::start(nodes(1), |it| it.restart(0, 100 * MS), begin).await;
+    let ward = Ward::start(nodes(1), |it| it.budget(Budget::new().restart_limit(0, 100 * MS)), begin).await;
     ward.script.crashes.add_permits(1);
     ward.why_says("no connection").await;
     ward.release();
@@ -261,7 +277,7 @@ async fn failed_health_checks_without_a_restart_show_until_one_passes() {
             std::future::ready(if *script.released.borrow() { Ok(()) } else { Err("no pulse".into()) })
         });
     };
-    let ward = Ward::with_sum(Sum::Own, nodes(1), Module::stateful, begin).await;
+    let ward = Ward::with_sum(Sum::Own, nodes(1), |it| it.state(StateClass::Fixed), begin).await;
     assert!(shown_as(&ward, "impaired", &["health"]).await[0].ends_with("no pulse"));
     ward.release();
     shown_as(&ward, "serving", &[]).await;

@@ -1,6 +1,6 @@
 //! Modules that hold shared threads: for a while, or for ever.
 
-use outpost::Failure;
+use outpost::{Budget, Failure};
 use outpost_proto::admin::v1::{CordonRequest, admin_client::AdminClient};
 use outpost_tests::{cluster::connection, measure::runtime};
 use tokio::task::JoinSet;
@@ -10,7 +10,7 @@ use super::*;
 /// Both nodes share the test's only thread. An answer leaves only if the lease has held since the call began.
 #[tokio::test]
 async fn module_that_holds_all_workers_costs_no_lease_and_no_call_of_an_operator() {
-    let ward = Ward::start(nodes(2).with("cluster.lease", "2s"), |it| it, |_| {}).await;
+    let ward = Ward::start(nodes(2).set("cluster.lease", "2s"), |it| it, |_| {}).await;
     ward.move_module("patient", "n2").await;
     let (address, script) = (ward.node("n2").admin_address().unwrap(), Arc::clone(&ward.script));
     let operator = move || async move {
@@ -62,7 +62,7 @@ async fn task_that_has_handed_its_worker_on_is_not_blamed() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn noisy_module_is_ejected_with_its_state() {
-    let setup = nodes(2).with("supervision.eject", "true").with("supervision.stall", "100ms");
+    let setup = nodes(2).set("supervision.eject", "true").set("supervision.stall", "100ms");
     let begin = |it: &Patient| it.ctx.every("crunch", 100 * MS, || async { std::thread::sleep(300 * MS) });
     let ward = Ward::start(setup, |it| it, begin).await;
     ward.call("n1", "").await.unwrap();
@@ -74,8 +74,8 @@ async fn noisy_module_is_ejected_with_its_state() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn stuck_module_is_fenced_and_taken_over_and_its_node_ends_when_empty() {
-    for register in [(|it| it) as fn(Module) -> Module, |it| it.threads(1)] {
-        let ward = Ward::start(nodes(2).with("supervision.stuck", "1s"), register, |_| {}).await;
+    for register in [(|it| it) as fn(Module) -> Module, |it| it.budget(Budget::new().threads(1))] {
+        let ward = Ward::start(nodes(2).set("supervision.stuck", "1s"), register, |_| {}).await;
         let stuck = JoinSet::from_iter([ward.call("n1", "block")]);
         let failure = within("the node's end", ward.node("n1").failed()).await;
         assert!(matches!(&failure, Failure::Stuck(module) if module.as_str() == "patient"), "{failure}");
@@ -93,7 +93,7 @@ async fn stuck_module_is_fenced_and_taken_over_and_its_node_ends_when_empty() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn stuck_module_that_nobody_can_take_is_reported_and_may_recover() {
-    let ward = Ward::start(nodes(2).with("supervision.stuck", "1s"), |it| it, |_| {}).await;
+    let ward = Ward::start(nodes(2).set("supervision.stuck", "1s"), |it| it, |_| {}).await;
     ward.try_apply("[module.patient]\npin = { node = \"n1\", reason = \"test\" }").await.unwrap();
     let stuck = JoinSet::from_iter([ward.call("n1", "block")]);
     ward.why_says("the node stays up, since no other node could take over").await;

@@ -1,5 +1,7 @@
 //! Which tasks start again, where they run, and how they are seen.
 
+use outpost::{Budget, StateClass};
+
 use super::*;
 
 #[tokio::test]
@@ -28,7 +30,7 @@ async fn each_rule_restarts_the_tasks_that_otp_restarts() {
         }
     };
     // Five restarts fit exactly, so tasks that do not restart count for nothing.
-    let ward = Ward::start(nodes(1), |it| it.restart(5, 1000 * MS), begin).await;
+    let ward = Ward::start(nodes(1), |it| it.budget(Budget::new().restart_limit(5, 1000 * MS)), begin).await;
     let wanted = ["running", "running", "running", "running", "ended", "running", "failed", "ended", "failed"];
     let restarts = |it: &SupervisedModule| it.tasks.iter().map(|task| task.restarts).collect::<Vec<_>>();
     ward.tree_shows("n1", |it| states(it) == wanted && restarts(it) == [1, 1, 1, 1, 0, 1, 0, 0, 0]).await;
@@ -63,7 +65,10 @@ async fn task_runs_on_one_node_at_a_time_and_may_finish_before_a_move() {
             Ok(())
         });
     };
-    let cases = [(Sum::Parameter, Module::ephemeral as fn(Module) -> Module, 201), (Sum::Own, Module::stateless, 1)];
+    let cases = [
+        (Sum::Parameter, (|it| it.state(StateClass::Ephemeral)) as fn(Module) -> Module, 201),
+        (Sum::Own, Module::stateless, 1),
+    ];
     for (origin, register, sum) in cases {
         let ward = Ward::with_sum(origin, nodes(2), register, begin).await;
         for node in ["n2", "n1"] {
@@ -84,7 +89,7 @@ async fn task_that_an_operator_has_stopped_stays_stopped_through_a_restart() {
             pending().await
         });
     };
-    let ward = Ward::start(nodes(1), |it| it.restart(0, LONG), begin).await;
+    let ward = Ward::start(nodes(1), |it| it.budget(Budget::new().restart_limit(0, LONG)), begin).await;
     ward.script_shows(|it| it.notes().len() == 1).await;
     ward.try_apply("[module.patient]\nstopped_tasks = [\"ohter\"]").await.unwrap();
     ward.why_says("names the unknown task `ohter`; the module's supervised tasks: other").await;

@@ -3,7 +3,7 @@
 
 use std::{path::Path, sync::Arc, time::Duration};
 
-use outpost::{App, BoxError, Context, Module, State};
+use outpost::{App, BoxError, Budget, Context, Module, State, StateClass};
 use tonic::{Request, Response, Status, service::Interceptor};
 
 use crate::{
@@ -137,13 +137,14 @@ pub fn app(data_dir: &Path) -> App {
         Module::new(REGISTER, register),
         Module::new(DESK, desk).stateless(),
         Module::new(PAD, pad),
-        Module::new(SHELF, shelf).checkpointed(CHECKPOINTED_EVERY),
-        Module::new(LEDGER, ledger).durable().threads(1).concurrency(64),
+        Module::new(SHELF, shelf).state(StateClass::Checkpointed { every: CHECKPOINTED_EVERY }),
     ];
-    modules
-        .into_iter()
-        .chain(shards::modules())
-        .fold(App::new("register", "1.0.0"), |app, it| app.with(it.restart(2, Duration::from_millis(500))))
+    let budget = Budget::new().restart_limit(2, Duration::from_millis(500));
+    let limited = |module: Module| module.budget(budget.clone());
+    let ledger =
+        Module::new(LEDGER, ledger).state(StateClass::Durable).budget(budget.clone().threads(1).concurrency(64));
+    let all = modules.map(limited).into_iter().chain([ledger]).chain(shards::modules().map(limited));
+    all.fold(App::new("register", "1.0.0"), App::add)
 }
 
 async fn desk(register: RegisterHandle) -> Result<DeskServer<impl Desk>, BoxError> {

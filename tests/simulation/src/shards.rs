@@ -12,7 +12,7 @@ use std::{
 };
 
 use futures_util::FutureExt as _;
-use outpost::{BoxError, Context, Entities, Entity, HashRange, Key, Module, Store, Stored};
+use outpost::{BoxError, Context, Entities, Entity, HashRange, Key, Module, Shards, StateClass, Store, Stored};
 use tokio::time::{sleep, timeout};
 use tonic::{Request, Status};
 
@@ -71,7 +71,10 @@ pub fn modules() -> [Module; 2] {
         let lists = lists.store(Shard(ctx.clone())).idle(Duration::from_millis(80));
         Ok::<_, BoxError>(VaultServer::new(lists.serve(Shard(ctx))))
     };
-    [Module::new(TALLY, tally).shards(1), Module::new(VAULT, vault).durable().shards(2)]
+    [
+        Module::new(TALLY, tally).sharded(Shards::new(1)),
+        Module::new(VAULT, vault).state(StateClass::Durable).sharded(Shards::new(2)),
+    ]
 }
 
 /// Returns whether a name is one of the two modules, or a shard.

@@ -9,10 +9,10 @@
 
 use std::{process::ExitCode, time::Duration};
 
-use outpost::App;
+use outpost::{App, StateClass};
 use outpost_tests::{
     Obedient, app, database, fleet,
-    store::{PreCopied, Whole, durable, store, with_keys},
+    store::{PreCopied, Whole, durable, shards, store},
 };
 
 /// The time between two checkpoints of a `checkpointed` store.
@@ -26,10 +26,10 @@ fn main() -> ExitCode {
         "kinds" => return app(Obedient::default()).main(),
         "library" => return outpost_tests::library::app(Obedient::default()).main(),
         "wallets" => return wallets::app().main(),
-        "whole" if std::env::var_os("TEST_SHARDED").is_some() => with_keys(store::<Whole>(&process)).shards(8),
+        "whole" if std::env::var_os("TEST_SHARDED").is_some() => store::<Whole>(&process).sharded(shards(8)),
         "whole" => store::<Whole>(&process),
         "precopied" => store::<PreCopied>(&process),
-        "checkpointed" => store::<PreCopied>(&process).checkpointed(CHECKPOINTS),
+        "checkpointed" => store::<PreCopied>(&process).state(StateClass::Checkpointed { every: CHECKPOINTS }),
         address => match database::endpoint(address) {
             Ok(database) => durable(&process, &database),
             Err(error) => {
@@ -38,5 +38,5 @@ fn main() -> ExitCode {
             }
         },
     };
-    App::new("store", "1.0.0").with(module).main()
+    App::new("store", "1.0.0").add(module).main()
 }

@@ -6,7 +6,7 @@ use outpost_proto::id::{Incarnation, NodeId};
 use super::*;
 use crate::{
     host::dedupe::book::Bounds,
-    module::{Json, Ownership, Snapshot, SnapshotReader, SnapshotWriter},
+    module::{Ownership, SerdeState, Snapshot, SnapshotReader, SnapshotWriter},
     supervision::Supervisor,
 };
 
@@ -14,7 +14,7 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A text that can't be read if it is `unreadable`, and whose snapshot never ends if it is `endless`.
 #[derive(Default)]
-struct Text(Json<String>);
+struct Text(SerdeState<String>);
 
 impl Snapshot for Text {
     async fn snapshot(&self, out: &mut SnapshotWriter) -> Result<(), BoxError> {

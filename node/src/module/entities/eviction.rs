@@ -1,4 +1,4 @@
-//! Takes entities out of memory: empty ones, idle ones, and the least recently used ones of a full shard.
+//! Takes entities out of memory: empty ones, idle ones, and the least recently used ones of a full node.
 //!
 //! **Invariant:** an entity leaves only while no call uses it, and only after its store has its changes. Without a store,
 //! state is dropped only where [`Entities::idle`] asks for that (INV-11).
@@ -52,12 +52,18 @@ impl<T: EntityState> Entities<T> {
         }
     }
 
-    /// Returns the cell of a key. Makes room for it, if the key is new and the shard is full.
+    /// Returns the cell of a key, unless the key is new and the node is full.
+    #[inline]
+    pub(super) fn try_open_cell(&self, key: &[u8]) -> Option<Arc<Cell<T>>> {
+        self.table.open(key, || &self.throttles().memory, self.store.is_some())
+    }
+
+    /// Returns the cell of a key. Makes room for it, if the key is new and the node is full.
     pub(super) async fn open_cell(self: &Arc<Self>, key: Key) -> Result<Arc<Cell<T>>, CallError> {
         let open = async {
             let mut has_room = true;
             loop {
-                match self.table.open(key.as_bytes(), self.memory, self.store.is_some()) {
+                match self.try_open_cell(key.as_bytes()) {
                     // Other calls may take the room again.
                     None if has_room => has_room = self.make_room().await,
                     cell => return cell,
@@ -67,22 +73,23 @@ impl<T: EntityState> Entities<T> {
         timeout(self.max_wait, open).await.ok().flatten().ok_or_else(|| {
             let why = if self.store.is_some() { "are in use, or can't be saved" } else { "have no store to go to" };
             CallError::EntitiesFull(format!(
-                "`{}` has no room for another entity: its entities take {} bytes (`Entities::memory`), and {why}",
+                "`{}` has no room for another entity: the module's entities on this node take {} bytes (`Entities::memory`), and {why}",
                 self.context.module(),
-                self.memory
+                self.throttles().memory.limit
             ))
         })
     }
 
-    /// Evicts a tenth of a full shard, so that few calls wait for that. Returns whether there was room, or some was made.
+    /// Evicts this shard's part of what a full node has too much. Returns whether there was room, or some was made.
     async fn make_room(self: &Arc<Self>) -> bool {
         let _alone = self.evicting.lock().await;
         self.measure().await;
-        let bytes = self.table.cells().bytes;
-        if bytes < self.memory || self.store.is_none() {
-            return bytes < self.memory;
+        let node = &self.throttles().memory;
+        let has_room = self.table.cells().memory.has_room(node, self.store.is_some());
+        if has_room || self.store.is_none() {
+            return has_room;
         }
-        let mut excess = bytes + 1 - self.memory / 10 * 9;
+        let mut excess = self.table.cells().memory.excess(node);
         let mut oldest = Cells::by_use(self.table.cells(), u64::MAX);
         oldest.retain(|(_, key, bytes)| {
             let goes = excess > 0 && self.table.cells().get(key).is_some_and(|cell| Arc::strong_count(&cell) == 2);

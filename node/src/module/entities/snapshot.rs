@@ -185,7 +185,7 @@ impl<T: EntityState> Snapshot for Table<T> {
     }
 
     fn size(&self) -> u64 {
-        self.cells().bytes
+        self.cells().memory.bytes()
     }
 }
 

@@ -18,7 +18,12 @@ use foldhash::fast::FixedState;
 use outpost_proto::{admin::v1 as admin, shard::Key};
 use tokio::sync::RwLock;
 
-use super::{Entity, EntityState, orders::Orders, schedule::Schedule};
+use super::{
+    Entity, EntityState,
+    memory::{NodeMemory, ShardMemory},
+    orders::Orders,
+    schedule::Schedule,
+};
 use crate::{
     host::census::{Census, Selection, UnparkOrder},
     machine::probes::{self, Rule},
@@ -36,7 +41,7 @@ pub(super) struct Cells<T> {
     all: HashSet<ByKey<T>, FixedState>,
     /// The number of uses so far. It orders the cells without a look at the clock.
     pub(super) uses: u64,
-    pub(super) bytes: u64,
+    pub(super) memory: ShardMemory,
     /// The keys whose size may have changed.
     pub(super) unmeasured: VecDeque<Key>,
     /// The keys that were removed during a pre-copy.
@@ -89,7 +94,13 @@ impl<T> Default for Table<T> {
         // Callers choose the keys, and must not know which ones collide.
         #[expect(clippy::mutable_key_type, reason = "only the key is hashed, and it never changes")]
         let all = HashSet::with_hasher(FixedState::with_seed(rand::random()));
-        let cells = Mutex::new(Cells { all, uses: 0, bytes: 0, unmeasured: VecDeque::new(), removed: None });
+        let cells = Mutex::new(Cells {
+            all,
+            uses: 0,
+            memory: ShardMemory::default(),
+            unmeasured: VecDeque::new(),
+            removed: None,
+        });
         Self { cells, schedule: Schedule::default(), orders: Orders::default(), epoch: AtomicU64::new(0) }
     }
 }
@@ -100,16 +111,21 @@ impl<T: EntityState> Table<T> {
         self.cells.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Returns the cell of a key for a call. Returns `None` if the key is new, and the table has `memory` bytes already.
+    /// Returns the cell of a key for a call. Returns `None` if the key is new, and the node has no room for it.
     #[inline]
-    pub(super) fn open(&self, key: &[u8], memory: u64, has_store: bool) -> Option<Arc<Cell<T>>> {
+    pub(super) fn open<'a>(
+        &self,
+        key: &[u8],
+        node: impl FnOnce() -> &'a Arc<NodeMemory>,
+        has_store: bool,
+    ) -> Option<Arc<Cell<T>>> {
         let mut cells = self.cells();
         cells.uses += 1;
         if let Some(ByKey(cell)) = cells.all.get(key) {
             cell.used.store(cells.uses, Relaxed);
             return Some(Arc::clone(cell));
         }
-        (cells.bytes < memory).then(|| {
+        cells.memory.has_room(node(), has_store).then(|| {
             let cell = cells.insert(Entity::empty(Key::new(key), !has_store), 0);
             cells.list(&cell);
             cell
@@ -158,7 +174,8 @@ impl<T> Cells<T> {
     /// Sets the length of an entity's encoding. The caller must hold the entity's lock.
     pub(super) fn measured(&mut self, cell: &Cell<T>, size: usize) {
         let bytes = u32::try_from(Self::FIXED + cell.key.as_bytes().len() + size).unwrap_or(u32::MAX);
-        self.bytes = (self.bytes + u64::from(bytes)).saturating_sub(cell.bytes.swap(bytes, Relaxed).into());
+        let before = cell.bytes.swap(bytes, Relaxed);
+        self.memory.set_bytes((self.memory.bytes() + u64::from(bytes)).saturating_sub(before.into()));
         cell.is_listed.store(false, Relaxed);
     }
 
@@ -175,14 +192,14 @@ impl<T> Cells<T> {
     /// Removes a cell while no call runs.
     pub(super) fn remove(&mut self, key: &Key) {
         let bytes = self.all.take(key.as_bytes()).map_or(0, |ByKey(cell)| cell.bytes.load(Relaxed));
-        self.bytes = self.bytes.saturating_sub(bytes.into());
+        self.memory.set_bytes(self.memory.bytes().saturating_sub(bytes.into()));
     }
 
     /// Removes cells while no call runs.
     pub(super) fn retain(&mut self, keep: impl Fn(&Cell<T>) -> bool) {
         self.all.retain(|ByKey(cell)| keep(cell));
         self.all.shrink_to_fit();
-        self.bytes = self.iter().map(|cell| u64::from(cell.bytes.load(Relaxed))).sum();
+        self.memory.set_bytes(self.iter().map(|cell| u64::from(cell.bytes.load(Relaxed))).sum());
     }
 
     /// Returns the last use, the key and the bytes of each cell that was last used at `until` or before, the oldest first.

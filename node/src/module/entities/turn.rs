@@ -80,7 +80,7 @@ impl<S, T: EntityState> Keyed<S, T> {
         let found = key.with_bytes(|key| {
             key_field::check(field, key)?;
             baggage.map_or(Ok(()), |baggage| refuse_circle(baggage, service.name, key))?;
-            Ok(entities.table.open(key, entities.memory, entities.store.is_some()))
+            Ok(entities.try_open_cell(key))
         });
         let cell = match found.map_err(CallError::into_inside_status)? {
             Some(cell) => cell,
