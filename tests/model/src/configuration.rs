@@ -98,12 +98,16 @@ const BOTH: Budget = Budget { lease_ends: 1, crashes: 1, moves: 1, ..NO_FAULTS }
 const MUCH: Budget = Budget { lease_ends: 2, elections: 1, moves: 1, ..NO_FAULTS };
 
 const fn protocol(class: Class, budget: Budget, calls: usize) -> Protocol {
-    Protocol { class, rules: Rules::ALL, budget, calls, reduce: true }
+    Protocol { class, rules: Rules::ALL, budget, calls, reduce: true, late_drivers: false }
 }
 
 /// Returns a protocol whose search drops nothing. A reduction trusts the core, so only such a search can find all its faults.
 const fn whole(class: Class, budget: Budget, calls: usize) -> Protocol {
     Protocol { reduce: false, ..protocol(class, budget, calls) }
+}
+
+const fn late(budget: Budget) -> Protocol {
+    Protocol { late_drivers: true, ..protocol(Class::Ephemeral, budget, 1) }
 }
 
 const fn quick(name: &'static str, about: &'static str, protocol: Protocol) -> Configuration {
@@ -161,6 +165,7 @@ pub const ALL: &[Configuration] = &[
     ),
     quick("core-failure", "a move, a job fails; nothing is dropped", whole(Class::Ephemeral, FAILURE, 1)),
     quick("core-failure-lease", "a move, a job fails, a lease ends", protocol(Class::Ephemeral, FAILURE_LEASE, 1)),
+    quick("core-late", "a move, a lease ends, drivers are late", late(ONE_MOVE)),
     voters("voters-change", "two elections, a change", false, votes(2, 1, 0)),
     voters("voters-changes", "two elections, two changes", false, votes(2, 2, 0)),
     voters("voters-lost", "two elections, a change, a loss", false, votes(2, 1, 1)),
@@ -217,6 +222,7 @@ impl Rule {
 
     fn missed_by_part(self) -> Subject {
         let (class, budget, calls) = match self {
+            Self::TermAtAdmission | Self::TermAtReply => return Subject::Part(late(Budget { moves: 0, ..LEASE })),
             Self::StoreFence => (Class::Durable, Budget { moves: 0, ..CLOCK }, 2),
             Self::ReadAfterFence => (Class::Durable, ONE_MOVE, 2),
             Self::FenceAtCaller | Self::FenceInReply => (Class::Ephemeral, Budget { moves: 0, ..LEASE }, 2),
@@ -224,7 +230,7 @@ impl Rule {
                 (Class::Ephemeral, Budget { moves: 0, ..LEADERS }, 1)
             }
             Self::OwnerIsIncarnation => (Class::Ephemeral, Budget { moves: 1, ..CRASH }, 1),
-            Self::SinceIsNew | Self::EpochDecides => (Class::Durable, Budget { elections: 0, ..LEADERS }, 2),
+            Self::SinceIsNew | Self::EpochDecides => (Class::Durable, Budget { elections: 0, ..LEADERS }, 0),
             Self::RetryOnlyUnbegun => (Class::Ephemeral, NO_FAULTS, 1),
             _ => (Class::Ephemeral, ONE_MOVE, 1),
         };

@@ -42,6 +42,8 @@ pub struct Protocol {
     pub calls: usize,
     /// Whether to drop what a host will never use. This makes fewer states.
     pub reduce: bool,
+    /// Whether a driver may be late: its node has a new lease or a new assignment, and its core has yet to hear of it.
+    pub late_drivers: bool,
 }
 
 /// The possible next steps, each with the state after it.
@@ -102,7 +104,7 @@ impl Protocol {
         next
     }
 
-    /// Returns whether the owner that the log names serves the module.
+    /// Returns whether the owner that the log names serves the module, and may write to the module's store.
     pub fn is_served(&self, world: &World) -> bool {
         (0..HOSTS as HostId).any(|id| {
             let host = &world.hosts[index(id)];
@@ -111,6 +113,7 @@ impl Protocol {
                 && matches!(host.lease, Lease::Held { .. })
                 && world.log.owner == Some(world.incarnation(id))
                 && epoch == Some(world.log.epoch)
+                && host.instance.is_some_and(|instance| instance.own >= world.store.fence)
         })
     }
 

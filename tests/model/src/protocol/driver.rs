@@ -26,14 +26,14 @@ impl Protocol {
         }
     }
 
-    /// Lets a core hear of a new lease or a new assignment at once. A core that hears later is a host that learns later.
+    /// Lets a core hear of a new lease or a new assignment at once, unless drivers may be late.
     pub(super) fn react(&self, before: &World, world: &mut World, id: HostId) {
         let host = &mut world.hosts[index(id)];
         if !host.up {
             host.core = self.fresh_core();
             host.term = Term::None;
-        } else if host.instance.is_some_and(|instance| instance.phase == Phase::Opening) {
-            // The driver is in the middle of a command.
+        } else if self.late_drivers || host.instance.is_some_and(|instance| instance.phase == Phase::Opening) {
+            // The core hears of it in a step of its own.
         } else if believes(host.lease) && host.term != Term::Current {
             self.tell(world, id, Input::NewLease);
         } else if host.view != before.hosts[index(id)].view {
