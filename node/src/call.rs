@@ -1,20 +1,22 @@
-//! Defines what a call means, on every path that it can take.
+//! Finds the instance that serves a call, on every path that the call can take.
 //!
 //! ```text
 //! handle ───────────────┐             ┌─▶ the service trait's method             (direct: no encoding, no queue, no task)
-//! channel ──▶ table ──▶ slot ─▶ gate ─┴─▶ the tonic server, in process           (gRPC: interceptors, layers, other clients)
+//! channel ──▶ table ──▶ slot ─▶ host ─┴─▶ the tonic server, in process           (gRPC: interceptors, layers, other clients)
 //! ingress ──▶ table ────┤  └─▶ link ═══▶ the node that hosts the module          (bytes are forwarded, never decoded)
 //! a node  ══▶ table ────┘       └─▶ shared stream ═══▶                           (small unary calls, many in one stream)
-//! handle ──▶ slot ─▶ fast path ─▶ shared stream ═══▶ gate ─▶ the trait's method  (the same, without HTTP)
+//! handle ──▶ slot ─▶ fast path ─▶ shared stream ═══▶ host ─▶ the trait's method  (the same, without HTTP)
 //! ```
 //!
 //! **Invariant:** whatever path a call takes, it has the same result, status, deadline, cancellation and metadata. All
-//! paths share the code for panics, deadlines and the call's context: see [`context`].
+//! paths share the rooms [`context`](crate::context) and [`host`](crate::host), and each try ends in an
+//! [`attempt::Attempt`].
 //!
-//! The method says what happens to a call whose answer was lost ([`retry::delivery`]): [`retry`] decides whether the
-//! call is made again, [`retry::dedupe`] keeps answers, so that no call is executed twice, and [`stream::resume`]
-//! continues a stream.
+//! The method says what happens to a call whose answer was lost: [`retry`] decides whether the call is made again,
+//! [`dedupe`](crate::host::dedupe) keeps answers, so that no call is executed twice, and [`stream::resume`] continues a
+//! stream.
 
+pub(crate) mod attempt;
 pub(crate) mod balance;
 pub(crate) mod channel;
 pub(crate) mod dispatch;

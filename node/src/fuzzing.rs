@@ -15,7 +15,7 @@ use outpost_proto::cluster::v1::{CarryRequest, CarryResponse, MuxAnswer, MuxCall
 use prost::Message as _;
 
 use crate::{
-    call::fast_path::MuxRequest,
+    call::fast_path::serving::MuxRequest,
     config::{Loaded, Sources, Span, TokenAlgorithm, TokenSettings},
     host::dedupe::book::{Book, Bounds},
     link::frame,

@@ -453,7 +453,9 @@ impl<T: Clone> KeptConnection<T> {
                     self.made.fetch_add(1, Ordering::Relaxed);
                     let since = Instant::now();
                     self.state.send_replace(State::Up(up.clone()));
-                    last.take().into_iter().for_each(retire);
+                    if let Some(last) = last.take() {
+                        retire(last);
+                    }
                     let ended = loop {
                         tokio::select! {
                             // The connection comes last, since it may always have something to do.
@@ -504,7 +506,9 @@ impl<T: Clone> KeptConnection<T> {
                     self.failed.fetch_add(1, Ordering::Relaxed);
                     // The previous connection was to be replaced before it expired, so it still serves for a while.
                     if !last.as_ref().is_some_and(is_good) {
-                        last.take().into_iter().for_each(retire);
+                        if let Some(last) = last.take() {
+                            retire(last);
+                        }
                         self.state.send_replace(State::Down(error.into()));
                     }
                 }
@@ -756,8 +760,15 @@ pub(crate) struct Links {
 
 #[derive(Debug, Default)]
 struct OpenLinks {
-    links: HashMap<NodeId, (Arc<Link>, AbortHandle)>,
+    links: HashMap<NodeId, OpenLink>,
     tasks: JoinSet<()>,
+}
+
+/// A link, and the task that keeps it connected.
+#[derive(Debug)]
+struct OpenLink {
+    link: Arc<Link>,
+    task: AbortHandle,
 }
 
 impl Links {
@@ -768,14 +779,14 @@ impl Links {
     /// Returns the link to a node; a new link if the node's address has changed.
     pub(crate) fn to(&self, node: &NodeId, address: SocketAddr) -> Arc<Link> {
         let OpenLinks { links, tasks } = &mut *self.lock();
-        if let Some((link, _)) = links.get(node)
+        if let Some(OpenLink { link, .. }) = links.get(node)
             && link.address == address
         {
             return Arc::clone(link);
         }
         let link = Link::new(node.clone(), address, self.trust.clone(), &self.cluster);
         let task = tasks.spawn(Arc::clone(&link).keep_connected().boxed());
-        if let Some(before) = links.insert(node.clone(), (Arc::clone(&link), task)) {
+        if let Some(before) = links.insert(node.clone(), OpenLink { link: Arc::clone(&link), task }) {
             close(&before);
         }
         // Removes the tasks that have ended.
@@ -785,7 +796,7 @@ impl Links {
 
     /// Returns all links, ordered by node.
     pub(crate) fn all(&self) -> Vec<Arc<Link>> {
-        let mut links: Vec<_> = self.lock().links.values().map(|(link, _)| Arc::clone(link)).collect();
+        let mut links: Vec<_> = self.lock().links.values().map(|open| Arc::clone(&open.link)).collect();
         links.sort_by(|a, b| a.node.cmp(&b.node));
         links
     }
@@ -813,7 +824,7 @@ impl Drop for Links {
     }
 }
 
-fn close((link, task): &(Arc<Link>, AbortHandle)) {
+fn close(OpenLink { link, task }: &OpenLink) {
     task.abort();
     let why = "the node is not there any more";
     link.streams.close(why);

@@ -1,6 +1,6 @@
 //! Exposes single pieces of the call path to this project's own benchmarks. Not a public API.
 
-use std::{collections::BTreeMap, fs, path::Path, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, fs, path::Path, pin::pin, sync::Arc, time::Duration};
 
 use bytes::{Bytes, BytesMut};
 use futures_util::FutureExt as _;
@@ -16,12 +16,12 @@ use prost::Message as _;
 pub use crate::observe::figures::sample::sample_as_at_full_speed;
 use crate::{
     Context, Module, Node, ServiceSet,
-    call::{fast_path, module::ModuleFacts, slot::Slot, table::Table},
+    call::{module::ModuleFacts, slot::Slot, table::Table},
     config::{CallerSettings, UnmarkedModules},
     context::{
         arrival::Arrival,
         call_path::{CallPath, SealingModules},
-        message::PREFIX,
+        message::{PREFIX, message_of},
         origin::Origin,
     },
     host::gate::Gate,
@@ -200,12 +200,12 @@ impl Host {
         request: &Req,
     ) -> Option<Res> {
         let call = written_call(path, &HeaderMap::new(), request, &mut self.buffer)?;
-        let (mut inside, in_flight) = self.front.enter(call).ok()?;
-        let answer = inside.run().now_or_never()?;
-        drop((inside, in_flight));
+        let (mut execution, in_flight) = self.front.enter(call).ok()?;
+        let answer = pin!(execution.run()).now_or_never()??;
+        drop((execution, in_flight));
         let answer = written_answer(answer, &mut self.buffer)?;
         let _fields = frame::headers(answer.headers).ok()?;
-        Res::decode(message::message_of(&answer.body)?).ok()
+        Res::decode(message_of(&answer.body)?).ok()
     }
 }
 

@@ -139,15 +139,16 @@ impl Observer {
     #[must_use]
     pub fn admits(&self, service: &str) -> bool {
         let Some(slot) = self.table.slots().find(|slot| slot.service() == service) else { return false };
-        slot.target().here().is_some_and(|local| local.pass(CallPath::default(), Origin::Part).is_some())
+        slot.target().here().is_some_and(|local| local.gate.pass(CallPath::default(), Origin::Part).is_some())
     }
 
     /// Returns the first and the last hash of each shard of a service that would admit a call now. It must be the machine's turn.
     #[must_use]
     pub fn admitted_hashes(&self, service: &str) -> Vec<(u16, u16)> {
         let slots = self.table.service(service).into_iter().flat_map(|slot| slot.shards_in(crate::HashRange::ALL));
-        let open = slots
-            .filter(|slot| slot.target().here().is_some_and(|it| it.pass(CallPath::default(), Origin::Part).is_some()));
+        let open = slots.filter(|slot| {
+            slot.target().here().is_some_and(|it| it.gate.pass(CallPath::default(), Origin::Part).is_some())
+        });
         open.map(|slot| (slot.shard().range.first(), slot.shard().range.last())).collect()
     }
 

@@ -207,12 +207,12 @@ impl Routes {
                 if links.is_empty() && here.is_none() {
                     return Target::Nowhere("the address of its node is not known yet".into());
                 }
-                Target::Hosts(Arc::new(Hosts::new(*epoch, *replicated, (links, *near), here, rand::random())))
+                Target::Hosts(Arc::new(Hosts::new(*epoch, *replicated, links, *near, here, rand::random())))
             }
             Destination::Pool { epoch, hosts, and_here } => {
                 // The module's terms follow the log in a moment, and the slot is set again then.
                 let Some(pool) = terms.pool.clone() else { return Target::Starting };
-                let hosts = Hosts::new(*epoch, true, (links(hosts), 0), local().filter(|_| *and_here), 0);
+                let hosts = Hosts::new(*epoch, true, links(hosts), 0, local().filter(|_| *and_here), 0);
                 Target::Pool(Arc::new(PoolHosts { pool, hosts }))
             }
             Destination::External(address) => {

@@ -48,7 +48,8 @@ impl Hosts {
     pub(crate) fn new(
         epoch: Epoch,
         replicated: bool,
-        (links, near): (Vec<Arc<Link>>, usize),
+        links: Vec<Arc<Link>>,
+        near: usize,
         here: Option<Local>,
         seed: u64,
     ) -> Self {
@@ -151,7 +152,7 @@ mod tests {
         let links = Links::new(NodeTls::default(), String::new());
         let other = links.to(&NodeId::parse("b").unwrap(), "127.0.0.1:9".parse().unwrap());
         let here = Some(Local::new(None, Box::new(Nothing)));
-        let hosts = Hosts::new(Epoch(1), true, (vec![other], 1), here, 7);
+        let hosts = Hosts::new(Epoch(1), true, vec![other], 1, here, 7);
         let chosen = || (0..100).filter(|_| matches!(hosts.choose(&[]), Choice::Here(_))).count();
         assert!((20..80).contains(&chosen()), "nobody is busier than the other");
         let busy = hosts.count_here();

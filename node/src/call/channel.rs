@@ -11,7 +11,11 @@ use futures_util::future::BoxFuture;
 use outpost_proto::id::ModuleName;
 use tonic::{Status, body::Body};
 
-use super::{incoming, slot::Slot, table::Table};
+use super::{
+    incoming::{self, IncomingCall},
+    slot::Slot,
+    table::Table,
+};
 use crate::{
     context::error::CallError,
     observe::figures::{Locality, Source},
@@ -76,7 +80,10 @@ impl tower::Service<http::Request<Body>> for Channel {
             self.may_call(slot, path).map(|()| Arc::clone(slot)).map_err(Status::from).inspect_err(count)
         });
         match found {
-            Ok(slot) => Box::pin(async move { Ok(incoming::serve_local(slot, request, source, None).await) }),
+            Ok(slot) => Box::pin(async move {
+                let call = IncomingCall { source: Some(source), ..IncomingCall::new(slot, request) };
+                Ok(incoming::serve_local(call).await)
+            }),
             Err(status) => Box::pin(async move { Ok(status.into_http()) }),
         }
     }

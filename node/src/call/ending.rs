@@ -51,7 +51,9 @@ impl CutOff {
 
     /// Ends the calls that hold a clone of this one.
     pub(crate) fn cut(&self) {
-        self.0.iter().for_each(|signal| signal.give());
+        if let Some(signal) = &self.0 {
+            signal.give();
+        }
     }
 
     /// Returns how many clones there are, this one included.

@@ -2,22 +2,22 @@
 //!
 //! ```text
 //!               ┌─ small, and its module is on another node ─▶ forward ──┐
-//! request ─▶ admit                                                       ├─▶ response
+//! request ─▶ begin                                                       ├─▶ response
 //!               └─ any other call ─▶ dispatch, to wherever its module is ┘
 //! ```
 
 use std::{pin::pin, sync::Arc};
 
-use bytes::Bytes;
-use http::{HeaderMap, HeaderValue, header, uri::PathAndQuery};
+use http::{HeaderValue, header, uri::PathAndQuery};
 use outpost_proto::{options::MethodDelivery, shard::AsKey as _, v1::Delivery};
 use tokio::time::Instant;
 use tonic::{Code, Status, body::Body};
 
 use super::{
-    dispatch::{Answer, Dispatch, remote_answer::Responder, response::CallBody},
+    attempt::{Answer, Attempt, Retry},
+    dispatch::{Dispatch, response::CallBody},
     ending::InFlight,
-    fast_path::{self, PassedOn},
+    fast_path::FastPath,
     shard::{Address, first_message, key_field::Lookup},
     slot::Slot,
     stream::request_stream,
@@ -59,24 +59,23 @@ pub(crate) struct IncomingCall {
     pub(crate) in_flight: Option<InFlight>,
     /// The streams of the call's connection, if the call runs in the connection's task.
     pub(crate) streams: Option<StreamExecutor>,
+    pub(crate) first_attempt: Option<Box<FirstAttempt>>,
 }
 
-/// The facts that hold for an admitted call.
+/// An attempt that a handle has made on the fast path, and that has not ended the call.
+pub(crate) struct FirstAttempt {
+    pub(crate) recorder: CallRecorder,
+    /// The result is boxed, so that other calls do not carry its size.
+    pub(crate) result: Box<Result<Attempt, Status>>,
+}
+
+/// The facts that hold for a call that has begun.
 struct CallTerms {
     context: CallContext,
     /// The deadline to enforce; `None` if an outer call enforces it.
     deadline: Option<Instant>,
     /// The id by which the caller can repeat the call.
     call_id: Option<HeaderValue>,
-}
-
-/// The answer of another node to a forwarded call.
-enum Forwarded {
-    /// The answer is one message with code OK, and these header fields.
-    Message(HeaderMap, Bytes),
-    Other(Answer),
-    /// The module did not run.
-    NotRun,
 }
 
 impl IncomingCall {
@@ -95,6 +94,7 @@ impl IncomingCall {
             client: None,
             in_flight: None,
             streams: None,
+            first_attempt: None,
         }
     }
 
@@ -106,40 +106,44 @@ impl IncomingCall {
     pub(crate) fn serve(mut self) -> impl Future<Output = Response> + Send {
         let path = self.request.uri().path_and_query().cloned().unwrap_or_else(|| PathAndQuery::from_static("/"));
         let method = self.slot.service.deliveries.of(path.path());
-        let source = self.source.take().filter(|_| !self.slot.is_built_in());
-        let series = source.map(|source| self.slot.service.series(path.path(), source.as_str()));
         // The recorder opens before the call has a task, so it tells how long the call has waited for a thread.
-        let mut recorder = CallRecorder::open(&self.slot.facts().observer, self.origin, method.unary, series);
+        let (mut recorder, first) = match self.first_attempt.take() {
+            Some(first) => (first.recorder, Some(first.result)),
+            None => (self.recorder(path.path(), method), None),
+        };
         async move {
-            let CallTerms { context, deadline, call_id } = match self.admit(path.path(), method, &mut recorder) {
-                Ok(admitted) => admitted,
-                Err(error) => {
-                    let status = Status::from(error);
-                    recorder.close(status.code());
-                    return status.into_http();
-                }
+            let CallTerms { context, deadline, call_id } = match self.begin(path.path(), method, &mut recorder) {
+                Ok(terms) => terms,
+                Err(error) => return refuse(error.into(), &mut recorder, None),
             };
-            let mut ongoing = None;
             let mut address = None;
-            let forwarded = async {
-                if self.slot.router().is_some() {
-                    address = deadline::within(deadline, Box::pin(self.address(path.path())).as_mut()).await?;
+            if self.slot.router().is_some() {
+                address = match deadline::within(deadline, Box::pin(self.address(path.path())).as_mut()).await {
+                    Ok(address) => address,
+                    Err(status) => return refuse(status, &mut recorder, call_id),
+                };
+            }
+            let first = match (first, address) {
+                (Some(first), _) => *first,
+                (None, None | Some(Address::Key(_))) => {
+                    self.forward(method, context, deadline, recorder.location()).await
                 }
-                match address {
-                    None | Some(Address::Key(_)) => self.forward(method, context, deadline, recorder.location()).await,
-                    // The fast path can't tell the next node a range.
-                    Some(Address::Any(_) | Address::Each(_)) => Ok(Forwarded::NotRun),
-                }
+                // The fast path can't tell the next node a range.
+                (None, Some(Address::Any(_) | Address::Each(_))) => Ok(Attempt::NotRun(Retry::AtOnce)),
             };
-            let answer = match forwarded.await {
-                Ok(Forwarded::Message(fields, message)) => {
+            let first = match first {
+                Ok(Attempt::Message(fields, message)) => {
                     recorder.close(Code::Ok);
                     return frame::message(fields, message, self.in_flight);
                 }
-                Ok(Forwarded::Other(answer)) => Ok(answer),
-                Ok(Forwarded::NotRun) => {
+                first => first.map(|attempt| attempt.into_answer().ok()).transpose(),
+            };
+            let mut ongoing = None;
+            let answer = match first {
+                Some(ended) if method.delivery == Delivery::Once => ended,
+                first => {
                     // A module may compute for long, so the call leaves the task of its connection.
-                    if let Some(streams) = self.streams {
+                    if let Some(streams) = self.streams.take() {
                         streams.leave().await;
                     }
                     let (goes_on, ended) = request_stream::ongoing();
@@ -155,16 +159,12 @@ impl IncomingCall {
                         location: recorder.location(),
                         address,
                     };
-                    deadline::within(deadline, pin!(call.answer(request))).await
+                    deadline::within(deadline, pin!(call.answer(request, first.map(Box::new)))).await
                 }
-                Err(status) => Err(status),
             };
             let Answer { mut response, pass, from, shard } = match answer {
                 Ok(answer) => answer,
-                Err(status) => {
-                    recorder.close(status.code());
-                    return with_call_id(status.into_http(), call_id);
-                }
+                Err(status) => return refuse(status, &mut recorder, call_id),
             };
             let slot = shard.unwrap_or(self.slot);
             if let Some(pass) = &pass
@@ -192,7 +192,14 @@ impl IncomingCall {
         }
     }
 
-    fn admit(
+    fn recorder(&mut self, path: &str, method: MethodDelivery) -> CallRecorder {
+        let source = self.source.take().filter(|_| !self.slot.is_built_in());
+        let series = source.map(|source| self.slot.service.series(path, source.as_str()));
+        CallRecorder::open(&self.slot.facts().observer, self.origin, method.unary, series)
+    }
+
+    /// Finds the context of the call, begins to observe it, and sheds it if the node is overloaded.
+    fn begin(
         &mut self,
         path: &str,
         method: MethodDelivery,
@@ -264,37 +271,30 @@ impl IncomingCall {
         context: CallContext,
         deadline: Option<Instant>,
         location: &CallLocation,
-    ) -> Result<Forwarded, Status> {
+    ) -> Result<Attempt, Status> {
         let hosts = match &**self.slot.target() {
-            Target::Hosts(hosts) if self.arrival.hops == 0 => Arc::clone(hosts),
-            _ => return Ok(Forwarded::NotRun),
+            Target::Hosts(hosts) if self.arrival.hops == 0 => Some(Arc::clone(hosts)),
+            _ => None,
         };
-        let passing = fast_path::pass_on(&self.slot, context, &hosts, method, location, &mut self.request);
-        Ok(match deadline::within(deadline, pin!(passing)).await? {
-            PassedOn::Answered(fields, message) => Forwarded::Message(fields, message),
-            PassedOn::Other(link, told, response) => Forwarded::Other(Answer {
-                response,
-                pass: None,
-                from: Some(Responder::Node(link, told.epoch)),
-                shard: None,
-            }),
-            PassedOn::NotRun => Forwarded::NotRun,
-        })
+        match hosts.as_ref().and_then(|hosts| FastPath::to(&self.slot, hosts, method, context)) {
+            Some(path) => deadline::within(deadline, pin!(path.forward(&mut self.request, location))).await,
+            None => Ok(Attempt::NotRun(Retry::AtOnce)),
+        }
     }
 }
 
 /// Serves a call that begins in this process.
-pub(crate) async fn serve_local(
-    slot: Arc<Slot>,
-    request: Request,
-    source: Source,
-    observation: Option<Arc<Observation>>,
-) -> Response {
-    let mut response =
-        IncomingCall { source: Some(source), observation, ..IncomingCall::new(slot, request) }.serve().await;
+pub(crate) async fn serve_local(call: IncomingCall) -> Response {
+    let mut response = call.serve().await;
     // Extensions do not cross a call.
     response.extensions_mut().clear();
     response
+}
+
+/// Counts a call that ends without a module's response, and returns its error as a response.
+fn refuse(status: Status, recorder: &mut CallRecorder, call_id: Option<HeaderValue>) -> Response {
+    recorder.close(status.code());
+    with_call_id(status.into_http(), call_id)
 }
 
 fn with_call_id(mut response: Response, call_id: Option<HeaderValue>) -> Response {
@@ -302,4 +302,36 @@ fn with_call_id(mut response: Response, call_id: Option<HeaderValue>) -> Respons
         response.headers_mut().insert(CALL_ID, call_id);
     }
     response
+}
+
+#[cfg(test)]
+mod tests {
+    use std::{future::pending, time::Duration};
+
+    use futures_util::{FutureExt as _, future::BoxFuture};
+    use hyper::rt::Executor as _;
+    use tokio::{sync::oneshot, task::yield_now, time::timeout};
+
+    use super::*;
+    use crate::{BoxError, host::local::GrpcService, machine::ConnectionTask};
+
+    struct Here;
+
+    impl GrpcService for Here {
+        fn call(&self, _: Request) -> BoxFuture<'static, Result<Response, BoxError>> {
+            yield_now().map(|()| Ok(Response::default())).boxed()
+        }
+    }
+
+    #[tokio::test]
+    async fn call_to_local_module_leaves_its_connection_task() {
+        let (slot, streams) = (Arc::new(Slot::built_in("a.B", Box::new(Here))), StreamExecutor::staying());
+        let (stays, (answer, answered)) = (Some(streams.clone()), oneshot::channel());
+        let call = IncomingCall { streams: stays, ..IncomingCall::new(slot, Request::default()) };
+        streams.execute(call.serve().map(|response| drop(answer.send(response))));
+        let mut together = ConnectionTask::new(pending::<()>(), streams);
+        assert!((&mut together).now_or_never().is_none());
+        let answered = timeout(Duration::from_secs(30), answered).await;
+        assert!(answered.is_ok(), "it waits for its connection to be polled");
+    }
 }

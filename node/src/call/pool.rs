@@ -104,13 +104,15 @@ impl Pool {
     fn meter(&self) -> MutexGuard<'_, Meter> {
         let mut meter = self.meter.lock().unwrap_or_else(PoisonError::into_inner);
         let now = Instant::now();
-        (meter.spent, meter.until) = (meter.spent + (now - meter.until) * meter.calls as u32, now);
+        let spent = (now - meter.until) * meter.calls as u32;
+        meter.spent += spent;
+        meter.until = now;
         meter
     }
 
     /// Waits for a seat at any of these hosts. Dropping the future withdraws all requests.
     pub(super) async fn reserve(&self, module: &ModuleName, hosts: &Hosts) -> Seat {
-        let only = |links: Vec<Arc<Link>>, here| Hosts::new(hosts.epoch, true, (links, 1), here, 0);
+        let only = |links: Vec<Arc<Link>>, here| Hosts::new(hosts.epoch, true, links, 1, here, 0);
         let mut asked = FuturesUnordered::new();
         if hosts.here.is_some() {
             asked.push(

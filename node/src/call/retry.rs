@@ -5,6 +5,7 @@
 //! decides, since retries of several nodes along the way would multiply.
 
 pub(crate) mod lost_hosts;
+pub(crate) mod pending;
 pub(crate) mod replay;
 
 use std::{

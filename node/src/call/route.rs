@@ -4,61 +4,53 @@
 //! requests and responses are large, and each function in between would copy them once more.
 
 mod budgeted;
+pub(crate) mod direct;
 mod observed;
+pub(crate) mod transport;
 
-use std::{
-    error::Error as _,
-    fmt,
-    pin::{Pin, pin},
-    sync::Arc,
-    task::{Context, Poll},
-};
+use std::{error::Error as _, pin::pin, sync::Arc};
 
 use arc_swap::Guard;
 use futures_util::future::BoxFuture;
 use http::uri::PathAndQuery;
 use outpost_proto::{id::ModuleName, shard::AsKey};
 use prost::Message;
-use tokio::time::{Instant, Sleep};
+use tokio::time::Instant;
 use tonic::{
-    Code, Request, Response, Status, body::Body, client::Grpc, codec::Codec, codegen::tokio_stream::Stream,
+    Code, Extensions, Request, Response, Status, client::Grpc, codec::Codec, codegen::tokio_stream::Stream,
     metadata::MetadataMap,
 };
 
 use super::{
-    fast_path, incoming,
+    attempt::Attempt,
+    fast_path::FastPath,
+    incoming::FirstAttempt,
     shard::key_field,
     slot::Slot,
     stream::{
         LocalStream, Streaming,
         request_stream::{self, CallEnd},
     },
-    target::{RemoteTransport, Target},
+    target::Target,
 };
 use crate::{
-    BoxError,
     context::{
         CallContext, deadline, delivery,
-        direct_answer::{BoxStream, CallFuture, as_from_wire, without_reserved},
+        direct_answer::{BoxStream, CallFuture, without_reserved},
         error::CallError,
-        headers, message,
+        headers,
+        message::PREFIX,
         origin::Origin,
         trace::{TRACEPARENT, Trace},
     },
     host::{
-        gate::{CutWait, Gate, GateEntry, Pass, Refusal},
-        local::Direct,
-        panics,
+        admission::WholeRequest,
+        gate::{GateEntry, Pass},
     },
-    machine::probes,
-    observe::{
-        figures::{Locality, Source, sample},
-        interceptor::Interceptors,
-        observation::Observation,
-        recorder::CallRecorder,
-    },
+    observe::{figures::sample, interceptor::Interceptors, observation::Observation, recorder::CallRecorder},
     security::CallingModule,
 };
+use transport::{Transport, Way};
 
 /// A method of a service's local trait.
 pub(crate) type Method<L, Req, Res> = for<'a> fn(&'a L, Req) -> CallFuture<'a, Res>;
@@ -342,23 +334,6 @@ impl HandleCall<'_> {
         }
     }
 
-    /// Makes the call on the local trait.
-    #[inline]
-    pub fn direct<'c, T>(&'c self, make: impl FnOnce() -> CallFuture<'c, T>) -> DirectCall<'c, T> {
-        let timer = self.deadline.map(|deadline| Box::pin(tokio::time::sleep_until(deadline)));
-        let gate = match &**self.target {
-            Target::Local(local) => Some(&*local.gate),
-            _ => None,
-        };
-        DirectCall {
-            future: panics::catch(self.slot.shard(), self.path, make).ok(),
-            timer,
-            call: self,
-            gate,
-            waits: CutWait::default(),
-        }
-    }
-
     /// Makes the call through a tonic client: the module is on another node, or behind an interceptor, or has yet to
     /// start.
     ///
@@ -395,38 +370,41 @@ impl HandleCall<'_> {
         C: Codec<Encode = Req, Decode = Res> + Send + 'static,
     {
         if let Target::Local(local) = &**self.target
-            && let Some(bulkhead) = &local.bulkhead
-            && let Some(service) = bulkhead.direct.as_ref().and_then(Direct::get::<L>)
+            && local.has_budget()
+            && let Some(service) = local.local_trait::<L>()
         {
             return Box::pin(async move {
-                let Some(pass) = self.admit(local, bulkhead, request.get_ref().encoded_len()).await? else {
-                    return self.unary(request, codec).await;
-                };
-                *request.extensions_mut() = self.serve_directly(request.metadata_mut())?;
+                let size = request.get_ref().encoded_len();
+                let mut extensions = Extensions::default();
+                let whole =
+                    WholeRequest { headers: request.metadata_mut().as_mut(), extensions: &mut extensions, size };
+                let Some(execution) = self.admit(local, whole).await? else { return self.unary(request, codec).await };
+                *request.extensions_mut() = extensions;
                 let service = Arc::clone(service);
                 let work = Box::pin(async move { Ok(method(&service, request).await?.map(budgeted::erase)) });
-                Ok(self.run(bulkhead, pass, work).await?.map(budgeted::restore))
+                Ok(self.run(execution, work).await?.map(budgeted::restore))
             });
         }
         Box::pin(async move {
-            let Target::Hosts(hosts) = &**self.target else { return self.unary(request, codec).await };
+            let Some(path) = self.fast_path() else { return self.unary(request, codec).await };
             let mut recorder = self.send(request.metadata_mut());
-            let short = fast_path::call(self.slot, self.path, self.context, hosts, &request);
-            let tried = deadline::within(self.deadline, pin!(short)).await;
-            let answer = match tried {
-                Ok(fast_path::Tried::Answered(response)) => Ok(response),
-                Ok(fast_path::Tried::NotRun) => {
-                    recorder.forget();
-                    return self.unary(request, codec).await;
-                }
-                Ok(fast_path::Tried::Other(answer)) => self.unary_by(Way::Answered(Some(answer)), request, codec).await,
-                Err(status) => Err(status),
+            let result =
+                deadline::within(self.deadline, pin!(path.call(self.path, &request, recorder.location()))).await;
+            let Ok(Attempt::Message(fields, body)) = result else {
+                return self.unary_by(self.take_over(recorder, result), request, codec).await;
             };
-            let code = answer.as_ref().map_or_else(Status::code, |_| Code::Ok);
+            // tonic's client gives the same status.
+            let message = Res::decode(body.slice(PREFIX..)).map_err(|error| Status::internal(error.to_string()));
+            let code = message.as_ref().map_or_else(Status::code, |_| Code::Ok);
             recorder.close(code);
             self.outcome(code);
-            answer
+            Ok(Response::from_parts(MetadataMap::from_headers(fields), message?, Extensions::default()))
         })
+    }
+
+    fn fast_path(&self) -> Option<FastPath<'_>> {
+        let Target::Hosts(hosts) = &**self.target else { return None };
+        FastPath::to(self.slot, hosts, self.slot.service.deliveries.of(self.path), self.context)
     }
 
     /// Opens the recorder of a call that is about to take the fast path.
@@ -434,9 +412,23 @@ impl HandleCall<'_> {
         Trace::pass_on(self.context.baggage, metadata);
         let series = self.slot.service.series(self.path, self.route.caller());
         let mut recorder = CallRecorder::open(&self.slot.facts().observer, Origin::Here, true, Some(series));
+        recorder.deadline = self.context.deadline;
         recorder.share(self.observation.clone());
-        recorder.location().elsewhere(self.slot.shard().place(Locality::Remote));
         recorder
+    }
+
+    /// Returns the way on which the general path takes over from an attempt of the fast path.
+    fn take_over(&self, recorder: CallRecorder, mut result: Result<Attempt, Status>) -> Way {
+        // The shard may be split before the answer is read, and the fences of the new shards do not apply to it.
+        if let Ok(Attempt::Response(answer)) = &mut result {
+            answer.shard = Some(Arc::clone(self.slot));
+        }
+        self.through_slot(Some(Box::new(FirstAttempt { recorder, result: Box::new(result) })))
+    }
+
+    fn through_slot(&self, first_attempt: Option<Box<FirstAttempt>>) -> Way {
+        let observation = self.observation.clone();
+        Way::Slot { slot: Arc::clone(self.slot), source: self.route.source(), observation, first_attempt }
     }
 
     /// Makes a unary call through a tonic client. The future is boxed, so that direct calls do not carry its size.
@@ -479,7 +471,7 @@ impl HandleCall<'_> {
     fn way(&self) -> Way {
         match &**self.target {
             Target::Remote(remote) => Way::Remote(remote.clone()),
-            _ => Way::Local(Arc::clone(self.slot), self.route.source(), self.observation.clone()),
+            _ => self.through_slot(None),
         }
     }
 
@@ -542,108 +534,6 @@ where
     grpc.unary(request, PathAndQuery::from_static(path), codec).await
 }
 
-/// A call on a service's local trait. Panics are caught, the deadline holds, and what would not cross a wire does not
-/// cross here either. Dropping the future ends the call.
-pub struct DirectCall<'a, T> {
-    /// The method's future. `None` after its end, or if the method panicked before it returned one.
-    future: Option<CallFuture<'a, T>>,
-    timer: Option<Pin<Box<Sleep>>>,
-    call: &'a HandleCall<'a>,
-    /// The gate that the call is inside.
-    gate: Option<&'a Gate>,
-    waits: CutWait,
-}
-
-impl<T> Drop for DirectCall<'_, T> {
-    #[inline]
-    fn drop(&mut self) {
-        if let Some(gate) = self.gate {
-            self.waits.end(gate);
-        }
-        if self.future.is_some() {
-            self.end(Code::Cancelled);
-        }
-    }
-}
-
-impl<T> DirectCall<'_, T> {
-    #[cold]
-    fn fail(&mut self, error: CallError) -> Poll<Result<Response<T>, Status>> {
-        let status = Status::from(error);
-        self.end(status.code());
-        Poll::Ready(Err(status))
-    }
-
-    #[cold]
-    fn end(&mut self, code: Code) {
-        panics::discard(self.call.slot.shard(), self.call.path, self.future.take());
-        self.call.failed(code);
-    }
-}
-
-// A response is never pinned.
-impl<T> Unpin for DirectCall<'_, T> {}
-
-impl<T> Future for DirectCall<'_, T> {
-    type Output = Result<Response<T>, Status>;
-
-    #[inline]
-    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
-        let this = &mut *self;
-        if this.future.is_none() {
-            return this.fail(CallError::Panicked);
-        }
-        if let Some(gate) = this.gate.filter(|gate| gate.is_cut(false)) {
-            return this.fail(Refusal::Cut.of(this.call.slot.module(), gate.epoch()));
-        }
-        let mut polled =
-            match panics::poll(this.call.slot.shard(), this.call.path, this.call.context, &mut this.future, cx) {
-                Ok(polled) => polled,
-                Err(panic) => return this.fail(panic),
-            };
-        if polled.is_ready()
-            && let Some(gate) = this.gate
-            && let Err(refusal) = gate.may_answer()
-        {
-            return this.fail(refusal.of(this.call.slot.module(), gate.epoch()));
-        }
-        match &mut polled {
-            Poll::Ready(Ok(response)) => {
-                if let Some(gate) = this.gate {
-                    probes::passes(this.call.slot.module(), gate.epoch(), None, None);
-                }
-                response.extensions_mut().clear();
-                if !response.metadata().is_empty() {
-                    without_reserved(response.metadata_mut(), headers::strip);
-                }
-                polled
-            }
-            Poll::Ready(Err(_)) => polled.map_err(|status| {
-                let status = as_from_wire(status);
-                this.call.failed(status.code());
-                status
-            }),
-            Poll::Pending => {
-                if this.timer.as_mut().is_some_and(|timer| timer.as_mut().poll(cx).is_ready()) {
-                    return this.fail(CallError::DeadlineExceeded);
-                }
-                match this.gate {
-                    Some(gate) if this.waits.poll_cut(gate, false, cx).is_ready() => {
-                        this.fail(Refusal::Cut.of(this.call.slot.module(), gate.epoch()))
-                    }
-                    _ => Poll::Pending,
-                }
-            }
-        }
-    }
-}
-
-impl<T> fmt::Debug for DirectCall<'_, T> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("DirectCall").finish_non_exhaustive()
-    }
-}
-
 pub(crate) fn write_deadline(deadline: Instant, metadata: &mut MetadataMap) {
     let mut headers = std::mem::take(metadata).into_headers();
     deadline::write(deadline, &mut headers);
@@ -661,49 +551,4 @@ fn late_not_cancelled(status: Status) -> Status {
         cause = error.source();
     }
     status
-}
-
-/// The transport of a handle's tonic client, for one call.
-struct Transport {
-    way: Way,
-    /// The end of the call, if the call has a stream of requests.
-    ended: Option<CallEnd>,
-}
-
-enum Way {
-    Local(Arc<Slot>, Source, Option<Arc<Observation>>),
-    Remote(RemoteTransport),
-    /// The answer has arrived, and the client only reads it.
-    Answered(Option<message::Response>),
-}
-
-impl tower::Service<message::Request> for Transport {
-    type Response = message::Response;
-    type Error = BoxError;
-    type Future = BoxFuture<'static, Result<message::Response, BoxError>>;
-
-    fn poll_ready(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), BoxError>> {
-        match &mut self.way {
-            Way::Local(..) | Way::Answered(_) => Poll::Ready(Ok(())),
-            Way::Remote(remote) => remote.poll_ready(cx),
-        }
-    }
-
-    fn call(&mut self, request: message::Request) -> Self::Future {
-        let request = match self.ended.take() {
-            Some(ended) => request.map(|body| Body::new(request_stream::ResettingBody::new(body, ended))),
-            None => request,
-        };
-        match &mut self.way {
-            Way::Local(slot, source, observation) => {
-                let (slot, source, observation) = (Arc::clone(slot), source.clone(), observation.take());
-                Box::pin(async move { Ok(incoming::serve_local(slot, request, source, observation).await) })
-            }
-            Way::Remote(remote) => remote.call(request),
-            Way::Answered(response) => {
-                let response = response.take().ok_or_else(|| "an answer is read once".into());
-                Box::pin(std::future::ready(response))
-            }
-        }
-    }
 }

@@ -37,7 +37,7 @@ impl Address {
     }
 
     /// Returns the range that the next node must be told, since it can't find the range in the request.
-    pub(crate) fn told(self) -> Option<HashRange> {
+    pub(crate) fn range_to_tell(self) -> Option<HashRange> {
         match self {
             Self::Key(_) => None,
             Self::Any(hash) => Some(HashRange::of(hash)),

@@ -73,10 +73,11 @@ impl<T> LocalStream<T> {
         from: figures::Source,
         context: CallContext,
         stream: BoxStream<T>,
-        pass: Option<Pass>,
+        mut pass: Option<Pass>,
     ) -> Self {
-        let mut pass = pass;
-        pass.iter_mut().for_each(Pass::streams);
+        if let Some(pass) = &mut pass {
+            pass.streams();
+        }
         Self { slot, path, from, context, stream: Some(stream), pass, ended: false }
     }
 
@@ -151,7 +152,10 @@ impl<T> Streaming<T> {
 
     /// Keeps the call's observation until the stream ends.
     pub(crate) fn observed(self, observation: &Option<Arc<Observation>>) -> Self {
-        Self { observation: observation.clone().inspect(|observation| observation.outcome(Code::Cancelled)), ..self }
+        if let Some(observation) = observation {
+            observation.outcome(Code::Cancelled);
+        }
+        Self { observation: observation.clone(), ..self }
     }
 
     /// Makes the stream continue by itself after a move.
@@ -171,7 +175,9 @@ impl<T> Streaming<T> {
 }
 
 fn end(observation: &mut Option<Arc<Observation>>, code: Code) {
-    observation.take().into_iter().for_each(|observation| observation.outcome(code));
+    if let Some(observation) = observation.take() {
+        observation.outcome(code);
+    }
 }
 
 fn timer(deadline: Instant) -> Pin<Box<Sleep>> {
@@ -197,7 +203,8 @@ impl<T> Stream for Streaming<T> {
                 StreamSource::Again(again) => match again.as_mut().poll(cx) {
                     Poll::Pending => Poll::Pending,
                     Poll::Ready(Ok(rest)) => {
-                        (*source, *observation) = (rest.source, rest.observation);
+                        *source = rest.source;
+                        *observation = rest.observation;
                         continue;
                     }
                     Poll::Ready(Err(status)) => Poll::Ready(Some(Err(status))),

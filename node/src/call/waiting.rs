@@ -9,7 +9,7 @@ use std::{
 
 use tokio::{sync::futures::Notified, time::Instant};
 
-use super::{dispatch::attempt::RememberedRequest, slot::Slot, startup::Edge};
+use super::{retry::pending::RememberedRequest, slot::Slot, startup::Edge};
 use crate::{
     context::{CallContext, error::CallError},
     host::queue::{QueueLimits, QueuePlace},

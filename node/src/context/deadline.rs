@@ -1,9 +1,12 @@
 //! Deadlines: `grpc-timeout` on the wire, an instant in the process.
 
-use std::{pin::Pin, time::Duration};
+use std::{future::poll_fn, pin::Pin, task::Poll, time::Duration};
 
 use http::{HeaderMap, HeaderValue};
-use tokio::time::Instant;
+use tokio::{
+    task::coop::unconstrained,
+    time::{Instant, sleep_until},
+};
 
 use super::{CallContext, error::CallError};
 
@@ -41,16 +44,27 @@ pub(crate) async fn enforce<F: Future>(deadline: Instant, future: F) -> Result<F
     tokio::time::timeout_at(deadline, future).await.map_err(|_| CallError::DeadlineExceeded)
 }
 
-/// Waits for an answer until the deadline, if there is one. Takes the future by reference, since it is too large to
-/// move.
-pub(crate) async fn within<T, E: From<CallError>>(
+/// Waits for an answer until the deadline, if there is one. Does not start the future if the deadline has passed. Takes
+/// the future by reference, since it is too large to move.
+pub(crate) fn within<T, E: From<CallError>>(
     deadline: Option<Instant>,
-    answer: Pin<&mut impl Future<Output = Result<T, E>>>,
-) -> Result<T, E> {
-    match deadline {
-        None => answer.await,
-        Some(deadline) => Box::pin(enforce(deadline, answer)).await?,
-    }
+    mut answer: Pin<&mut impl Future<Output = Result<T, E>>>,
+) -> impl Future<Output = Result<T, E>> {
+    // Many calls end at their first poll, so only a call that waits gets a timer.
+    let mut timer = None;
+    poll_fn(move |cx| {
+        let Some(deadline) = deadline else { return answer.as_mut().poll(cx) };
+        if timer.is_none() && deadline <= Instant::now() {
+            return Poll::Ready(Err(CallError::DeadlineExceeded.into()));
+        }
+        let polled = answer.as_mut().poll(cx);
+        if polled.is_ready() {
+            return polled;
+        }
+        // A call that uses up its task's budget at each poll must still meet its timer.
+        let timer = timer.get_or_insert_with(|| Box::pin(unconstrained(sleep_until(deadline))));
+        timer.as_mut().poll(cx).map(|()| Err(CallError::DeadlineExceeded.into()))
+    })
 }
 
 /// Parses the `TimeoutValue TimeoutUnit` of the [gRPC over HTTP/2 specification][1]: at most eight digits and a unit.

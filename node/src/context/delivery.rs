@@ -53,6 +53,12 @@ impl Deliveries {
         self.0.load().iter().flat_map(|methods| methods.values()).any(|method| method.delivery == Delivery::Dedupe)
     }
 
+    /// Makes one method the only one that is known.
+    #[cfg(test)]
+    pub(crate) fn declare(&self, path: &str, method: MethodDelivery) {
+        self.0.store(Some(std::sync::Arc::new(HashMap::from_iter([(path.to_owned(), method)]))));
+    }
+
     /// Reads the deliveries from the encoded descriptors of the service.
     pub(crate) fn learn(&self, service: &str, descriptors: &[u8]) {
         match options::deliveries(descriptors, service) {

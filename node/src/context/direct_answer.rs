@@ -53,3 +53,12 @@ pub(crate) fn as_from_wire(status: Status) -> Status {
     let metadata = MetadataMap::from_headers(headers);
     Status::with_details_and_metadata(status.code(), status.message(), details, metadata)
 }
+
+/// Removes from a module's response what would not cross a wire.
+#[inline]
+pub(crate) fn strip_response<T>(response: &mut Response<T>) {
+    response.extensions_mut().clear();
+    if !response.metadata().is_empty() {
+        without_reserved(response.metadata_mut(), headers::strip);
+    }
+}

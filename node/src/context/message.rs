@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bytes::{Buf as _, BufMut, Bytes};
-use http::{HeaderMap, StatusCode};
+use http::{HeaderMap, HeaderValue, StatusCode, header};
 use http_body_util::{BodyExt as _, Full};
 use tonic::{Code, Status, body::Body};
 
@@ -90,4 +90,16 @@ pub(crate) fn message_of(body: &Bytes) -> Option<Bytes> {
     let (mut prefix, length) = (body.get(..PREFIX)?, body.len() - PREFIX);
     let plain = prefix.get_u8() == 0 && prefix.get_u32() as usize == length;
     plain.then(|| body.slice(PREFIX..))
+}
+
+/// Prepares a request to leave this process.
+pub(crate) fn prepared(mut request: Request) -> Request {
+    let headers = request.headers_mut();
+    // These headers belong to a connection, not to a call, and HTTP/2 refuses them.
+    for name in [header::CONNECTION, header::HOST, header::TRANSFER_ENCODING, header::UPGRADE] {
+        headers.remove(name);
+    }
+    headers.insert(header::TE, HeaderValue::from_static("trailers"));
+    request.extensions_mut().clear();
+    request
 }

@@ -1,13 +1,16 @@
 //! Calls the unary methods of a service with encoded messages, without a tonic server in between.
 
-use std::pin::Pin;
+use std::{pin::Pin, sync::Arc};
 
 use bytes::{Bytes, BytesMut};
+use futures_util::future::BoxFuture;
 use prost::Message;
 use tonic::{Request, Response, Status};
 
+use super::{bulkhead::crossing::Crossing, execution::Work};
 use crate::context::{
     direct_answer::CallFuture,
+    error::CallError,
     message::{PREFIX, put_prefix},
 };
 
@@ -18,6 +21,29 @@ pub type EncodedFuture<'a> = Pin<Box<dyn Future<Output = Result<Response<Bytes>,
 pub trait EncodedService: Send + Sync + 'static {
     /// Calls a unary method, by its path.
     fn carry<'a>(&'a self, path: &str, request: Request<Bytes>) -> EncodedFuture<'a>;
+}
+
+/// The call of a method with an encoded message.
+pub(crate) struct EncodedWork<'a> {
+    pub(crate) service: &'a Arc<dyn EncodedService>,
+    pub(crate) path: &'a str,
+    pub(crate) request: Request<Bytes>,
+}
+
+impl<'a> Work<'a> for EncodedWork<'a> {
+    type Answer = Result<Response<Bytes>, Status>;
+
+    #[inline]
+    fn begin(self) -> EncodedFuture<'a> {
+        self.service.carry(self.path, self.request)
+    }
+
+    fn cross(self, crossing: Crossing) -> BoxFuture<'static, Result<Self::Answer, CallError>> {
+        let service = Arc::clone(self.service);
+        let path = self.path.to_owned();
+        let request = self.request;
+        crossing.run(async move { service.carry(&path, request).await })
+    }
 }
 
 /// Calls a method with an encoded message.

@@ -177,6 +177,12 @@ impl Gate {
         if self.is_leased() { Ok(()) } else { Err(Refusal::LeaseLost) }
     }
 
+    /// Returns whether the gate is closed, or being sealed. The answer may be out of date at once.
+    #[inline]
+    pub(crate) fn is_closing(&self) -> bool {
+        self.state.load(Ordering::Relaxed) >= SEALING
+    }
+
     /// Returns the epoch that the gate was last opened for.
     #[inline]
     pub(crate) fn epoch(&self) -> Epoch {

@@ -11,15 +11,11 @@ use super::{
     bulkhead::{Bulkhead, executor::Executor, limiter::Limiter},
     dedupe::Dedupe,
     encoded::EncodedService,
-    gate::{Gate, Pass},
+    gate::Gate,
 };
 use crate::{
     BoxError,
-    context::{
-        call_path::CallPath,
-        message::{Request, Response},
-        origin::Origin,
-    },
+    context::message::{Request, Response},
 };
 
 /// A service in this process. Cheap to clone.
@@ -28,12 +24,12 @@ pub(crate) struct Local {
     /// The trait behind the server, for direct calls. A server has one only if `outpost-build` generated its code and
     /// no interceptor or layer wraps it: to bypass those would change what a call means.
     direct: Option<Direct>,
-    wire: Arc<dyn GrpcService>,
+    pub(super) wire: Arc<dyn GrpcService>,
     /// The gate of the instance that the service belongs to.
     pub(crate) gate: Arc<Gate>,
     /// The answers that the instance keeps, for methods that ask for it. The node's own services have none.
-    pub(crate) kept: Option<Arc<Dedupe>>,
-    pub(crate) bulkhead: Option<Arc<Bulkhead>>,
+    pub(super) kept: Option<Arc<Dedupe>>,
+    pub(super) bulkhead: Option<Arc<Bulkhead>>,
 }
 
 debug_fields!(Local { direct });
@@ -52,7 +48,7 @@ impl Local {
         if limiter.is_none() && executor.is_none() {
             return self;
         }
-        Self { bulkhead: Some(Arc::new(Bulkhead { direct: self.direct, limiter, executor })), direct: None, ..self }
+        Self { bulkhead: Some(Arc::new(Bulkhead { limiter, executor })), ..self }
     }
 
     /// Puts the service behind the gate that all services of its instance share.
@@ -70,8 +66,14 @@ impl Local {
         Self { kept: None, ..self.clone() }
     }
 
+    /// Returns whether the module has a limiter or threads of its own.
+    #[inline]
+    pub(crate) fn has_budget(&self) -> bool {
+        self.bulkhead.is_some()
+    }
+
     /// Returns the limiter of the module's budget, if it has one.
-    pub(crate) fn limiter(&self) -> Option<&Arc<Limiter>> {
+    pub(super) fn limiter(&self) -> Option<&Arc<Limiter>> {
         self.bulkhead.as_ref()?.limiter.as_ref()
     }
 
@@ -80,27 +82,25 @@ impl Local {
         Arc::ptr_eq(&self.gate, &other.gate) && self.limiter().map(Arc::as_ptr) == other.limiter().map(Arc::as_ptr)
     }
 
+    /// Returns the service's trait, if a call needs nothing but the gate to reach it.
     #[inline]
     pub(crate) fn direct<L: ?Sized + 'static>(&self) -> Option<&L> {
-        self.direct.as_ref()?.get::<L>().map(|local| &**local)
+        if self.has_budget() {
+            return None;
+        }
+        self.local_trait::<L>().map(|local| &**local)
     }
 
-    /// Returns the service's methods on encoded messages, and the size of the largest message that they take. `None` if
-    /// the trait behind the server is unknown.
-    pub(crate) fn carries(&self) -> Option<&(Arc<dyn EncodedService>, usize)> {
-        self.direct.as_ref()?.carries.as_ref()
+    /// Returns the service's trait, for a call that [`Local::admit`] will admit.
+    #[inline]
+    pub(crate) fn local_trait<L: ?Sized + 'static>(&self) -> Option<&Arc<L>> {
+        self.direct.as_ref()?.local.downcast_ref()
     }
 
-    pub(crate) fn call(&self, request: Request) -> BoxFuture<'static, Result<Response, BoxError>> {
-        self.wire.call(request)
-    }
-}
-
-impl Local {
-    /// Admits a call that has come through the modules of `call_path`, until the pass is dropped. `None` if the gate is
-    /// closed to the call.
-    pub(crate) fn pass(&self, call_path: CallPath, origin: Origin) -> Option<Pass> {
-        self.gate.pass(call_path, origin)
+    /// Returns the service's methods on encoded messages, if they are known and take a message of `size` bytes.
+    pub(crate) fn encoded(&self, size: usize) -> Option<&Arc<dyn EncodedService>> {
+        let (service, most) = self.direct.as_ref()?.encoded.as_ref()?;
+        (size <= *most).then_some(service)
     }
 }
 
@@ -108,25 +108,21 @@ impl Local {
 #[derive(Clone)]
 pub struct Direct {
     local: Arc<dyn Any + Send + Sync>,
-    carries: Option<(Arc<dyn EncodedService>, usize)>,
+    /// The methods on encoded messages, and the size of the largest message that they take.
+    encoded: Option<(Arc<dyn EncodedService>, usize)>,
 }
 
 impl Direct {
     /// Erases the type of the trait.
     #[must_use]
     pub fn new<L: ?Sized + Send + Sync + 'static>(local: Arc<L>) -> Self {
-        Self { local: Arc::new(local), carries: None }
-    }
-
-    #[inline]
-    pub(crate) fn get<L: ?Sized + 'static>(&self) -> Option<&Arc<L>> {
-        self.local.downcast_ref()
+        Self { local: Arc::new(local), encoded: None }
     }
 
     /// Adds the service's methods on encoded messages. They take messages of at most `most` bytes.
     #[must_use]
-    pub fn carrying(self, carries: Arc<dyn EncodedService>, most: Option<usize>) -> Self {
-        Self { carries: Some((carries, most.unwrap_or(usize::MAX))), ..self }
+    pub fn carrying(self, service: Arc<dyn EncodedService>, most: Option<usize>) -> Self {
+        Self { encoded: Some((service, most.unwrap_or(usize::MAX))), ..self }
     }
 }
 

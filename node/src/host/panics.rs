@@ -57,54 +57,6 @@ pub(crate) fn discard<T>(shard: &Shard, path: &str, value: T) {
     let _ = catch(shard, path, || drop(value));
 }
 
-/// A module's future. Panics are caught when it is made, polled and dropped.
-pub(crate) struct GuardedFuture<'a, F> {
-    shard: &'a Shard,
-    path: &'a str,
-    context: CallContext,
-    future: Option<F>,
-}
-
-impl<'a, F> GuardedFuture<'a, F> {
-    #[inline]
-    pub(crate) fn start(
-        shard: &'a Shard,
-        path: &'a str,
-        context: CallContext,
-        make: impl FnOnce() -> F,
-    ) -> Result<Self, CallError> {
-        let future = Some(catch(shard, path, make)?);
-        Ok(Self { shard, path, context, future })
-    }
-}
-
-impl<F: Future + Unpin> GuardedFuture<'_, F> {
-    #[inline]
-    pub(crate) fn poll_guarded(&mut self, cx: &mut Context<'_>) -> Result<Poll<F::Output>, CallError> {
-        poll(self.shard, self.path, self.context, &mut self.future, cx)
-    }
-}
-
-impl<F: Future + Unpin> Future for GuardedFuture<'_, F> {
-    type Output = Result<F::Output, CallError>;
-
-    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
-        match self.poll_guarded(cx) {
-            Ok(polled) => polled.map(Ok),
-            Err(panic) => Poll::Ready(Err(panic)),
-        }
-    }
-}
-
-impl<F> Drop for GuardedFuture<'_, F> {
-    #[inline]
-    fn drop(&mut self) {
-        if let Some(future) = self.future.take() {
-            discard(self.shard, self.path, future);
-        }
-    }
-}
-
 #[cold]
 fn report(shard: &Shard, path: &str, message: &str) {
     shard.module.observer.metrics.panics.fetch_add(1, Ordering::Relaxed);

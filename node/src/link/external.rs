@@ -146,7 +146,9 @@ impl Externals {
 impl Watcher {
     fn change(&self, change: impl FnOnce(&mut Servers)) {
         self.servers.send_modify(change);
-        self.externals.upgrade().inspect(|externals| externals.changed.notify_one());
+        if let Some(externals) = self.externals.upgrade() {
+            externals.changed.notify_one();
+        }
     }
 }
 

@@ -74,7 +74,7 @@ pub(crate) async fn small(mut body: Body) -> Result<RequestBody, Status> {
     while let Some(frame) = body.frame().await {
         read.take(frame?);
         if read.size() > MAX_SIZE {
-            return Ok(RequestBody::Larger(Body::new(Rest { read: Some(read), rest: body })));
+            return Ok(RequestBody::Larger(Body::new(ResumedBody { read: Some(read), rest: body })));
         }
     }
     Ok(RequestBody::Whole(read.data()))
@@ -90,12 +90,12 @@ pub(crate) async fn whole(response: Response) -> Result<Reply, Box<Response>> {
             Err(status) => return Ok(broken(&parts.headers, status)),
         }
         if read.size() > MAX_SIZE {
-            let body = Body::new(Rest { read: Some(read), rest: body });
+            let body = Body::new(ResumedBody { read: Some(read), rest: body });
             return Err(Box::new(Response::from_parts(parts, body)));
         }
     }
     if !fits(&parts.headers) || !read.trailers.as_ref().is_none_or(fits) {
-        let body = Body::new(Rest { read: Some(read), rest: Body::empty() });
+        let body = Body::new(ResumedBody { read: Some(read), rest: Body::empty() });
         return Err(Box::new(Response::from_parts(parts, body)));
     }
     Ok(Reply { status: parts.status, headers: parts.headers, body: read.data(), trailers: read.trailers })
@@ -120,7 +120,7 @@ pub(crate) fn call(path: &PathAndQuery, headers: &HeaderMap, body: Bytes, way: A
     if head.is_none() {
         let mut told = HeaderMap::new();
         arrival::write_arrival(&mut told, way);
-        fields.extend(told.iter().map(field));
+        fields.extend(told.iter().map(|(name, value)| field(name, value)));
     }
     MuxCall { id: 0, path, fields, body, head }
 }
@@ -204,7 +204,11 @@ pub(crate) fn fields(headers: &HeaderMap) -> Vec<MuxField> {
         header::UPGRADE,
         header::CONTENT_LENGTH,
     ];
-    headers.iter().filter(|(name, _)| !OF_A_CONNECTION.contains(name)).map(field).collect()
+    // Most calls of handles, and their answers, have no fields.
+    if headers.is_empty() {
+        return Vec::new();
+    }
+    headers.iter().filter(|(name, _)| !OF_A_CONNECTION.contains(name)).map(|(name, value)| field(name, value)).collect()
 }
 
 /// Decodes a call of a peer.
@@ -313,7 +317,7 @@ fn is_ok(trailers: &HeaderMap) -> bool {
     trailers.len() == 1 && trailers.get("grpc-status").is_some_and(|status| status == "0")
 }
 
-fn field((name, value): (&HeaderName, &HeaderValue)) -> MuxField {
+fn field(name: &HeaderName, value: &HeaderValue) -> MuxField {
     let value = Bytes::copy_from_slice(value.as_bytes());
     match KNOWN_FIELDS.iter().position(|known| *known == name.as_str()) {
         Some(place) => MuxField { known: place as u32 + 1, name: Bytes::new(), value },
@@ -323,6 +327,9 @@ fn field((name, value): (&HeaderName, &HeaderValue)) -> MuxField {
 
 /// Decodes header fields.
 pub(crate) fn headers(fields: Vec<MuxField>) -> Result<HeaderMap, FrameError> {
+    if fields.is_empty() {
+        return Ok(HeaderMap::new());
+    }
     // Each field takes a few bytes at least, so no call that was sent has more.
     if fields.len() > MAX_FIELDS {
         return Err(FrameError::Fields(fields.len()));
@@ -382,12 +389,12 @@ impl BodyStart {
 }
 
 /// A body whose beginning was read.
-struct Rest {
+struct ResumedBody {
     read: Option<BodyStart>,
     rest: Body,
 }
 
-impl http_body::Body for Rest {
+impl http_body::Body for ResumedBody {
     type Data = Bytes;
     type Error = Status;
 

@@ -46,6 +46,16 @@ pub(crate) struct CallLocation {
 }
 
 impl CallLocation {
+    /// Returns the location of a call that has gone nowhere yet.
+    pub(crate) fn new(observation: Option<Arc<Observation>>) -> Self {
+        Self { observation, ..Self::default() }
+    }
+
+    /// Returns whether an instance here has admitted the call.
+    pub(crate) fn is_here(&self) -> bool {
+        self.here.load(Ordering::Relaxed)
+    }
+
     /// Notes that an instance here has admitted the call.
     pub(crate) fn here(&self) {
         self.here.store(true, Ordering::Relaxed);
@@ -148,11 +158,6 @@ impl CallRecorder {
             }
         }
         self.close(code);
-    }
-
-    /// Counts nothing, since the call is counted elsewhere.
-    pub(crate) fn forget(mut self) {
-        self.open = false;
     }
 }
 

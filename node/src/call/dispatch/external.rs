@@ -4,23 +4,26 @@ use http::{StatusCode, header::VIA};
 use tokio::time::Instant;
 use tonic::{Code, Status};
 
-use super::{Answer, Dispatch, Search, attempt::PendingRequest, remote_answer::Responder};
+use super::{Dispatch, Search};
 use crate::{
-    call::target::External,
+    call::{
+        attempt::{Answer, Attempt, Responder, Retry},
+        target::External,
+    },
     context::{deadline, error::CallError, headers, message::Response},
     link::SendError,
     observe::{figures::Locality, observation::Place},
 };
 
 impl Dispatch<'_> {
-    /// Tries each server that is up once. `None` when no server ran the call.
-    pub(super) async fn try_external(
+    /// Tries each server that is up once.
+    pub(super) async fn attempt_external(
         &self,
         external: &External,
-        sending: &mut PendingRequest,
-        search: &mut Search,
-    ) -> Result<Option<Answer>, Status> {
-        let (External { upstream, limiter }, outgoing) = (external, sending.remember());
+        search: &mut Search<'_>,
+    ) -> Result<Attempt, Status> {
+        let External { upstream, limiter } = external;
+        let outgoing = search.request.remember();
         let mut permit = None;
         if let Some(limiter) = limiter {
             let since = Instant::now();
@@ -32,7 +35,7 @@ impl Dispatch<'_> {
         }
         let mut tried = Vec::new();
         while let Some(connection) = upstream.choose(&tried) {
-            let mut request = sending.take().ok_or_else(|| self.nowhere(search.why.clone()))?;
+            let mut request = self.take(search)?;
             if request.headers().get_all(VIA).iter().any(|via| via == upstream.via) {
                 return Err(
                     CallError::Loop { module: self.slot.module().clone(), address: upstream.address.clone() }.into()
@@ -52,23 +55,22 @@ impl Dispatch<'_> {
             let from = Responder::External(connection.server);
             match connection.send(request).await {
                 Ok(response) => {
-                    let answer =
-                        Answer { response: self.as_module(response)?, pass: None, from: Some(from), shard: None };
-                    return Ok(Some(answer.holding((connection, permit))));
+                    let answer = Answer { from: Some(from), ..Answer::of(self.as_module(response)?) };
+                    return Ok(Attempt::Response(answer.holding((connection, permit))));
                 }
                 Err(SendError::Broken(error)) => return Err(from.broken(self.slot, error).into()),
                 // A request that was not sent has the token by now. The next try begins with the original.
                 Err(not_run) => {
-                    search.why = format!("{} did not take the call: {}", connection.server, not_run.reason())
+                    search.why = format!("{} did not take the call: {}", connection.server, not_run.reason()).into()
                 }
             }
             tried.push(connection.server);
         }
         if tried.is_empty() {
             let problem = upstream.health().problem.unwrap_or_else(|| "no server has answered yet".to_owned());
-            search.why = format!("it is external at {}; {problem}", upstream.address);
+            search.why = format!("it is external at {}; {problem}", upstream.address).into();
         }
-        Ok(None)
+        Ok(Attempt::NotRun(Retry::AfterPause))
     }
 
     /// Returns the answer of a server as a module would give it.

@@ -5,9 +5,10 @@ use std::{future::poll_fn, sync::Arc, task::Poll};
 use tokio::time::{Instant, sleep, sleep_until};
 use tonic::Status;
 
-use super::{Answer, Dispatch, RETRY_PAUSE, Search, attempt::PendingRequest};
+use super::{Dispatch, RETRY_PAUSE, Search};
 use crate::{
     call::{
+        attempt::{Attempt, Retry},
         pool::{Pool, Seat},
         target::{PoolHosts, Target},
     },
@@ -15,14 +16,13 @@ use crate::{
     host::queue::QueueLimits,
 };
 
-impl Dispatch<'_> {
-    /// Has the call served by the pool. `None` if the slot leads elsewhere by now.
-    pub(super) async fn try_pool(
-        &self,
-        pool: &Arc<Pool>,
-        sending: &mut PendingRequest,
-    ) -> Result<Option<Answer>, Status> {
-        let (QueueLimits { wait, most, most_bytes }, (demand, calls)) = (pool.limits, pool.enter());
+impl<'a> Dispatch<'a> {
+    /// Has the call served by the pool, unless the slot leads elsewhere before the call has a seat.
+    pub(super) async fn attempt_pool(&self, pool: &Arc<Pool>, search: &mut Search<'a>) -> Result<Attempt, Status> {
+        // The pool has a queue of its own.
+        search.wait = None;
+        let QueueLimits { wait, most, most_bytes } = pool.limits;
+        let (demand, calls) = pool.enter();
         let hosts = || self.pooled(pool).map_or(0, |pooled| pooled.count());
         let refuse = |exceeded| {
             self.slot.facts().observer.metrics.over_budget.fetch_add(1, std::sync::atomic::Ordering::Relaxed);
@@ -33,7 +33,9 @@ impl Dispatch<'_> {
         }
         let until = Instant::now() + wait;
         loop {
-            let ((mut place, _), outgoing, since) = (pool.queue.join(), sending.remember(), Instant::now());
+            let (mut place, _) = pool.queue.join();
+            let outgoing = search.request.remember();
+            let since = Instant::now();
             let too_large =
                 poll_fn(
                     move |cx| {
@@ -47,11 +49,13 @@ impl Dispatch<'_> {
                 () = too_large => return Err(refuse(BudgetLimit::Bytes(most_bytes))),
             };
             self.slot.facts().observer.metrics.queued(since);
-            let Some(seat) = seat else { return Ok(None) };
-            let mut search = Search { why: "its host left while the request was sent".to_owned(), ..Search::default() };
-            if let Some(answer) = self.try_hosts(&seat.host, sending, &mut search).await? {
-                return Ok(Some(answer.holding((seat, demand))));
+            let Some(seat) = seat else { return Ok(Attempt::NotRun(Retry::AtOnce)) };
+            search.why = "its host left while the request was sent".into();
+            search.nodes.clear();
+            if let Ok(answer) = self.attempt_hosts(&seat.host, search).await?.into_answer() {
+                return Ok(Attempt::Response(answer.holding((seat, demand))));
             }
+            search.nodes.clear();
             drop(seat);
             sleep(RETRY_PAUSE).await;
         }

@@ -1,55 +1,34 @@
 //! Decides whether the answer of another node counts, and learns from it where the module is.
 
-use std::{net::SocketAddr, sync::Arc};
+use std::sync::Arc;
 
-use http::HeaderMap;
 use outpost_proto::id::Epoch;
 
 use crate::{
-    call::slot::Slot,
-    context::{error::CallError, headers},
+    call::{
+        attempt::{Answer, Attempt, Responder, Retry},
+        slot::Slot,
+    },
+    context::{error::CallError, headers, message::Response},
     link::Link,
 };
 
-/// The other process that answers a call.
-pub(crate) enum Responder {
-    /// A node, and the epoch that the call is served at.
-    Node(Arc<Link>, Option<Epoch>),
-    External(SocketAddr),
-}
-
-impl Responder {
-    /// Returns the error for an answer that breaks off.
-    pub(crate) fn broken(&self, slot: &Slot, error: String) -> CallError {
-        let module = slot.module().clone();
-        match self {
-            Self::Node(link, epoch) => CallError::Broken { module, node: link.node.clone(), epoch: *epoch, error },
-            Self::External(server) => CallError::ExternalBroken { module, server: *server, error },
-        }
-    }
-}
-
-/// The facts that another node has reported with its answer.
-pub(crate) struct Told {
-    /// The epoch that the call was served at.
-    pub(crate) epoch: Option<Epoch>,
-}
-
-/// Takes the facts that another node reports out of its answer, and notes them. The call was sent by an assignment of
-/// epoch `by`. `None` if the module did not run there, and another try may find it running.
+/// Takes the facts that another node reports out of its response, and notes them. The call was sent by an assignment of
+/// epoch `by`, and had made `hops` hops before.
 ///
 /// # Errors
 /// The answer does not count.
-pub(crate) fn told(
+pub(crate) fn judge(
     slot: &Slot,
-    link: &Link,
+    link: &Arc<Link>,
     by: Epoch,
     hops: u8,
-    headers: &mut HeaderMap,
-) -> Result<Option<Told>, CallError> {
+    mut response: Response,
+) -> Result<Attempt, CallError> {
+    let headers = response.headers_mut();
     let moved = headers::take_moved(headers);
     if headers::was_not_run(headers) {
-        return Ok(None);
+        return Ok(Attempt::NotRun(Retry::AtOnce));
     }
     let epoch = headers::epoch_of(headers);
     // An owner that was replaced may still answer other calls.
@@ -71,7 +50,8 @@ pub(crate) fn told(
         None if hops > 0 => headers::write_moved(headers, by, &link.node),
         None => {}
     }
-    Ok(Some(Told { epoch }))
+    let from = Some(Responder::Node(Arc::clone(link), epoch));
+    Ok(Attempt::Response(Answer { from, ..Answer::of(response) }))
 }
 
 /// Checks whether the answer of another node counts. An owner that was cut off or stood still may not know that it was

@@ -12,18 +12,11 @@ use http_body::Frame;
 use tokio::time::{Instant, Sleep};
 use tonic::{Code, Status, body::Body};
 
-use super::remote_answer::{Responder, Told, fenced};
+use super::remote_answer::fenced;
 use crate::{
-    call::{ending::InFlight, slot::Slot, stream::request_stream::CallGuard},
-    context::{
-        CallContext,
-        caller::BaggageGuard,
-        error::CallError,
-        headers,
-        message::{Response, code_in},
-    },
+    call::{attempt::Responder, ending::InFlight, slot::Slot, stream::request_stream::CallGuard},
+    context::{CallContext, caller::BaggageGuard, error::CallError, headers, message::code_in},
     host::{execution::may_answer, gate::Pass, panics},
-    link::Link,
     machine::probes,
     observe::recorder::CallRecorder,
 };
@@ -177,9 +170,9 @@ impl http_body::Body for CallBody {
                 None => recorder.close(Code::Unknown),
                 Some(Err(status)) => recorder.close(status.code()),
                 Some(Ok(frame)) => {
-                    frame.trailers_ref().into_iter().for_each(|trailers| {
+                    if let Some(trailers) = frame.trailers_ref() {
                         recorder.close_with(code_in(trailers).unwrap_or(Code::Unknown), trailers);
-                    });
+                    }
                 }
             }
         }
@@ -195,37 +188,4 @@ impl Drop for CallBody {
     fn drop(&mut self) {
         panics::discard(self.slot.shard(), self.path.path(), self.body.take());
     }
-}
-
-/// Returns the answer of another node to a call of the fast path, as
-/// [`IncomingCall::serve`](crate::call::incoming::IncomingCall::serve) would return it.
-pub(crate) fn answered_elsewhere(
-    slot: &Arc<Slot>,
-    path: PathAndQuery,
-    context: CallContext,
-    link: &Arc<Link>,
-    told: Told,
-    response: Response,
-) -> Response {
-    response.map(|body| {
-        let mut body = CallBody::new(body, Arc::clone(slot), path, context);
-        body.from = Some(Responder::Node(Arc::clone(link), told.epoch));
-        Body::new(body)
-    })
-}
-
-/// Returns the answer of a module here. It counts only if the module may still answer when the body is read.
-pub(crate) fn answered_here(
-    slot: Arc<Slot>,
-    path: &str,
-    context: CallContext,
-    pass: Pass,
-    response: Response,
-) -> Response {
-    let path = PathAndQuery::try_from(path).unwrap_or_else(|_| PathAndQuery::from_static("/"));
-    response.map(|body| {
-        let mut body = CallBody::new(body, slot, path, context);
-        body.pass = Some(pass);
-        Body::new(body)
-    })
 }

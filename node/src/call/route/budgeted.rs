@@ -2,81 +2,104 @@
 //!
 //! The type of the response is erased, so that this code is compiled once and not for each method.
 
-use std::any::Any;
+use std::{any::Any, mem, pin::pin};
 
 use futures_util::future::BoxFuture;
-use tonic::{Extensions, Response, Status};
+use tonic::{Code, Status};
 
 use super::HandleCall;
 use crate::{
-    context::{direct_answer::CallFuture, origin::Origin},
+    context::{
+        deadline,
+        direct_answer::{CallFuture, as_from_wire, strip_response},
+        origin::Origin,
+    },
     host::{
-        bulkhead::{AdmissionRequest, Bulkhead, Crossing},
-        gate::Pass,
+        admission::{AdmissionRequest, WholeRequest},
+        execution::Execution,
         local::Local,
     },
+    machine::probes,
+    observe::{figures::Locality, recorder::CallLocation},
 };
 
-type Erased = Box<dyn Any + Send>;
+type AnyMessage = Box<dyn Any + Send>;
 
-pub(super) fn erase<T: Send + 'static>(message: T) -> Erased {
+pub(super) fn erase<T: Send + 'static>(message: T) -> AnyMessage {
     Box::new(message)
 }
 
-pub(super) fn restore<T: 'static>(message: Erased) -> T {
+pub(super) fn restore<T: 'static>(message: AnyMessage) -> T {
     *message.downcast().expect("a call returns the message of its own method")
 }
 
-/// Counts a call that is dropped in the queue.
-struct Waiting<'c>(&'c HandleCall<'c>);
+/// Counts a call that is dropped before it has left the queue.
+struct QueueGuard<'c>(&'c HandleCall<'c>);
 
-impl Drop for Waiting<'_> {
+/// Counts a call that is dropped inside its module.
+struct RunGuard<'c>(&'c HandleCall<'c>);
+
+impl Drop for QueueGuard<'_> {
     fn drop(&mut self) {
         self.0.route.refused(self.0.path, Status::cancelled(""));
     }
 }
 
+impl Drop for RunGuard<'_> {
+    fn drop(&mut self) {
+        self.0.failed(Code::Cancelled);
+    }
+}
+
 impl HandleCall<'_> {
-    /// Waits for the turn of a request of `size` bytes: see [`Bulkhead::admit`].
-    pub(super) fn admit<'c>(
+    /// Admits the call as [`Local::admit`] does, and counts it if it is refused.
+    pub(super) fn admit<'c: 'r, 'r>(
         &'c self,
         local: &'c Local,
-        bulkhead: &'c Bulkhead,
-        size: usize,
-    ) -> BoxFuture<'c, Result<Option<Pass>, Status>> {
+        mut request: WholeRequest<'r>,
+    ) -> BoxFuture<'r, Result<Option<Execution<'c>>, Status>> {
         self.step_out();
-        let call =
-            AdmissionRequest { shard: self.slot.shard(), context: self.context, origin: Origin::Here, unary: true };
         Box::pin(async move {
-            let waiting = Waiting(self);
-            let admitted = bulkhead.admit(&local.gate, call, move |_| size, self.slot.leaves(local)).await;
-            std::mem::forget(waiting);
-            admitted
-                .map_err(|error| self.route.refused(self.path, error))
-                .inspect_err(|status| self.outcome(status.code()))
+            let location = CallLocation::new(self.observation.clone());
+            let call = AdmissionRequest {
+                shard: self.slot.shard(),
+                path: self.path,
+                context: self.context,
+                origin: Origin::Here,
+                unary: true,
+                locality: Locality::Direct,
+                location: &location,
+            };
+            let guard = QueueGuard(self);
+            let admitted = local.admit(&call, &mut request, || self.slot.leaves(local)).await;
+            mem::forget(guard);
+            admitted.map_err(|status| {
+                if location.is_here() {
+                    self.failed(status.code());
+                    return status;
+                }
+                self.outcome(status.code());
+                self.route.refused(self.path, status)
+            })
         })
     }
 
-    /// Runs an admitted call, on the module's threads if it has some.
+    /// Runs the call as [`Execution::run`] does, within its deadline, and counts it.
     pub(super) fn run<'c>(
         &'c self,
-        bulkhead: &'c Bulkhead,
-        pass: Pass,
-        work: CallFuture<'static, Erased>,
-    ) -> CallFuture<'c, Erased> {
+        mut execution: Execution<'c>,
+        work: CallFuture<'static, AnyMessage>,
+    ) -> CallFuture<'c, AnyMessage> {
         Box::pin(async move {
-            let Some(executor) = &bulkhead.executor else { return self.direct(|| work).await };
-            let crossing = Crossing::new(self.slot.shard(), self.context, &pass);
-            let crossed = executor.run(self.slot.facts().host.site.at(self.path), crossing.context, async move {
-                // A refusal travels as a response: a status would count as the module's own, and lose its outcome.
-                match crossing.arrive() {
-                    Ok(()) => Ok(work.await?.map(Ok)),
-                    Err(refused) => Ok(Response::new(Err(refused))),
-                }
-            });
-            let (metadata, message, _) = self.direct(|| Box::pin(crossed)).await?.into_parts();
-            let message = message.map_err(Status::from).inspect_err(|status| self.failed(status.code()))?;
-            Ok(Response::from_parts(metadata, message, Extensions::default()))
+            let guard = RunGuard(self);
+            let ended = deadline::within(self.deadline, pin!(execution.run(work))).await;
+            mem::forget(guard);
+            let answer = ended.map_err(Status::from).and_then(|answer| answer.map_err(as_from_wire));
+            let mut response = answer.inspect_err(|status| self.failed(status.code()))?;
+            probes::passes(self.slot.module(), execution.pass.epoch(), None, None);
+            strip_response(&mut response);
+            self.outcome(Code::Ok);
+            Ok(response)
         })
     }
 }

@@ -47,6 +47,15 @@ impl Limiter {
         self.queue.len()
     }
 
+    /// Takes a permit, if one is free and no call waits for it.
+    pub(crate) fn try_acquire(self: &Arc<Self>) -> Option<Permit> {
+        Arc::clone(&self.permits).try_acquire_owned().ok().map(|free| self.permit(free))
+    }
+
+    fn permit(self: &Arc<Self>, free: OwnedSemaphorePermit) -> Permit {
+        Permit { limiter: Arc::clone(self), since: None, _permit: free }
+    }
+
     /// Waits for a permit. `size` returns the bytes of the request that are in this process.
     ///
     /// # Errors
@@ -56,9 +65,8 @@ impl Limiter {
         deadline: Option<Instant>,
         mut size: impl FnMut(&mut Context<'_>) -> usize,
     ) -> Result<Permit, BudgetLimit> {
-        let permit = |permit| Permit { limiter: Arc::clone(self), since: None, _permit: permit };
-        if let Ok(free) = Arc::clone(&self.permits).try_acquire_owned() {
-            return Ok(permit(free));
+        if let Some(permit) = self.try_acquire() {
+            return Ok(permit);
         }
         let QueueLimits { wait, most, most_bytes } = self.limits;
         let (mut place, position) = self.queue.join();
@@ -80,7 +88,7 @@ impl Limiter {
         let too_large = poll_fn(|cx| if place.holds(size(cx), most_bytes) { Poll::Pending } else { Poll::Ready(()) });
         tokio::select! {
             biased;
-            Ok(free) = Arc::clone(&self.permits).acquire_owned() => Ok(permit(free)),
+            Ok(free) = Arc::clone(&self.permits).acquire_owned() => Ok(self.permit(free)),
             () = too_large => Err(BudgetLimit::Bytes(most_bytes)),
             () = sleep_until(now + end.0) => Err(end.1),
         }

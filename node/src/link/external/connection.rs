@@ -23,8 +23,7 @@ use tower::{service_fn, util::BoxCloneService};
 use super::Watcher;
 use crate::{
     BoxError,
-    call::dispatch::attempt::prepared,
-    context::message::{Request, Response},
+    context::message::{Request, Response, prepared},
     link::{CONNECTION_WINDOW, MAX_FORGOTTEN, STREAM_WINDOW, SendError, received_body::ReceivedBody},
     machine::{CoalescedWrites, ConnectionTask, PollLoop, StreamExecutor, YieldOnce},
     security::ExternalTrust,

@@ -170,6 +170,7 @@ impl Calls {
             client: held,
             in_flight: Some(in_flight),
             streams: stays,
+            first_attempt: None,
         }
         .serve();
         async move {

@@ -26,7 +26,7 @@ use super::{
 use crate::{
     call::{
         ending::{CutOff, InFlight, Signal},
-        fast_path::MuxExecution,
+        fast_path::serving::MuxExecution,
         table::Table,
     },
     config::IngressSettings,
@@ -145,13 +145,13 @@ impl Front {
         response
     }
 
-    /// Admits a call that another node has sent in the shared stream, or returns it: see [`MuxExecution::enter`].
+    /// Takes a call that another node has sent in the shared stream, or returns it: see [`MuxExecution::of`].
     pub(crate) fn enter(&self, call: MuxCall) -> Result<(MuxExecution, InFlight), MuxCall> {
         let path = str::from_utf8(&call.path).unwrap_or_default();
         let entered = match self.calls.table.find(path) {
             Ok(slot) if !slot.is_built_in() && !self.calls.refusing.is_given() => {
                 let method = slot.service.deliveries.of(path);
-                MuxExecution::enter(slot, method, call)?
+                MuxExecution::of(slot, method, call)?
             }
             _ => return Err(call),
         };

@@ -453,13 +453,13 @@ fn run(call: MuxCall, front: Arc<Front>, to: Outgoing) -> BoxFuture<'static, ()>
     let id = call.id;
     match front.enter(call) {
         // The call counts as in flight until its answer is on its way.
-        Ok((mut inside, in_flight)) => Box::pin(async move {
+        Ok((mut execution, in_flight)) => Box::pin(async move {
             let _in_flight = in_flight;
-            let answer = inside.run().await;
+            let Some(answer) = execution.run().await else { return run_long(execution.into_call(), front, to).await };
             if frame::small_enough(&answer) {
                 to.put(carry_response::Frame::Answer(answer));
             } else {
-                keep(id, inside.large(answer), &front, &to).await;
+                keep(id, execution.large(answer), &front, &to).await;
             }
         }),
         Err(call) => run_long(call, front, to),

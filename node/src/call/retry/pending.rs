@@ -1,40 +1,12 @@
-//! Sends a call to another node, once.
+//! Holds a request until some instance has taken it, and remembers it if it may have to be sent again.
 
-use std::{sync::Arc, task::Context};
+use std::task::Context;
 
-use http::{HeaderValue, header};
-use outpost_proto::id::ModuleName;
+use http::{Extensions, HeaderMap};
+use tonic::Status;
 
-use crate::{
-    call::retry::replay::Replay,
-    context::{
-        arrival::Arrival,
-        message::{Request, Response},
-    },
-    link::{Link, SendError},
-};
-
-/// The next try of a call, at one host.
-pub(crate) struct Attempt<'a> {
-    pub(crate) module: &'a ModuleName,
-    pub(crate) link: &'a Arc<Link>,
-    /// The hops, epoch and call path that the host is sent with the call.
-    pub(crate) way: Arrival,
-    /// Whether both sides send one message only.
-    pub(crate) unary: bool,
-}
-
-/// The result of an attempt.
-pub(crate) enum Tried {
-    Answered(Response),
-    /// The module did not run. `again` is the request, if it can be sent again.
-    NotRun {
-        again: Option<Request>,
-        why: String,
-    },
-    /// The module may have run.
-    Broken(String),
-}
+use super::replay::Replay;
+use crate::{context::message::Request, host::admission::WaitingRequest};
 
 /// A request on its way to other nodes.
 #[derive(Debug)]
@@ -97,26 +69,20 @@ impl PendingRequest {
     }
 }
 
-impl Attempt<'_> {
-    /// Sends the request. Looks only at the headers of the answer.
-    pub(crate) async fn send(&self, request: Request) -> Tried {
-        match self.link.send(self.module, prepared(request), self.way, self.unary).await {
-            Ok(response) => Tried::Answered(response),
-            Err(SendError::NotSent(request, why)) => Tried::NotRun { again: Some(*request), why },
-            Err(SendError::NotRun(why)) => Tried::NotRun { again: None, why },
-            Err(SendError::Broken(why)) => Tried::Broken(why),
-        }
+impl WaitingRequest for PendingRequest {
+    fn size(&mut self, cx: &mut Context<'_>) -> usize {
+        self.remember().read_ahead(cx)
     }
-}
 
-/// Prepares a request to leave this process.
-pub(crate) fn prepared(mut request: Request) -> Request {
-    let headers = request.headers_mut();
-    // These headers belong to a connection, not to a call, and HTTP/2 refuses them.
-    for name in [header::CONNECTION, header::HOST, header::TRANSFER_ENCODING, header::UPGRADE] {
-        headers.remove(name);
+    fn intercept(
+        &mut self,
+        layers: impl FnOnce(&mut HeaderMap, Extensions) -> Result<Extensions, Status>,
+    ) -> Result<(), Status> {
+        // A request that is gone can't be served either.
+        let Some(mut request) = self.take() else { return Ok(()) };
+        let extensions = std::mem::take(request.extensions_mut());
+        *request.extensions_mut() = layers(request.headers_mut(), extensions)?;
+        self.put_back(request);
+        Ok(())
     }
-    headers.insert(header::TE, HeaderValue::from_static("trailers"));
-    request.extensions_mut().clear();
-    request
 }

@@ -1,0 +1,93 @@
+//! The result of one attempt to have a call served, on any path and at any kind of place.
+
+use std::{net::SocketAddr, sync::Arc};
+
+use bytes::Bytes;
+use http::HeaderMap;
+use http_body_util::BodyExt as _;
+use outpost_proto::id::Epoch;
+
+use super::slot::Slot;
+use crate::{
+    context::{error::CallError, message::Response},
+    host::gate::Pass,
+    link::{Link, frame},
+};
+
+/// The result of an attempt that has not failed.
+pub(crate) enum Attempt {
+    /// The answer is one message with code OK, and these header fields. Only the fast path reads that far.
+    Message(HeaderMap, Bytes),
+    /// The answer is any other response.
+    Response(Answer),
+    /// The module did not run.
+    NotRun(Retry),
+}
+
+/// The time for the next attempt, after one in which the module did not run.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Retry {
+    AtOnce,
+    /// A host could not be reached. It may come back, and the slot would not tell.
+    AfterPause,
+    /// The slot must lead elsewhere first, or a gate must open.
+    AfterChange,
+    /// The module starts on this node. The wait has no limit, since the start has one.
+    AfterStart,
+}
+
+impl Attempt {
+    /// Returns the answer as a response, or the time for the next attempt.
+    pub(crate) fn into_answer(self) -> Result<Answer, Retry> {
+        match self {
+            Self::Message(fields, message) => Ok(Answer::of(frame::message(fields, message, ()))),
+            Self::Response(answer) => Ok(answer),
+            Self::NotRun(retry) => Err(retry),
+        }
+    }
+}
+
+/// A response, and who gave it.
+pub(crate) struct Answer {
+    pub(crate) response: Response,
+    /// The call's place at the gate, if the module is here. Held until the body of the response ends.
+    pub(crate) pass: Option<Pass>,
+    /// The process that answered, if that is another one.
+    pub(crate) from: Option<Responder>,
+    /// The slot that answered, if the call's own slot was split meanwhile.
+    pub(crate) shard: Option<Arc<Slot>>,
+}
+
+impl Answer {
+    /// Returns an answer that no gate and no fence applies to.
+    pub(crate) fn of(response: Response) -> Self {
+        Self { response, pass: None, from: None, shard: None }
+    }
+
+    /// Keeps a value until the body of the response is dropped.
+    pub(crate) fn holding(self, held: impl Send + 'static) -> Self {
+        let hold = move |frame| {
+            let _held = &held;
+            frame
+        };
+        Self { response: self.response.map(|body| tonic::body::Body::new(body.map_frame(hold))), ..self }
+    }
+}
+
+/// The other process that answers a call.
+pub(crate) enum Responder {
+    /// A node, and the epoch that the call is served at.
+    Node(Arc<Link>, Option<Epoch>),
+    External(SocketAddr),
+}
+
+impl Responder {
+    /// Returns the error for an answer that breaks off.
+    pub(crate) fn broken(&self, slot: &Slot, error: String) -> CallError {
+        let module = slot.module().clone();
+        match self {
+            Self::Node(link, epoch) => CallError::Broken { module, node: link.node.clone(), epoch: *epoch, error },
+            Self::External(server) => CallError::ExternalBroken { module, server: *server, error },
+        }
+    }
+}

@@ -1,0 +1,93 @@
+//! Makes a call again while its answer is lost and its method allows that.
+
+use outpost_proto::v1::Delivery;
+use tokio::time::Instant;
+use tonic::Status;
+
+use super::{Dispatch, Search};
+use crate::{
+    call::{
+        attempt::Answer,
+        retry::{self, lost_hosts::LostHosts, pending::RememberedRequest},
+        target::Target,
+    },
+    context::{error::CallError, headers, message::Request},
+    host::dedupe::REPEATED_WITHIN,
+};
+
+impl Dispatch<'_> {
+    /// Makes the call until it is known to have run, or may not be made again. `first` is the end of a try that
+    /// the fast path has made.
+    pub(super) async fn repeat(
+        &self,
+        request: Request,
+        mut first: Option<Result<Answer, Status>>,
+    ) -> Result<Answer, Status> {
+        let outgoing = RememberedRequest::new(request);
+        let mut tries = retry::Tries::default();
+        let mut lost_hosts = LostHosts::default();
+        // The result of the last try, if the module may have run.
+        let mut lost = None;
+        // No try runs at a lower epoch.
+        let first_epoch = self.slot.epoch().unwrap_or_default();
+        let began = Instant::now();
+        loop {
+            let found = match first.take() {
+                Some(found) => found,
+                None => {
+                    let Some(mut request) = outgoing.request() else {
+                        // The request is too large to remember, so it was sent once.
+                        return lost.unwrap_or_else(|| Err(CallError::Panicked.into()));
+                    };
+                    if lost.is_some() && self.method.delivery == Delivery::Dedupe {
+                        headers::write_repeat(request.headers_mut(), first_epoch);
+                    }
+                    self.find(Search::new(request)).await
+                }
+            };
+            let ended = match found {
+                Ok(answer) => self.whole(answer).await,
+                Err(status) => Err(status),
+            };
+            let pause =
+                match (retry::TryOutcome::of(ended.as_ref().map(|answer| answer.response.headers())), lost.take()) {
+                    // This try did not run, but an earlier one may have.
+                    (retry::TryOutcome::NotRun, Some(lost)) => return lost,
+                    (retry::TryOutcome::NotRun, None) => return ended,
+                    (retry::TryOutcome::Answered, _) => {
+                        self.slot.service.retries.answered();
+                        return ended;
+                    }
+                    (retry::TryOutcome::MayHaveRun, _) => {
+                        let fields =
+                            ended.as_ref().map_or_else(|it| it.metadata().as_ref(), |it| it.response.headers());
+                        lost_hosts.note(fields, self.slot, self.path)?;
+                        let replicated = match &**self.slot.target() {
+                            Target::Hosts(hosts) => hosts.replicated,
+                            other => matches!(other, Target::Pool(_) | Target::External(_)),
+                        };
+                        let found =
+                            !replicated && self.slot.facts().answers_travel && began.elapsed() < REPEATED_WITHIN;
+                        tries.again(self.method.delivery, found, &self.slot.service.retries)
+                    }
+                };
+            match pause {
+                Some(pause) if self.context.deadline.is_none_or(|deadline| Instant::now() + pause < deadline) => {
+                    lost = Some(ended);
+                    tokio::time::sleep(pause).await;
+                }
+                _ => return ended,
+            }
+        }
+    }
+
+    /// Waits for all of a unary answer from another node, up to the size that is worth remembering. An answer that breaks off
+    /// later is lost like one that never came.
+    async fn whole(&self, answer: Answer) -> Result<Answer, Status> {
+        let Some(from) = answer.from.as_ref().filter(|_| self.method.unary) else { return Ok(answer) };
+        match retry::arrived(answer.response).await {
+            Ok(response) => Ok(Answer { response, ..answer }),
+            Err(error) => Err(from.broken(self.slot, error).into()),
+        }
+    }
+}

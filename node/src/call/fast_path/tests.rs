@@ -1,0 +1,265 @@
+//! Calls between two nodes that must stay on the fast path. Only the general path uses a codec at the caller, and the
+//! gRPC server at the host. So a test sees each fall back.
+
+use std::{
+    future::ready,
+    net::{Ipv4Addr, SocketAddr},
+    sync::{
+        Arc,
+        atomic::{AtomicUsize, Ordering},
+    },
+    time::Duration,
+};
+
+use bytes::{Bytes, BytesMut};
+use futures_util::{FutureExt as _, future::BoxFuture};
+use http_body_util::{BodyExt as _, Full};
+use outpost_proto::{
+    id::{Epoch, ModuleName, NodeId},
+    options::MethodDelivery,
+    v1::Delivery,
+};
+use prost::Message as _;
+use tokio::{task::yield_now, time::timeout};
+use tonic::{Code, Request, Response, Status, body::Body, codec::Codec};
+use tonic_prost::{ProstCodec, ProstDecoder, ProstEncoder};
+
+use super::passes_on;
+use crate::{
+    BoxError,
+    call::{
+        balance::Hosts, incoming::IncomingCall, module::ModuleFacts, route::Route, slot::Slot, table::Table,
+        target::Target,
+    },
+    config::Settings,
+    context::{error::CallError, message},
+    host::{
+        bulkhead::{executor::Executor, limiter::Limiter},
+        encoded::{EncodedFuture, EncodedService, carry},
+        local::{Direct, GrpcService, Local},
+        queue::QueueLimits,
+    },
+    link::Links,
+    machine::{TcpListener, Threads},
+    security::{Acceptor, NodeTls},
+    server::{Front, MuxServer, Server},
+};
+
+const PATH: &str = "/test.Echo/Echo";
+/// The time limit for everything that a test waits to see.
+const LIMIT: Duration = Duration::from_secs(30);
+/// The code with which the gRPC server of the module answers.
+const FELL_BACK: Code = Code::DataLoss;
+
+/// A module that answers with the name of its thread.
+#[derive(Default)]
+struct Echo {
+    runs: AtomicUsize,
+    /// The number of the next calls that are cut off.
+    cuts: AtomicUsize,
+}
+
+impl EncodedService for Echo {
+    fn carry<'a>(&'a self, _: &str, request: Request<Bytes>) -> EncodedFuture<'a> {
+        carry(request, |request: Request<String>| {
+            Box::pin(async move {
+                self.runs.fetch_add(1, Ordering::SeqCst);
+                if self.cuts.update(Ordering::SeqCst, Ordering::SeqCst, |cuts| cuts.saturating_sub(1)) > 0 {
+                    return Err(CallError::Cut { module: module(), epoch: Epoch(1) }.into_inside_status());
+                }
+                let thread = std::thread::current();
+                Ok(Response::new(format!("{} from {}", request.get_ref(), thread.name().unwrap_or_default())))
+            })
+        })
+    }
+}
+
+struct GeneralPath;
+
+impl GrpcService for GeneralPath {
+    fn call(&self, _: message::Request) -> BoxFuture<'static, Result<message::Response, BoxError>> {
+        ready(Ok(Status::new(FELL_BACK, "the host fell back").into_http())).boxed()
+    }
+}
+
+/// A codec that counts the calls that use it.
+struct CountingCodec(Arc<AtomicUsize>);
+
+impl Codec for CountingCodec {
+    type Encode = String;
+    type Decode = String;
+    type Encoder = ProstEncoder<String>;
+    type Decoder = ProstDecoder<String>;
+
+    fn encoder(&mut self) -> Self::Encoder {
+        self.0.fetch_add(1, Ordering::SeqCst);
+        ProstCodec::<String, String>::default().encoder()
+    }
+
+    fn decoder(&mut self) -> Self::Decoder {
+        ProstDecoder::default()
+    }
+}
+
+fn module() -> ModuleName {
+    ModuleName::parse("echo").unwrap()
+}
+
+fn slot(delivery: Delivery, target: Target) -> Arc<Slot> {
+    let slot = Slot::starting("test.Echo".to_owned(), ModuleFacts::plain(module()), Arc::default());
+    slot.service.deliveries.declare(PATH, MethodDelivery { delivery, unary: true });
+    slot.set(target);
+    Arc::new(slot)
+}
+
+fn limiter(queue: usize) -> Arc<Limiter> {
+    Limiter::new(1, QueueLimits { wait: LIMIT, most: queue, most_bytes: 1 << 20 })
+}
+
+/// A caller and a host, with a link between them.
+struct Nodes {
+    caller: Arc<Slot>,
+    host: Arc<Slot>,
+    echo: Arc<Echo>,
+    /// The number of calls for which the caller has fallen back.
+    fallbacks: Arc<AtomicUsize>,
+    _server: Server,
+    _links: Links,
+}
+
+impl Nodes {
+    async fn start(delivery: Delivery, limiter: Option<Arc<Limiter>>, executor: Option<Executor>) -> Self {
+        let echo = Arc::new(Echo::default());
+        let direct = Direct::new(Arc::new(())).carrying(Arc::<Echo>::clone(&echo), None);
+        let local = Local::new(Some(direct), Box::new(GeneralPath)).within(limiter, executor);
+        let host = slot(delivery, Target::Local(local));
+        let front = Front::for_nodes(Arc::new(Table::new([Arc::clone(&host)])));
+        let mux = MuxServer::new(front.clone()).slot();
+        let front = front.with(Arc::new(Table::new([Arc::clone(&host), mux])));
+        let listener = TcpListener::bind(SocketAddr::from((Ipv4Addr::LOCALHOST, 0))).await.unwrap();
+        let acceptor = Acceptor::for_nodes(&NodeTls::default());
+        let server = Server::start(listener, acceptor, front, &Settings::default().private_listener(), None);
+        let links = Links::new(NodeTls::default(), String::new());
+        let link = links.to(&NodeId::parse("host").unwrap(), server.address);
+        let caller = slot(delivery, Target::Hosts(Arc::new(Hosts::new(Epoch(1), false, vec![link], 1, None, 0))));
+        let nodes = Self { caller, host, echo, fallbacks: Arc::default(), _server: server, _links: links };
+        // Only the general path waits for a connection, so the first call takes it.
+        nodes.call().await.expect("the host serves the call on the fast path");
+        assert_eq!(nodes.fallbacks.swap(0, Ordering::SeqCst), 1);
+        nodes.echo.runs.store(0, Ordering::SeqCst);
+        nodes
+    }
+
+    /// Makes a call as a generated handle does.
+    async fn call(&self) -> Result<String, Status> {
+        let route = Route::new(Arc::clone(&self.caller));
+        let mut request = Request::new("hello".to_owned());
+        let call = route.begin::<(), _>(PATH, &mut request)?;
+        let codec = CountingCodec(Arc::clone(&self.fallbacks));
+        let answer = call.message::<(), _, _, _>(request, codec, |(), _| unreachable!("the module is elsewhere"));
+        timeout(LIMIT, answer).await.unwrap().map(Response::into_inner)
+    }
+
+    /// Makes a call as the ingress does, and returns the body of its answer.
+    async fn forward(&self) -> Bytes {
+        let text = "hello".to_owned();
+        let mut body = BytesMut::new();
+        message::put_prefix(text.encoded_len(), &mut body);
+        text.encode(&mut body).unwrap();
+        let request = http::Request::post(PATH).body(Body::new(Full::new(body.freeze()))).unwrap();
+        let response = timeout(LIMIT, IncomingCall::new(Arc::clone(&self.caller), request).serve()).await.unwrap();
+        response.into_body().collect().await.unwrap().to_bytes()
+    }
+
+    fn fallbacks(&self) -> usize {
+        self.fallbacks.load(Ordering::SeqCst)
+    }
+
+    fn runs(&self) -> usize {
+        self.echo.runs.load(Ordering::SeqCst)
+    }
+}
+
+async fn until_one_waits(limiter: &Limiter) {
+    let waits = async {
+        while limiter.waiting() == 0 {
+            yield_now().await;
+        }
+    };
+    timeout(LIMIT, waits).await.expect("a call waits for its permit");
+}
+
+#[tokio::test]
+async fn call_waits_for_its_permit_on_the_fast_path() {
+    let limiter = limiter(1);
+    let nodes = Nodes::start(Delivery::Once, Some(Arc::clone(&limiter)), None).await;
+    let permit = limiter.try_acquire().unwrap();
+    let (answer, ()) = tokio::join!(nodes.call(), async {
+        until_one_waits(&limiter).await;
+        assert_eq!(nodes.runs(), 0, "the module ran without a permit");
+        drop(permit);
+    });
+    assert!(answer.unwrap().starts_with("hello"));
+    assert_eq!(nodes.fallbacks(), 0);
+}
+
+#[tokio::test]
+async fn full_queue_refuses_a_call_of_the_fast_path() {
+    let limiter = limiter(0);
+    let nodes = Nodes::start(Delivery::Once, Some(Arc::clone(&limiter)), None).await;
+    let _permit = limiter.try_acquire().unwrap();
+    assert_eq!(nodes.call().await.unwrap_err().code(), Code::ResourceExhausted);
+    assert_eq!(nodes.runs(), 0);
+    assert_eq!(nodes.host.facts().observer.metrics.over_budget.load(Ordering::Relaxed), 1);
+}
+
+#[tokio::test]
+async fn queued_call_follows_its_slot_to_the_general_path() {
+    let limiter = limiter(1);
+    let nodes = Nodes::start(Delivery::Once, Some(Arc::clone(&limiter)), None).await;
+    let _permit = limiter.try_acquire().unwrap();
+    let (answer, ()) = tokio::join!(nodes.call(), async {
+        until_one_waits(&limiter).await;
+        nodes.host.set(Target::Local(Local::new(None, Box::new(GeneralPath))));
+    });
+    assert_eq!(answer.unwrap_err().code(), FELL_BACK);
+    assert_eq!(nodes.runs(), 0);
+}
+
+#[tokio::test]
+async fn fast_path_crosses_to_the_threads_of_a_module() {
+    let executor = Executor::new(Threads::for_module("own", 1).unwrap(), Threads::current());
+    let nodes = Nodes::start(Delivery::Once, None, Some(executor)).await;
+    let answer = nodes.call().await.unwrap();
+    assert!(answer.contains("own"), "{answer}");
+    assert_eq!(nodes.fallbacks(), 0);
+}
+
+#[tokio::test]
+async fn idempotent_method_takes_the_fast_path() {
+    let nodes = Nodes::start(Delivery::Idempotent, None, None).await;
+    nodes.call().await.unwrap();
+    assert_eq!(nodes.fallbacks(), 0);
+    assert!(passes_on(&nodes.caller, PATH));
+}
+
+#[tokio::test]
+async fn lost_answer_of_the_fast_path_is_repeated_only_if_the_method_allows() {
+    for (delivery, runs) in [(Delivery::Idempotent, 2), (Delivery::Once, 1)] {
+        let nodes = Nodes::start(delivery, None, None).await;
+        nodes.echo.cuts.store(1, Ordering::SeqCst);
+        assert_eq!(nodes.call().await.is_ok(), runs == 2, "{delivery:?}");
+        assert_eq!(nodes.runs(), runs, "{delivery:?}");
+        nodes.echo.cuts.store(1, Ordering::SeqCst);
+        assert_eq!(nodes.forward().await.windows(5).any(|text| text == b"hello"), runs == 2, "{delivery:?}");
+        assert_eq!(nodes.runs(), 2 * runs, "{delivery:?}");
+    }
+}
+
+#[tokio::test]
+async fn attempt_on_the_fast_path_counts_as_one_of_five_tries() {
+    let nodes = Nodes::start(Delivery::Idempotent, None, None).await;
+    nodes.echo.cuts.store(usize::MAX, Ordering::SeqCst);
+    assert_eq!(nodes.call().await.unwrap_err().code(), Code::Unavailable);
+    assert_eq!(nodes.runs(), 5);
+}

@@ -1,0 +1,146 @@
+//! Makes a call on the trait of a module that is here and has no budget.
+//!
+//! This is the one path that does not pass [`Local::admit`](crate::host::local::Local::admit) and
+//! [`Execution::run`](crate::host::execution::Execution::run). It has their steps inline, since each function on its way
+//! would copy the request and the response once more. `tests/it/parity.rs` holds both to the same meaning.
+
+use std::{
+    fmt,
+    pin::Pin,
+    task::{Context, Poll},
+};
+
+use tokio::time::Sleep;
+use tonic::{Code, Response, Status};
+
+use super::HandleCall;
+use crate::{
+    call::target::Target,
+    context::{
+        direct_answer::{CallFuture, as_from_wire, strip_response},
+        error::CallError,
+    },
+    host::{
+        gate::{CutWait, Gate, Refusal},
+        panics,
+    },
+    machine::probes,
+};
+
+impl HandleCall<'_> {
+    /// Makes the call on the local trait.
+    #[inline]
+    pub fn direct<'c, T>(&'c self, make: impl FnOnce() -> CallFuture<'c, T>) -> DirectCall<'c, T> {
+        let timer = self.deadline.map(|deadline| Box::pin(tokio::time::sleep_until(deadline)));
+        let gate = match &**self.target {
+            Target::Local(local) => Some(&*local.gate),
+            _ => None,
+        };
+        DirectCall {
+            future: panics::catch(self.slot.shard(), self.path, make).ok(),
+            timer,
+            call: self,
+            gate,
+            waits: CutWait::default(),
+        }
+    }
+}
+
+/// A call on a service's local trait. Panics are caught, the deadline holds, and what would not cross a wire does not
+/// cross here either. Dropping the future ends the call.
+pub struct DirectCall<'a, T> {
+    /// The method's future. `None` after its end, or if the method panicked before it returned one.
+    future: Option<CallFuture<'a, T>>,
+    timer: Option<Pin<Box<Sleep>>>,
+    call: &'a HandleCall<'a>,
+    /// The gate that the call is inside.
+    gate: Option<&'a Gate>,
+    waits: CutWait,
+}
+
+impl<T> Drop for DirectCall<'_, T> {
+    #[inline]
+    fn drop(&mut self) {
+        if let Some(gate) = self.gate {
+            self.waits.end(gate);
+        }
+        if self.future.is_some() {
+            self.end(Code::Cancelled);
+        }
+    }
+}
+
+impl<T> DirectCall<'_, T> {
+    #[cold]
+    fn fail(&mut self, error: CallError) -> Poll<Result<Response<T>, Status>> {
+        let status = Status::from(error);
+        self.end(status.code());
+        Poll::Ready(Err(status))
+    }
+
+    #[cold]
+    fn end(&mut self, code: Code) {
+        panics::discard(self.call.slot.shard(), self.call.path, self.future.take());
+        self.call.failed(code);
+    }
+}
+
+// A response is never pinned.
+impl<T> Unpin for DirectCall<'_, T> {}
+
+impl<T> Future for DirectCall<'_, T> {
+    type Output = Result<Response<T>, Status>;
+
+    #[inline]
+    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
+        let this = &mut *self;
+        if this.future.is_none() {
+            return this.fail(CallError::Panicked);
+        }
+        if let Some(gate) = this.gate.filter(|gate| gate.is_cut(false)) {
+            return this.fail(Refusal::Cut.of(this.call.slot.module(), gate.epoch()));
+        }
+        let mut polled =
+            match panics::poll(this.call.slot.shard(), this.call.path, this.call.context, &mut this.future, cx) {
+                Ok(polled) => polled,
+                Err(panic) => return this.fail(panic),
+            };
+        if polled.is_ready()
+            && let Some(gate) = this.gate
+            && let Err(refusal) = gate.may_answer()
+        {
+            return this.fail(refusal.of(this.call.slot.module(), gate.epoch()));
+        }
+        match &mut polled {
+            Poll::Ready(Ok(response)) => {
+                if let Some(gate) = this.gate {
+                    probes::passes(this.call.slot.module(), gate.epoch(), None, None);
+                }
+                strip_response(response);
+                polled
+            }
+            Poll::Ready(Err(_)) => polled.map_err(|status| {
+                let status = as_from_wire(status);
+                this.call.failed(status.code());
+                status
+            }),
+            Poll::Pending => {
+                if this.timer.as_mut().is_some_and(|timer| timer.as_mut().poll(cx).is_ready()) {
+                    return this.fail(CallError::DeadlineExceeded);
+                }
+                match this.gate {
+                    Some(gate) if this.waits.poll_cut(gate, false, cx).is_ready() => {
+                        this.fail(Refusal::Cut.of(this.call.slot.module(), gate.epoch()))
+                    }
+                    _ => Poll::Pending,
+                }
+            }
+        }
+    }
+}
+
+impl<T> fmt::Debug for DirectCall<'_, T> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("DirectCall").finish_non_exhaustive()
+    }
+}

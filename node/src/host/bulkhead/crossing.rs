@@ -1,0 +1,88 @@
+//! Takes a call to the threads of its module.
+
+use std::sync::Arc;
+
+use futures_util::future::BoxFuture;
+use tokio::time::Instant;
+
+use super::executor::Executor;
+use crate::{
+    BoxError,
+    context::{CallContext, caller::BaggageGuard, error::CallError, marks::Site, message::Response},
+    host::{gate::Pass, shard::Shard},
+};
+
+/// A call on its way to the threads of its module.
+pub(crate) struct Crossing {
+    executor: Executor,
+    site: Site,
+    context: CallContext,
+    guard: CrossingGuard,
+}
+
+/// Keeps a call inside the gate until its code has ended on the module's threads, even if the caller has gone.
+struct CrossingGuard {
+    shard: Arc<Shard>,
+    pass: Pass,
+    sent: Instant,
+    deadline: Option<Instant>,
+    _baggage: Option<BaggageGuard>,
+}
+
+impl Crossing {
+    pub(crate) fn new(executor: &Executor, shard: &Arc<Shard>, path: &str, context: CallContext, pass: &Pass) -> Self {
+        let baggage = BaggageGuard::again(context.baggage);
+        let context = context.begun_by(baggage.as_ref().map(BaggageGuard::id)).within(shard.module.call_path);
+        let guard = CrossingGuard {
+            shard: Arc::clone(shard),
+            pass: pass.again(),
+            sent: Instant::now(),
+            deadline: context.deadline,
+            _baggage: baggage,
+        };
+        Self { executor: executor.clone(), site: shard.module.site.at(path), context, guard }
+    }
+
+    /// Runs a call whose answer is whole when `work` ends.
+    pub(crate) fn run<T: Send + 'static>(
+        self,
+        work: impl Future<Output = T> + Send + 'static,
+    ) -> BoxFuture<'static, Result<T, CallError>> {
+        let Self { executor, site, context, guard } = self;
+        Box::pin(executor.run(site, context, async move {
+            guard.arrive()?;
+            Ok(work.await)
+        }))
+    }
+
+    /// Runs a gRPC call, and the body of its response too.
+    pub(crate) fn respond(
+        self,
+        work: impl Future<Output = Result<Response, BoxError>> + Send + 'static,
+    ) -> BoxFuture<'static, Result<Result<Response, BoxError>, CallError>> {
+        let Self { executor, site, context, guard } = self;
+        // The error is either the service's own, or a refusal.
+        let answer = async move {
+            guard.arrive().map_err(Err)?;
+            Ok::<_, Result<BoxError, CallError>>((work.await.map_err(Ok)?, guard))
+        };
+        Box::pin(async move {
+            match executor.respond(site, context, answer).await {
+                Ok(response) => Ok(Ok(response)),
+                Err(error) => error.map(Err),
+            }
+        })
+    }
+}
+
+impl CrossingGuard {
+    /// Checks whether the call should still begin, now that it has a thread.
+    ///
+    /// # Errors
+    /// The call was cut off, the lease is lost, or the module's threads are overloaded.
+    fn arrive(&self) -> Result<(), CallError> {
+        let Self { shard, pass, .. } = self;
+        pass.may_answer().map_err(|refusal| refusal.of(&shard.name, pass.epoch()))?;
+        shard.module.shed(&shard.name, self.sent, Instant::now(), self.deadline)
+    }
+}

@@ -1,0 +1,122 @@
+//! Serves an admitted gRPC request by the module's server, or from the answers that the instance keeps.
+
+use std::sync::Arc;
+
+use futures_util::future::BoxFuture;
+use outpost_proto::{text::with_causes, v1::Delivery};
+use tonic::Status;
+
+use super::{
+    bulkhead::crossing::Crossing,
+    dedupe::{Dedupe, EarlierTries, RunResult},
+    execution::{Execution, Work, may_answer},
+    gate::Pass,
+    local::GrpcService,
+};
+use crate::{
+    BoxError,
+    context::{
+        caller::BaggageGuard,
+        delivery,
+        direct_answer::as_from_wire,
+        error::CallError,
+        headers,
+        message::{Reply, Request, Response},
+    },
+};
+
+/// The call of a gRPC server.
+struct GrpcWork<'a> {
+    service: &'a Arc<dyn GrpcService>,
+    request: Request,
+}
+
+impl<'a> Work<'a> for GrpcWork<'_> {
+    type Answer = Result<Response, BoxError>;
+
+    fn begin(self) -> BoxFuture<'a, Self::Answer> {
+        self.service.call(self.request)
+    }
+
+    fn cross(self, crossing: Crossing) -> BoxFuture<'static, Result<Self::Answer, CallError>> {
+        let service = Arc::clone(self.service);
+        let request = self.request;
+        crossing.respond(async move { service.call(request).await })
+    }
+}
+
+impl Execution<'_> {
+    /// Serves a gRPC request. A call that the module has answered under the same id gets that answer, if its `delivery`
+    /// asks for that. `hash` is the hash of the call's key, by which kept answers follow a split.
+    ///
+    /// # Errors
+    /// The errors of [`Execution::run`], and those of the server itself.
+    /// # Cancel safety
+    /// Dropping the future ends the call, unless its answer is to be kept.
+    pub(crate) async fn serve(
+        &mut self,
+        request: Request,
+        delivery: Delivery,
+        hash: Option<u16>,
+    ) -> Result<Response, Status> {
+        match &self.local.kept {
+            Some(kept) if delivery == Delivery::Dedupe => Box::pin(self.deduplicate(kept, request, hash)).await,
+            _ => self.respond(request).await,
+        }
+    }
+
+    /// Runs the call in a task of the table of answers, unless the table knows the call.
+    async fn deduplicate(
+        &self,
+        kept: &Arc<Dedupe>,
+        mut request: Request,
+        hash: Option<u16>,
+    ) -> Result<Response, Status> {
+        delivery::identify(request.headers_mut(), true)?;
+        let earlier = match headers::take_repeat(request.headers_mut()) {
+            None => EarlierTries::None,
+            // A take-over has begun with other answers than the ones that the earlier try has left.
+            Some(epoch) if epoch < self.shard.fence() => EarlierTries::Lost,
+            Some(_) => EarlierTries::Remembered,
+        };
+        let (key, request) = kept.take_in(self.path, self.context.baggage, request).await?;
+        let reply = kept.answer(key.with_hash(hash), earlier, || self.detached(request)).await?;
+        may_answer(&self.pass, self.shard)?;
+        Ok(reply.response())
+    }
+
+    /// Returns a run of the call that may outlast its caller.
+    fn detached(&self, request: Request) -> impl Future<Output = RunResult> + use<> {
+        let local = self.local.not_keeping();
+        let shard = Arc::clone(self.shard);
+        let path = self.path.to_owned();
+        let pass = self.pass.again();
+        let baggage = BaggageGuard::again(self.context.baggage);
+        let context = self.context.begun_by(baggage.as_ref().map(BaggageGuard::id));
+        async move {
+            let _baggage = baggage;
+            // The table must keep the answer of each call that has had its effect, even if the lease is lost. Each caller
+            // checks the lease for itself.
+            let check = Pass::is_in_time;
+            let mut execution = Execution { local: &local, shard: &shard, path: &path, context, pass, check };
+            match execution.respond(request).await {
+                Ok(response) => context.around(RunResult::read(response)).await,
+                Err(status) => Reply::of(status).into(),
+            }
+        }
+    }
+
+    async fn respond(&mut self, request: Request) -> Result<Response, Status> {
+        let service = &self.local.wire;
+        let answer = self.run(GrpcWork { service, request }).await?;
+        let mut response = answer.map_err(|error| match Status::try_from_error(error) {
+            Ok(status) => as_from_wire(status),
+            Err(error) => CallError::Service { module: self.shard.name.clone(), error: with_causes(&*error) }.into(),
+        })?;
+        // The module may hand on a status that it got from a call of its own, with a node's report on that call.
+        if CallError::inside(&response).is_none() {
+            headers::strip(response.headers_mut());
+        }
+        Ok(response)
+    }
+}
