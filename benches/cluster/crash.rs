@@ -7,10 +7,10 @@ use rustix::process::Signal;
 use tokio::time::{Instant, sleep};
 
 use crate::{
-    Plan,
     clients::{Call, Clients, answers, failures, longest_ms, median_ms, shown},
     new::MANNER,
     nodes::Nodes,
+    plan::Plan,
     report::{Cell, Report, tenths, whole},
 };
 

@@ -12,7 +12,7 @@ use outpost_tests::measure::{Process, runtime};
 use tokio::time::{Instant, sleep};
 
 use crate::{
-    Plan,
+    plan::Plan,
     report::{Report, hundredths, whole},
     rounds::{middle, progress, ratio},
 };

@@ -8,7 +8,7 @@ use outpost_tests::{
 use tonic::transport::Server;
 
 use crate::{
-    Plan,
+    plan::Plan,
     report::{Report, hundredths, tenths, whole},
     rounds::{Sample, middle, progress, ratio, turns},
     served,

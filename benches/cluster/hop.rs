@@ -18,8 +18,8 @@ use outpost_tests::{
 use tonic::transport::Channel;
 
 use crate::{
-    Plan,
     nodes::{Nodes, is_served_by, module},
+    plan::Plan,
     proxies::{self, Proxy, Tls},
     report::{Cell, Report, hundredths, tenths, whole},
     rounds::{middle, progress, ratio, turns},

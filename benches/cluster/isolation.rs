@@ -20,7 +20,7 @@ use tokio::{task::JoinSet, time::Instant};
 use tonic::{Code, Request, Response, Status, transport::Channel};
 
 use crate::{
-    Plan,
+    plan::Plan,
     report::{Cell, Report, hundredths, whole},
     rounds::{middle, progress},
     served,

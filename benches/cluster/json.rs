@@ -13,7 +13,7 @@ use tokio::{
 use tonic::{Request, Response, Status};
 
 use crate::{
-    Plan,
+    plan::Plan,
     report::{Report, hundredths, tenths, whole},
     rounds::{Sample, middle, progress, ratio, turns},
     served,

@@ -23,6 +23,7 @@ mod mixed;
 mod moves;
 mod new;
 mod nodes;
+mod plan;
 mod plots;
 mod proxies;
 mod remote;
@@ -39,12 +40,8 @@ mod traces;
 use std::{env, fs, path::PathBuf, str::FromStr, time::Duration};
 
 use outpost_tests::authority::Files;
+use plan::Plan;
 use report::Report;
-
-/// The path of the application that all nodes run.
-const ECHO: &str = env!("CARGO_BIN_EXE_echo");
-/// The module of that application.
-const MODULE: &str = "echo";
 
 /// The parts of the benchmark, in the order in which they run.
 const PARTS: [(&str, &str); 20] = [
@@ -84,26 +81,6 @@ const OPTIONS: &str = "\
   --json FILE         keeps what is found for machines
   --plots FOLDER      draws ratios
   --help              this";
-
-/// The options of the command line.
-#[derive(Debug, Clone)]
-struct Plan {
-    rounds: usize,
-    time: Duration,
-    connections: usize,
-    /// The number of consecutive moves of a module with state.
-    moves: usize,
-    /// The loads of the part `remote`: the payload in bytes, and the number of calls in flight.
-    loads: Vec<(usize, usize)>,
-    /// Whether gossip is encrypted in the part `many`.
-    sealed: bool,
-    /// The modules of the part `many`, and the time for which it keeps its cluster.
-    modules: usize,
-    hold: Duration,
-    /// The number of nodes of the part `many` that start at the same time, and their further settings.
-    at_once: usize,
-    settings: Vec<(String, String)>,
-}
 
 fn main() {
     let mut parts = Vec::new();

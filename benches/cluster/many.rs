@@ -21,8 +21,8 @@ use tower::{ServiceExt as _, util::MapRequestLayer};
 use tracing_subscriber::EnvFilter;
 
 use crate::{
-    MODULE, Plan,
     nodes::{is_served_by, module, ready},
+    plan::{MODULE, Plan},
     report::{Cell, Report, hundredths, tenths, whole},
 };
 

@@ -6,7 +6,7 @@ use futures_util::future::join;
 use outpost_tests::measure::{Loaded, runtime};
 
 use crate::{
-    Plan,
+    plan::Plan,
     remote::{Sides, Way},
     report::{Cell, Report, hundredths, tenths, whole},
     rounds::{middle, progress, turns},

@@ -7,9 +7,9 @@ use rustix::process::Signal;
 use tokio::time::Instant;
 
 use crate::{
-    Plan,
     clients::{Clients, Manner, answers, failures, longest_ms, median_ms, shown},
     nodes::Nodes,
+    plan::Plan,
     report::{Cell, Report, hundredths, tenths},
 };
 

@@ -27,7 +27,7 @@ use tokio::{
 };
 use tonic::transport::Channel;
 
-use crate::{ECHO, MODULE};
+use crate::plan::{ECHO, MODULE};
 
 /// The longest wait for anything here. Normal runs need far less.
 pub(crate) const LIMIT: Duration = Duration::from_secs(60);

@@ -44,8 +44,8 @@ use tokio_util::{
 use tonic::transport::{Channel, Server, ServerTlsConfig};
 
 use crate::{
-    Plan,
     nodes::{Nodes, is_served_by, module},
+    plan::Plan,
     report::{Cell, Report, hundredths, tenths, whole},
     rounds::{Part, Sample, middle, progress, ratio, turns},
     served,

@@ -30,9 +30,9 @@ use tonic::{
 };
 
 use crate::{
-    Plan,
     clients::{Call, failures, kind, median_ms, shown},
     nodes::{Node, Nodes, ready},
+    plan::Plan,
     report::{Cell, Report, hundredths, tenths, whole},
 };
 

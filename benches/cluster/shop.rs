@@ -31,8 +31,8 @@ use tonic::{
 };
 
 use crate::{
-    Plan,
     nodes::{ready, until},
+    plan::Plan,
     report::{Cell, Report, hundredths, tenths, whole},
     rounds::{middle, progress, ratio, turns},
     served,

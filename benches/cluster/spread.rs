@@ -13,9 +13,9 @@ use tokio::time::sleep;
 use tonic::transport::Channel;
 
 use crate::{
-    Plan,
     clients::{Call, Clients, Manner, answers, failures, shown},
     nodes::{Nodes, ready},
+    plan::Plan,
     report::{Cell, Report, hundredths, tenths, whole},
     rounds::{middle, progress},
 };

@@ -23,8 +23,8 @@ use tokio::{
 use tonic::transport::Channel;
 
 use crate::{
-    Plan,
     nodes::{Nodes, until},
+    plan::Plan,
     report::{Cell, Report, hundredths, tenths, whole},
 };
 

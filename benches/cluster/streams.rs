@@ -25,7 +25,7 @@ use tonic::{
 };
 
 use crate::{
-    Plan,
+    plan::Plan,
     report::{Cell, Report, hundredths, tenths, whole},
     rounds::{Sample, middle, progress, ratio, turns},
     served,

@@ -1,12 +1,14 @@
 //! Rules of the house that a machine can check.
 
+mod imports;
+
 use std::{
     collections::{BTreeMap, BTreeSet},
     fs,
     path::{Path, PathBuf},
 };
 
-use syn::{UseTree, visit::Visit};
+use imports::Crate;
 
 fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("..")
@@ -249,67 +251,63 @@ fn rooms() -> Vec<(String, BTreeSet<String>)> {
     rows.map(names).map(|names| (names[0].clone(), names.into_iter().skip(1).collect())).collect()
 }
 
-/// Every path from the root of the crate that a file names, outside of its tests: `crate::call::Gate` is `[call, Gate]`.
-#[derive(Default)]
-struct Paths(Vec<Vec<String>>);
-
-impl Paths {
-    fn imported(&mut self, before: &[String], tree: &UseTree) {
-        let with = |name: &syn::Ident| [before, &[name.to_string()]].concat();
-        match tree {
-            UseTree::Path(path) => self.imported(&with(&path.ident), &path.tree),
-            UseTree::Group(group) => group.items.iter().for_each(|tree| self.imported(before, tree)),
-            UseTree::Name(name) => self.0.push(with(&name.ident)),
-            UseTree::Rename(rename) => self.0.push(with(&rename.ident)),
-            UseTree::Glob(_) => self.0.push(before.to_vec()),
-        }
-    }
-}
-
-impl<'ast> Visit<'ast> for Paths {
-    fn visit_item_mod(&mut self, item: &'ast syn::ItemMod) {
-        if item.ident != "tests" {
-            syn::visit::visit_item_mod(self, item);
-        }
-    }
-
-    fn visit_item_use(&mut self, item: &'ast syn::ItemUse) {
-        self.imported(&[], &item.tree);
-    }
-
-    fn visit_path(&mut self, path: &'ast syn::Path) {
-        self.0.push(path.segments.iter().map(|segment| segment.ident.to_string()).collect());
-        syn::visit::visit_path(self, path);
-    }
-}
-
 #[test]
 fn node_rooms_use_only_their_allowed_rooms() {
-    let (table, source) = (rooms(), root().join("node/src"));
+    let table = rooms();
     let rooms: BTreeMap<_, _> = table.iter().cloned().collect();
-    let mut files = Vec::new();
-    below(&source, &mut files);
-    let mut wrong = Vec::new();
-    for path in files.iter().filter(|path| !path.ends_with("tests.rs")) {
-        let file = path.strip_prefix(&source).unwrap().display().to_string();
-        let room = file.split(['/', '.']).next().unwrap();
-        let Some(allowed) = rooms.get(room) else { continue };
-        let mut paths = Paths::default();
-        paths.visit_file(&syn::parse_file(&fs::read_to_string(path).unwrap()).unwrap());
-        for path in paths.0.into_iter().filter(|path| path[0] == "crate" && path.len() > 1) {
-            let other = &path[1];
-            let is_room = source.join(format!("{other}.rs")).exists();
-            if is_room && other != room && !allowed.contains(other) {
-                wrong.push(format!("{file} may not use `{}`", path.join("::")));
-            }
+    let node = Crate::read(&root().join("node/src/lib.rs"));
+    let mut wrong = BTreeSet::new();
+    for import in node.imports() {
+        let (Some(room), Some(other)) = (import.from.first(), import.to.first()) else { continue };
+        if rooms.get(room).is_some_and(|allowed| other != room && !allowed.contains(other)) {
+            wrong.insert(format!("{} may not use `{}` of `{other}`", import.from.join("/"), import.path.join("::")));
         }
     }
+    let wrong = Vec::from_iter(wrong);
     assert!(wrong.is_empty(), "see the table of rooms in ARCHITECTURE.md:\n{}", wrong.join("\n"));
     // A room may use only rooms above it in the table, so no circle can form.
     for (place, (room, allowed)) in table.iter().enumerate() {
         let above: BTreeSet<String> = table[..place].iter().map(|(room, _)| room.clone()).collect();
         assert!(allowed.is_subset(&above), "ARCHITECTURE.md lets `{room}` use a room that is not above it");
     }
+}
+
+/// A reader can't understand one file of a circle without the others.
+#[test]
+fn no_import_circle_has_more_than_ten_files() {
+    let roots = files(&["/lib.rs", "/main.rs"]);
+    assert!(roots.iter().any(|file| file == "node/src/lib.rs"), "{roots:?}");
+    let mut large = Vec::new();
+    for file in roots {
+        for circle in Crate::read(&root().join(&file)).circles().into_iter().filter(|circle| circle.len() > 10) {
+            let names: Vec<String> = circle.iter().map(|module| format!("/{}", module.join("/"))).collect();
+            large.push(format!("{file}: {} files: {}", names.len(), names.join(" ")));
+        }
+    }
+    assert!(
+        large.is_empty(),
+        "move what these files share into a file that imports none of them:\n{}",
+        large.join("\n")
+    );
+}
+
+#[test]
+fn re_exports_hide_no_circle() {
+    let folder = tempfile::tempdir().unwrap();
+    let sources = [
+        ("lib.rs", "mod a; mod b; mod c; mod d; mod e; pub use a::A; pub use b::B as Renamed; pub use c::*;"),
+        ("a.rs", "use super::Renamed; pub struct A(Renamed);"),
+        ("b.rs", "pub struct B; fn f() { crate::work(); }"),
+        ("c.rs", "use crate::d; pub fn work() { d::D::new(); }"),
+        ("d.rs", "pub use crate::A as D; #[cfg(test)] mod tests { use crate::e::E; }"),
+        ("e.rs", "use crate::{A, d}; pub struct E(A);"),
+    ];
+    for (name, text) in sources {
+        fs::write(folder.path().join(name), text).unwrap();
+    }
+    let circles = Crate::read(&folder.path().join("lib.rs")).circles();
+    let circle = BTreeSet::from(["a", "b", "c"].map(|name| vec![name.to_owned()]));
+    assert_eq!(circles, BTreeSet::from([circle]));
 }
 
 /// `/// Counts the calls inside.`, and not `/// What is inside.`

@@ -22,8 +22,8 @@ use super::{
     app::{MOST_LOADS, PlainHandle, ScoreClient, ScoreHandle, add, app, player},
 };
 use crate::{
-    Plan,
     nodes::until,
+    plan::Plan,
     report::{Report, hundredths, tenths, whole},
     rounds::{middle, progress},
     served,

@@ -1,0 +1,202 @@
+//! Finds the file that defines each name which a crate's files use, through imports and re-exports.
+//!
+//! Tests are left out, and so are names inside the calls of macros, unless the file imports them.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fs,
+    path::Path,
+};
+
+use syn::{Item, UseTree, Visibility, visit::Visit};
+
+/// The segments of a path. A file is named by its module's path from the root of the crate.
+pub(super) type Segments = Vec<String>;
+
+/// The most re-exports that a name is followed through. Globs may import each other.
+const MAX_STEPS: usize = 8;
+
+/// The files of a crate.
+pub(super) struct Crate(BTreeMap<Segments, File>);
+
+/// The use of a name by a file.
+pub(super) struct Import<'a> {
+    pub(super) from: &'a Segments,
+    /// The file that defines the name.
+    pub(super) to: Segments,
+    /// The name as it is written.
+    pub(super) path: &'a Segments,
+    /// Whether the file only passes the name on.
+    is_re_export: bool,
+}
+
+#[derive(Default)]
+struct File {
+    defined: BTreeSet<String>,
+    imported: BTreeMap<String, Segments>,
+    globs: Vec<Segments>,
+    used: BTreeSet<Segments>,
+    re_exported: BTreeSet<Segments>,
+    /// The number of inline modules around the item that is being read.
+    depth: usize,
+}
+
+impl Crate {
+    /// Reads a `lib.rs` or a `main.rs`, and all of its modules.
+    pub(super) fn read(root: &Path) -> Self {
+        let mut files = Self(BTreeMap::new());
+        files.add(Vec::new(), root, root.parent().unwrap());
+        files
+    }
+
+    fn add(&mut self, module: Segments, path: &Path, folder: &Path) {
+        let text = fs::read_to_string(path).unwrap();
+        let syntax = syn::parse_file(&text).unwrap_or_else(|error| panic!("{}: {error}", path.display()));
+        let mut file = File::default();
+        file.visit_file(&syntax);
+        for item in &syntax.items {
+            file.defined.extend(name_of(item));
+            if let Item::Mod(child) = item
+                && !is_test(child)
+                && let name = child.ident.to_string()
+                && let source = folder.join(format!("{name}.rs"))
+                && source.exists()
+            {
+                self.add(joined(&module, &name), &source, &folder.join(&name));
+            }
+        }
+        self.0.insert(module, file);
+    }
+
+    /// Returns each use of a name that this crate defines.
+    pub(super) fn imports(&self) -> Vec<Import<'_>> {
+        let mut imports = Vec::new();
+        for (from, file) in &self.0 {
+            for path in file.used.union(&file.re_exported) {
+                let is_re_export = !file.used.contains(path);
+                imports.extend(self.resolve(from, path, MAX_STEPS).map(|to| Import { from, to, path, is_re_export }));
+            }
+        }
+        imports
+    }
+
+    /// Returns the groups of files in which each one reaches each other one by its imports.
+    pub(super) fn circles(&self) -> BTreeSet<BTreeSet<Segments>> {
+        let mut uses: BTreeMap<&Segments, BTreeSet<Segments>> = BTreeMap::new();
+        for import in self.imports().into_iter().filter(|import| !import.is_re_export) {
+            uses.entry(import.from).or_default().insert(import.to);
+        }
+        let reached_from = |first: &Segments| {
+            let mut reached = BTreeSet::from([first.clone()]);
+            let mut next = vec![first];
+            while let Some(file) = next.pop() {
+                next.extend(uses.get(file).into_iter().flatten().filter(|used| reached.insert((*used).clone())));
+            }
+            reached
+        };
+        let reached: BTreeMap<_, _> = self.0.keys().map(|file| (file, reached_from(file))).collect();
+        let circle_of = |file: &Segments| -> BTreeSet<Segments> {
+            reached[file].iter().filter(|other| reached[other].contains(file)).cloned().collect()
+        };
+        self.0.keys().map(circle_of).filter(|circle| circle.len() > 1).collect()
+    }
+
+    /// Returns the file that defines what `path` names in the file `from`. `None` if that is outside the crate.
+    fn resolve(&self, from: &[String], path: &[String], steps: usize) -> Option<Segments> {
+        let Some((name, rest)) = path.split_first() else { return Some(from.to_vec()) };
+        let file = self.0.get(from)?;
+        let child = joined(from, name);
+        match name.as_str() {
+            "crate" => self.resolve(&[], rest, steps),
+            "self" => self.resolve(from, rest, steps),
+            "super" => self.resolve(from.split_last()?.1, rest, steps),
+            _ if self.0.contains_key(&child) => self.resolve(&child, rest, steps),
+            _ if file.defined.contains(name) => Some(from.to_vec()),
+            _ => {
+                let steps = steps.checked_sub(1)?;
+                match file.imported.get(name) {
+                    Some(import) => self.resolve(from, &[import, rest].concat(), steps),
+                    None => file.globs.iter().find_map(|glob| {
+                        // A glob does not help to find its own module.
+                        let module = self.resolve(from, glob, steps.min(1))?;
+                        self.resolve(&module, path, steps)
+                    }),
+                }
+            }
+        }
+    }
+}
+
+impl File {
+    fn import(&mut self, before: &[String], tree: &UseTree, is_public: bool) {
+        let (name, alias) = match tree {
+            UseTree::Path(path) => return self.import(&joined(before, &path.ident), &path.tree, is_public),
+            UseTree::Group(group) => return group.items.iter().for_each(|tree| self.import(before, tree, is_public)),
+            UseTree::Glob(_) => return self.globs.push(self.outside_inline_modules(before)),
+            UseTree::Name(name) => (&name.ident, None),
+            UseTree::Rename(rename) => (&rename.ident, Some(rename.rename.to_string())),
+        };
+        let path = self.outside_inline_modules(&if name == "self" { before.to_vec() } else { joined(before, name) });
+        if let Some(alias) = alias.or_else(|| path.last().cloned()) {
+            self.imported.entry(alias).or_insert_with(|| path.clone());
+        }
+        let paths = if is_public { &mut self.re_exported } else { &mut self.used };
+        paths.insert(path);
+    }
+
+    /// Returns a path as the top of the file would write it.
+    fn outside_inline_modules(&self, path: &[String]) -> Segments {
+        let inner = path.iter().take(self.depth).take_while(|segment| *segment == "super").count();
+        path[inner..].to_vec()
+    }
+}
+
+impl<'ast> Visit<'ast> for File {
+    fn visit_item_mod(&mut self, item: &'ast syn::ItemMod) {
+        if !is_test(item) {
+            self.depth += 1;
+            syn::visit::visit_item_mod(self, item);
+            self.depth -= 1;
+        }
+    }
+
+    fn visit_item_use(&mut self, item: &'ast syn::ItemUse) {
+        self.import(&[], &item.tree, !matches!(item.vis, Visibility::Inherited));
+    }
+
+    /// `pub(super)` uses nothing.
+    fn visit_visibility(&mut self, _: &'ast Visibility) {}
+
+    fn visit_path(&mut self, path: &'ast syn::Path) {
+        let segments: Segments = path.segments.iter().map(|segment| segment.ident.to_string()).collect();
+        // A variable may have the name of a module.
+        if segments.len() > 1 || segments[0].starts_with(char::is_uppercase) {
+            self.used.insert(self.outside_inline_modules(&segments));
+        }
+        syn::visit::visit_path(self, path);
+    }
+}
+
+fn joined(path: &[String], name: &impl ToString) -> Segments {
+    [path, &[name.to_string()]].concat()
+}
+
+fn is_test(module: &syn::ItemMod) -> bool {
+    let is_cfg_test = |list: &syn::MetaList| list.path.is_ident("cfg") && list.tokens.to_string() == "test";
+    module.attrs.iter().any(|attribute| attribute.meta.require_list().is_ok_and(is_cfg_test))
+}
+
+fn name_of(item: &Item) -> Option<String> {
+    let name = match item {
+        Item::Const(item) => &item.ident,
+        Item::Enum(item) => &item.ident,
+        Item::Fn(item) => &item.sig.ident,
+        Item::Mod(item) => &item.ident,
+        Item::Static(item) => &item.ident,
+        Item::Struct(item) => &item.ident,
+        Item::Trait(item) => &item.ident,
+        Item::Type(item) => &item.ident,
+        _ => return None,
+    };
+    Some(name.to_string())
+}
