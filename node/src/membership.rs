@@ -31,7 +31,7 @@ pub(crate) use discovery::Seeds;
 pub(crate) use discovery::kubernetes::connect as kubernetes_client;
 pub(crate) use gossip::{Membership, Options};
 pub(crate) use identity::Identity;
-pub(crate) use outpost_placement::peer::{Hosted, Inside, Instance, Lifecycle};
+pub(crate) use outpost_placement::peer::{Hosted, Inside, Lifecycle, Stage};
 
 /// The members as one node sees them: the newest process of each name. A new view shares the members that have not
 /// changed.
@@ -131,7 +131,7 @@ impl Peer for Member {
     }
 
     fn serves(&self, module: &ModuleName) -> bool {
-        self.hosting.get(module).is_some_and(|hosted| hosted.state == Instance::Serving)
+        self.hosting.get(module).is_some_and(|hosted| hosted.state == Stage::Serving)
     }
 }
 

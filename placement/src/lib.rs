@@ -31,11 +31,11 @@ pub use budget::{Budget, RestartLimit};
 pub use document::{Document, Fault, Format};
 pub use interface::Interface;
 pub use pool::{Autoscaler, PoolSize};
-pub use scheduler::{Explanation, Facts, Limits, Observed, Plan, ShardLoad, Standing, Unmet};
+pub use scheduler::{Explanation, Facts, Limits, NodeReport, Plan, ShardLoad, Shortfall, Standing};
 pub use shards::{KeyField, Keys, Sharding};
 pub use spec::{Count, Kind, KindName, Pin, Spec, StateClass};
 pub use state::{
-    Asked, Claim, Command, CommandRejected, Declarations, Declared, Event, Node, Notice, Outcome, Packed, Proposal,
-    Registration, SpecVersion, Split, State,
+    Claim, Command, CommandRejected, Declarations, Declared, Event, Node, Notice, OperatorRequest, Outcome,
+    PackedState, Proposal, Registration, SpecVersion, Split, State,
 };
 pub use versions::Versions;

@@ -31,7 +31,7 @@ use outpost_proto::id::{Epoch, Incarnation, ModuleName};
 use crate::{
     assignment::{Assignment, AssignmentChange, Hosting, Version},
     destination::Own,
-    peer::{Hosted, Instance as Stage},
+    peer::{Hosted, Stage},
     spec::StateClass,
     state::State,
 };
@@ -52,7 +52,7 @@ const MAX_PAUSE: Duration = Duration::from_secs(30);
 
 /// The release of a module by its source.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Released {
+pub struct Release {
     /// The time for which calls had waited by then.
     pub waited: Duration,
     /// The calls that had to be cut off, as a text for people.
@@ -60,7 +60,7 @@ pub struct Released {
 }
 
 /// The new shards of a split, and whether each has something to do before it serves.
-pub type Heirs = Vec<(ModuleName, bool)>;
+pub type Children = Vec<(ModuleName, bool)>;
 
 /// The instances of this node, and all that its decisions depend on.
 #[derive(Debug, Clone)]
@@ -106,7 +106,7 @@ struct Instance {
     /// fence.
     own: Epoch,
     /// The split for which the state is divided, and its new shards.
-    heirs: Option<(u64, Heirs)>,
+    children: Option<(u64, Children)>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -164,13 +164,13 @@ enum Content {
     Copy { move_id: u64, copied: bool },
     /// All of the state, released by the former owner for this epoch; or a state that was given back. `at` is the time of
     /// the release, as long as callers wait.
-    Whole { move_id: u64, epoch: Epoch, bytes: u64, word: Released, at: Option<Tick> },
+    Whole { move_id: u64, epoch: Epoch, bytes: u64, release: Release, at: Option<Tick> },
 }
 
 impl Instance {
     fn new(id: InstanceId, phase: Phase, content: Content) -> Self {
         let own = Epoch::default();
-        Self { id, phase, content, hooks: false, again: false, keeps: None, loss: None, own, heirs: None }
+        Self { id, phase, content, hooks: false, again: false, keeps: None, loss: None, own, children: None }
     }
 
     /// Returns whether the instance refuses to release the module for this move.
@@ -256,7 +256,7 @@ impl Core {
         match event {
             Event::Divided { module, id, move_id, shards } => {
                 if let Some(instance) = self.instance(&module, id).filter(|instance| !instance.keeps(move_id)) {
-                    instance.heirs = Some((move_id, shards));
+                    instance.children = Some((move_id, shards));
                 }
             }
             Event::Started { module, id, hooks } => match self.instance(&module, id) {
@@ -280,7 +280,7 @@ impl Core {
                     *copied = true;
                 }
             }
-            Event::Given { module, id, move_id, bytes, word } => {
+            Event::Given { module, id, move_id, bytes, release } => {
                 // The release may arrive before this node has applied the handover.
                 let source = state
                     .assignments
@@ -291,7 +291,7 @@ impl Core {
                 if let Some(instance) = self.instance(&module, id)
                     && matches!(instance.content, Content::Copy { move_id: copied, .. } if copied == move_id)
                 {
-                    instance.content = Content::Whole { move_id, epoch, bytes, word, at: Some(now) };
+                    instance.content = Content::Whole { move_id, epoch, bytes, release, at: Some(now) };
                 }
             }
             Event::Activated { module, id, loss } => {
@@ -360,8 +360,9 @@ impl Core {
 
     /// Returns the modules that this node has, or is asked to have. A parent sorts before its shards.
     fn concerned(&self) -> BTreeSet<ModuleName> {
-        let heirs = self.instances.values().flat_map(|instance| &instance.heirs).flat_map(|(_, heirs)| heirs);
-        self.wanted.iter().chain(heirs.map(|(shard, _)| shard)).chain(self.instances.keys()).cloned().collect()
+        let children =
+            self.instances.values().flat_map(|instance| &instance.children).flat_map(|(_, children)| children);
+        self.wanted.iter().chain(children.map(|(shard, _)| shard)).chain(self.instances.keys()).cloned().collect()
     }
 
     fn instance(&mut self, module: &ModuleName, id: InstanceId) -> Option<&mut Instance> {
@@ -504,7 +505,7 @@ impl Core {
         let want = assignment.map_or(Want::Nothing, |assignment| self.want(assignment));
         let version = assignment.map_or(0, |assignment| assignment.version);
         if assignment.is_none() {
-            self.bequeath(module, commands);
+            self.hand_to_children(module, commands);
         }
         if let Some(instance) = self.instances.get(module)
             && is_of_the_past(now, instance, &want, self.serves_copies)
@@ -593,8 +594,8 @@ impl Core {
                 let epoch = *epoch;
                 instance.phase = Phase::Serving { epoch, exclusive: true };
                 open(commands, epoch, instance.own, true);
-                if let Content::Whole { word, at, .. } = &mut instance.content {
-                    word.waited += at.take().map_or(Duration::ZERO, |at| now - at);
+                if let Content::Whole { release, at, .. } = &mut instance.content {
+                    release.waited += at.take().map_or(Duration::ZERO, |at| now - at);
                 }
                 let (moved, cut) = moved(&instance.content);
                 propose(commands, moved, cut);
@@ -687,7 +688,7 @@ impl Core {
             // The new owner can't serve, or is gone.
             (Phase::Given { epoch, move_id }, Want::Serve { .. }) => {
                 let (epoch, move_id) = (*epoch, *move_id);
-                instance.content = Content::Whole { move_id, epoch, bytes: 0, word: Released::default(), at: None };
+                instance.content = Content::Whole { move_id, epoch, bytes: 0, release: Release::default(), at: None };
                 instance.phase = Phase::Ready;
                 self.look_at(now, &module, state, commands);
             }
@@ -718,8 +719,8 @@ impl Core {
 
 /// Returns the change that a new owner proposes once it serves, and the calls that were cut off for the move.
 fn moved(content: &Content) -> (AssignmentChange, String) {
-    let (bytes, Released { waited, cut }) = match content {
-        Content::Whole { bytes, word, .. } => (*bytes, word.clone()),
+    let (bytes, Release { waited, cut }) = match content {
+        Content::Whole { bytes, release, .. } => (*bytes, release.clone()),
         Content::Own | Content::Copy { .. } => Default::default(),
     };
     (AssignmentChange::Moved { bytes, waited_us: u64::try_from(waited.as_micros()).unwrap_or(u64::MAX) }, cut)

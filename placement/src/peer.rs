@@ -45,7 +45,7 @@ pub enum Lifecycle {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Hosted {
     pub epoch: Epoch,
-    pub state: Instance,
+    pub state: Stage,
     /// The reason why the instance failed to start.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub error: Option<String>,
@@ -76,7 +76,7 @@ fn is_zero(bytes: &u64) -> bool {
 /// The states of an instance.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub enum Instance {
+pub enum Stage {
     /// The instance could serve, and waits for its node to become the owner.
     Ready,
     Serving,
@@ -90,7 +90,7 @@ pub enum Instance {
     Starting,
 }
 
-impl Instance {
+impl Stage {
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Starting => "starting",

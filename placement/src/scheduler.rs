@@ -164,7 +164,7 @@ pub enum Standing {
 
 /// The facts about a node that are not in the log. They come from gossip, and from the node's lease.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Observed {
+pub struct NodeReport {
     pub standing: Standing,
     /// Whether the node was asked to end.
     pub ends: bool,
@@ -190,16 +190,16 @@ pub struct Limits {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Plan {
     /// The changes, at most one for each module, in the order of the modules' names. Those of shards follow.
-    pub changes: Vec<Planned>,
+    pub changes: Vec<PlanStep>,
     /// Modules that nobody hosts or will host, or that have fewer hosts than asked for.
-    pub unplaced: Vec<Unmet>,
+    pub unplaced: Vec<Shortfall>,
     /// Modules that are hosted, but not as their rules want it.
-    pub misplaced: Vec<Unmet>,
+    pub misplaced: Vec<Shortfall>,
 }
 
 /// A change to propose.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Planned {
+pub struct PlanStep {
     pub module: ModuleName,
     /// The version of the assignment that the change is for; 0 if there is none.
     pub expect: Version,
@@ -210,7 +210,7 @@ pub struct Planned {
 
 /// A module whose rules are not met.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Unmet {
+pub struct Shortfall {
     pub module: ModuleName,
     /// The reasons, for people.
     pub reasons: Vec<String>,
@@ -222,7 +222,7 @@ impl<'a> Facts<'a> {
         state: &'a State,
         spec: &'a Spec,
         now: Timestamp,
-        observed: &BTreeMap<NodeId, Observed>,
+        observed: &BTreeMap<NodeId, NodeReport>,
         ended: BTreeSet<Incarnation>,
         applied_by_all: u64,
         limits: Limits,

@@ -155,7 +155,7 @@ pub struct Pin {
 
 /// The rules that hold for a module, with their origins.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Effective {
+pub struct EffectiveRules {
     /// The kind of the module. One with code keeps its kind until it has moved to its `external` address.
     pub kind: Kind,
     /// The address, if the module should be external.
@@ -214,7 +214,7 @@ impl Spec {
     }
 
     /// Returns the rules that hold for a module now.
-    pub fn effective(&self, module: &ModuleName, declared: &Declared, now: Timestamp) -> Effective {
+    pub fn effective(&self, module: &ModuleName, declared: &Declared, now: Timestamp) -> EffectiveRules {
         let none = Rules::default();
         let own = self.modules.get(module.module()).unwrap_or(&none);
         let default = &self.default;
@@ -245,7 +245,7 @@ impl Spec {
             Some(pin) if pin.holds(now) => (Some(pin.clone()), None),
             pin => (None, pin.clone()),
         };
-        Effective {
+        EffectiveRules {
             kind,
             // A later version of the module may have state that the placement does not know of.
             external: self.external(module).filter(|_| own.lose_state || !has_one_owner).cloned(),
@@ -282,7 +282,7 @@ pub fn least(wanted: &str) -> Option<f64> {
     wanted.strip_prefix(">=")?.trim().parse().ok().filter(|least: &f64| least.is_finite())
 }
 
-impl Effective {
+impl EffectiveRules {
     /// Returns each rule that holds, with its origin: `kind = exclusive (registration)`.
     pub fn lines(&self) -> Vec<String> {
         let from = &self.origins;

@@ -52,7 +52,7 @@ pub use adoption::Claim;
 use copy_on_write::CopyOnWrite;
 use event_draft::EventDraft;
 pub use nodes::Registration;
-pub use programs::Packed;
+pub use programs::PackedState;
 pub use split::Split;
 
 /// The number of spec versions that are kept for a rollback.
@@ -71,7 +71,7 @@ pub struct State {
     pub cluster: String,
     pub nodes: CopyOnWrite<BTreeMap<NodeId, Node>>,
     /// The interfaces of the modules on nodes that have not left, by digest.
-    pub interfaces: CopyOnWrite<BTreeMap<String, Known>>,
+    pub interfaces: CopyOnWrite<BTreeMap<String, KnownInterface>>,
     /// The index of the entry that brought the last new interface, or the last new version of the program.
     pub interfaces_since: u64,
     /// The assignments of the modules.
@@ -159,7 +159,7 @@ pub struct Declared {
 
 /// An interface that a module has on some nodes.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Known {
+pub struct KnownInterface {
     /// The index of the entry with which the first of these nodes registered.
     pub since: u64,
     pub interface: Interface,
@@ -209,7 +209,7 @@ pub struct Proposal {
     pub by: String,
     /// The operator's request. `None` if no operator asked for the command.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub asked: Option<Asked>,
+    pub asked: Option<OperatorRequest>,
     pub command: Command,
 }
 
@@ -241,7 +241,7 @@ impl Notice {
 /// A request of an operator, in the words of the node that received it. So all versions of the program write the same audit
 /// log.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Asked {
+pub struct OperatorRequest {
     /// A random number. It stays the same if the node proposes the request again, since it has lost the answer.
     pub id: u64,
     pub node: String,
@@ -372,7 +372,7 @@ impl State {
             command => vec![self.change(proposal, command)?],
         };
         let Proposal { at, by, asked, .. } = proposal;
-        if let Some(Asked { id, node, from, kind, text }) = asked {
+        if let Some(OperatorRequest { id, node, from, kind, text }) = asked {
             self.requests.push_back((*id, index));
             if self.requests.len() > REQUESTS {
                 self.requests.pop_front();

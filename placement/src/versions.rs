@@ -16,7 +16,7 @@ use outpost_proto::{
 
 use super::{
     interface::{Interface, Unreadable},
-    state::{Known, Node, State},
+    state::{KnownInterface, Node, State},
 };
 
 /// Modules that each node must not get although its program has them, with the reason for people.
@@ -74,7 +74,7 @@ impl Versions {
         for (digest, interface) in brings {
             with.interfaces
                 .entry(digest.clone())
-                .or_insert_with(|| Known { since: u64::MAX, interface: interface.clone() });
+                .or_insert_with(|| KnownInterface { since: u64::MAX, interface: interface.clone() });
         }
         let (module, problem) = self.unfit(&with, |_| true).remove(node)?.into_iter().next()?;
         Some(format!("{module}: {problem}"))
@@ -82,7 +82,7 @@ impl Versions {
 
     /// Returns why two interfaces do not fit. The comparison runs without the lock, so two callers at once may both
     /// compare.
-    fn verdict(&self, (old, before): (&str, &Known), (new, after): (&str, &Known)) -> Option<String> {
+    fn verdict(&self, (old, before): (&str, &KnownInterface), (new, after): (&str, &KnownInterface)) -> Option<String> {
         let key = (old.to_owned(), new.to_owned());
         if let Some(verdict) = self.verdicts().get(&key) {
             return verdict.clone();

@@ -18,7 +18,7 @@ use super::{
     view::{self, LeaseView},
 };
 use crate::{
-    membership::{Instance, Lifecycle, Members},
+    membership::{Lifecycle, Members, Stage},
     placement::{AssignmentChange, Command, Facts, Hosting, Limits, Plan, Proposal, State, Versions, scheduler},
 };
 
@@ -176,7 +176,7 @@ impl Leader {
             return;
         }
         let planned = changes.into_iter().map(|planned| {
-            let scheduler::Planned { module, expect, change, reason } = planned;
+            let scheduler::PlanStep { module, expect, change, reason } = planned;
             Command::Assignment { module, expect, change, why: reason }
         });
         let late = late.into_iter().map(|(module, expect)| {
@@ -306,7 +306,7 @@ struct GivenUp {
 }
 
 /// Returns the target of a planned move.
-fn target(planned: &scheduler::Planned) -> Option<&NodeId> {
+fn target(planned: &scheduler::PlanStep) -> Option<&NodeId> {
     match &planned.change {
         AssignmentChange::BeginMove { to, .. } => Some(&to.node),
         _ => None,
@@ -359,7 +359,7 @@ impl Moves {
     }
 
     /// Redirects planned moves to other nodes, if the last move to the same target was given up.
-    fn steer(&self, changes: &mut [scheduler::Planned], facts: &mut Facts<'_>, now: Instant) {
+    fn steer(&self, changes: &mut [scheduler::PlanStep], facts: &mut Facts<'_>, now: Instant) {
         let mut again = BTreeSet::new();
         for planned in changes.iter() {
             if let Some(to) = target(planned)
@@ -409,7 +409,7 @@ fn silent(state: &State, members: &Members, command: &Command) -> BTreeSet<Incar
     let failed = members.get(&owner.node).is_some_and(|member| {
         let hosted = member.hosting.get(module);
         member.generation == owner.generation
-            && hosted.is_some_and(|hosted| hosted.state == Instance::Failed && hosted.epoch == assignment.epoch)
+            && hosted.is_some_and(|hosted| hosted.state == Stage::Failed && hosted.epoch == assignment.epoch)
     });
     let owner = Some(owner).filter(|_| assignment.is_settled() || from.is_some() || !failed);
     let servers = owner.into_iter().chain(from.as_ref().map(|from| &from.who));

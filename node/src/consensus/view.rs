@@ -5,10 +5,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use outpost_proto::id::{Incarnation, ModuleName, NodeId, Timestamp};
 
 use crate::{
-    membership::{Instance, Lifecycle, Member, Members},
+    membership::{Lifecycle, Member, Members, Stage},
     placement::{
-        AssignmentChange, Command, Facts, Hosting, Kind, Limits, Observed, Proposal, ShardLoad, Spec, Standing, State,
-        Versions,
+        AssignmentChange, Command, Facts, Hosting, Kind, Limits, NodeReport, Proposal, ShardLoad, Spec, Standing,
+        State, Versions,
         scheduler::{self, Reports},
     },
 };
@@ -60,17 +60,17 @@ pub(crate) fn facts<'a>(
     now: Timestamp,
     limits: Limits,
 ) -> Facts<'a> {
-    let mut observed: BTreeMap<NodeId, Observed> = BTreeMap::new();
+    let mut observed: BTreeMap<NodeId, NodeReport> = BTreeMap::new();
     for (node, record) in &*state.nodes {
         let incarnation = Incarnation { node: node.clone(), generation: record.generation };
         let member = members.get(node).map(AsRef::as_ref).filter(|it: &&Member| it.generation == record.generation);
         let (standing, ends) = (standing(&incarnation, member, heard), member.is_some_and(|member| member.ends));
-        let hosts = |stage: Instance| {
+        let hosts = |stage: Stage| {
             let hosting = member.into_iter().flat_map(|member| &member.hosting);
             hosting.filter(move |(_, hosted)| hosted.state == stage)
         };
-        let serves = hosts(Instance::Serving).map(|(module, _)| module.clone()).collect();
-        let failed = hosts(Instance::Failed);
+        let serves = hosts(Stage::Serving).map(|(module, _)| module.clone()).collect();
+        let failed = hosts(Stage::Failed);
         let failed =
             failed.map(|(module, hosted)| (module.clone(), hosted.error.clone().unwrap_or_default())).collect();
         let troubles = member.into_iter().flat_map(|member| &member.troubles);
@@ -84,7 +84,7 @@ pub(crate) fn facts<'a>(
         let is_known = member.is_some();
         observed.insert(
             node.clone(),
-            Observed { standing, ends, is_known, serves, failed, avoids, unfit: BTreeMap::new() },
+            NodeReport { standing, ends, is_known, serves, failed, avoids, unfit: BTreeMap::new() },
         );
     }
     // A node that is leaving or silent will hardly call the modules that move now, and its own modules need a place.
@@ -120,7 +120,7 @@ pub(crate) fn hosts_wanted(members: &Members, pool: &ModuleName) -> u16 {
         .unwrap_or_default()
 }
 
-fn reports(state: &State, spec: &Spec, members: &Members, observed: &BTreeMap<NodeId, Observed>) -> Reports {
+fn reports(state: &State, spec: &Spec, members: &Members, observed: &BTreeMap<NodeId, NodeReport>) -> Reports {
     let mut reports = Reports::default();
     for (module, _) in spec.pools() {
         let busy =

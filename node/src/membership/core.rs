@@ -15,7 +15,7 @@ use outpost_proto::{
 };
 use serde::{Serialize, de::DeserializeOwned};
 
-use super::{Hosted, Instance, Lifecycle, Load, Member, Members, Trouble};
+use super::{Hosted, Lifecycle, Load, Member, Members, Stage, Trouble};
 
 /// The most bytes of one value. chitchat sends values in their order, so a value that does not fit into a datagram would
 /// hold up all later ones for ever.
@@ -117,7 +117,7 @@ fn shortened(hosted: &Hosted) -> Hosted {
 /// [`TooLarge::Hosting`] if an instance that has failed or serves was left out. All other states pass.
 pub(crate) fn fit(hosting: &mut BTreeMap<ModuleName, Hosted>) -> Result<(), TooLarge> {
     let mut all: Vec<_> = std::mem::take(hosting).into_iter().collect();
-    all.sort_by_key(|(_, hosted)| (hosted.error.is_none(), hosted.state != Instance::Serving));
+    all.sort_by_key(|(_, hosted)| (hosted.error.is_none(), hosted.state != Stage::Serving));
     let share = ERRORS_MAX / all.iter().filter(|(_, hosted)| hosted.error.is_some()).count().max(1);
     let (mut bytes, mut omitted) = (0, 0);
     for (module, mut hosted) in all {
@@ -128,7 +128,7 @@ pub(crate) fn fit(hosting: &mut BTreeMap<ModuleName, Hosted>) -> Result<(), TooL
         if bytes <= HOSTING_MAX {
             hosting.insert(module, hosted);
         } else {
-            omitted += usize::from(hosted.error.is_some() || hosted.state == Instance::Serving);
+            omitted += usize::from(hosted.error.is_some() || hosted.state == Stage::Serving);
         }
     }
     if omitted == 0 { Ok(()) } else { Err(TooLarge::Hosting { omitted }) }
@@ -352,7 +352,7 @@ mod tests {
     }
 
     fn full() -> Member {
-        let hosted = Hosted { epoch: Epoch(3), state: Instance::Serving, error: None, bytes: 0, inside: None };
+        let hosted = Hosted { epoch: Epoch(3), state: Stage::Serving, error: None, bytes: 0, inside: None };
         Member {
             lifecycle: Lifecycle::Ready,
             ends: true,
@@ -401,7 +401,7 @@ mod tests {
         ) {
             let hosting = hosting.into_iter().map(|(module, (epoch, error))| {
                 let error = error.map(|error| cut(&error, ERROR_MAX).to_owned());
-                (ModuleName::parse(&module).unwrap(), Hosted { epoch: Epoch(epoch), state: Instance::Failed, error, bytes: 0, inside: None })
+                (ModuleName::parse(&module).unwrap(), Hosted { epoch: Epoch(epoch), state: Stage::Failed, error, bytes: 0, inside: None })
             });
             let member = Member { hosting: hosting.collect(), labels, ..full() };
             match encode(&member) {
@@ -440,7 +440,7 @@ mod tests {
         let newer = r#"{"cart":{"epoch":4,"state":"paused","since":7},"pricing":{"epoch":1,"state":"starting"}}"#;
         let states: Vec<_> =
             with(keys::HOSTING, newer).unwrap().unwrap().hosting.into_values().map(|h| h.state).collect();
-        assert_eq!(states, [Instance::Starting, Instance::Starting]);
+        assert_eq!(states, [Stage::Starting, Stage::Starting]);
         assert_eq!(with(keys::LOAD, r#"{"cpu":0.5}"#).unwrap().unwrap().load, Load::default());
         assert_eq!(with("colour", "blue"), Ok(Some(full())));
         assert_eq!(with("hosting.x", "blue"), Ok(Some(full())));
@@ -498,9 +498,9 @@ mod tests {
 
     #[test]
     fn failure_is_gossiped_among_more_instances_than_fit() {
-        for (state, is_reported) in [(Instance::Starting, false), (Instance::Serving, true)] {
+        for (state, is_reported) in [(Stage::Starting, false), (Stage::Serving, true)] {
             let hosted = Hosted { epoch: Epoch(1), state, error: None, bytes: 0, inside: None };
-            let failed = Hosted { state: Instance::Failed, error: Some("no database".to_owned()), ..hosted.clone() };
+            let failed = Hosted { state: Stage::Failed, error: Some("no database".to_owned()), ..hosted.clone() };
             let name = |number| ModuleName::parse(&format!("m{number:04}")).unwrap();
             let mut hosting: BTreeMap<_, _> = (0..2000).map(|number| (name(number), hosted.clone())).collect();
             hosting.insert(name(2000), failed.clone());
@@ -513,8 +513,8 @@ mod tests {
 
     #[test]
     fn long_errors_leave_room_for_instances_that_serve() {
-        let serves = Hosted { epoch: Epoch(1), state: Instance::Serving, error: None, bytes: 0, inside: None };
-        let failed = Hosted { state: Instance::Failed, error: Some("no database; ".repeat(20)), ..serves.clone() };
+        let serves = Hosted { epoch: Epoch(1), state: Stage::Serving, error: None, bytes: 0, inside: None };
+        let failed = Hosted { state: Stage::Failed, error: Some("no database; ".repeat(20)), ..serves.clone() };
         let name = |number| ModuleName::parse(&format!("m{number:04}")).unwrap();
         let hosted = |number| if number < 150 { failed.clone() } else { serves.clone() };
         let mut hosting: BTreeMap<_, _> = (0..300).map(|number| (name(number), hosted(number))).collect();

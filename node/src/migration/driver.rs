@@ -33,7 +33,7 @@ use tokio_util::task::TaskTracker;
 
 use super::{
     checkpoint::Checkpoints,
-    core::{Command, Core, Event, InstanceId, Released, Tick},
+    core::{Command, Core, Event, InstanceId, Release, Tick},
     destination::{Own, Preference},
     transfer::{Installed, Offers},
 };
@@ -57,7 +57,7 @@ pub(crate) use crate::{
         LeaseEnd, clock,
         probes::{self, Rule},
     },
-    membership::{Hosted, Inside, Instance as Stage, Members, Membership},
+    membership::{Hosted, Inside, Members, Membership, Stage},
     module::{Built, Context, ErasedFactory, Held, Limits, Ownership, StartError, Supply, Throttles, start},
     observe::counters::Durations,
     placement::{Claim, Command as LogCommand, Hosting, State, StateClass},
@@ -178,7 +178,7 @@ pub(crate) struct Driver {
     /// The requests of targets that have the state, and ask for the release.
     installed: (mpsc::Sender<Installed>, mpsc::Receiver<Installed>),
     /// The senders that answer these requests, by instance.
-    asked: HashMap<InstanceId, oneshot::Sender<Released>>,
+    asked: HashMap<InstanceId, oneshot::Sender<Release>>,
     /// The size in bytes of the state in each instance that is being filled, when last measured.
     filled: BTreeMap<ModuleName, u64>,
     /// The calls inside each instance that is about to be handed over, when last measured.
@@ -211,7 +211,7 @@ impl Closed {
 enum Done {
     Started { module: ModuleName, id: InstanceId, built: Result<(Running, Vec<Built>), StartError> },
     Asked { modules: Vec<ModuleName> },
-    Divided { module: ModuleName, id: InstanceId, move_id: u64, heirs: Vec<split::Heir> },
+    Divided { module: ModuleName, id: InstanceId, move_id: u64, children: Vec<split::Child> },
     With(Event),
 }
 
@@ -394,8 +394,8 @@ impl Driver {
     }
 
     /// Notes that a target asks for the release.
-    fn asks(&mut self, Installed { module, id, move_id, word }: Installed) -> Event {
-        self.asked.insert(id, word);
+    fn asks(&mut self, Installed { module, id, move_id, release }: Installed) -> Event {
+        self.asked.insert(id, release);
         Event::Installed { module, id, move_id }
     }
 
@@ -482,7 +482,7 @@ impl Driver {
                 modules.into_iter().for_each(|module| self.handle(Event::Asked { module }));
                 Event::Look
             }
-            Done::Divided { module, id, move_id, heirs } => self.divided(module, id, move_id, heirs),
+            Done::Divided { module, id, move_id, children } => self.divided(module, id, move_id, children),
             Done::With(event) => event,
         }
     }
@@ -697,9 +697,9 @@ impl Driver {
             let Some(mut instance) = self.instances.remove(&id) else { continue };
             instance.down = None;
             instance.running.gate.close();
-            let heir_since = self.core.heir_since(&module, &state);
+            let child_since = self.core.child_since(&module, &state);
             let has_served = instance.checkpoints.take().map(|(writer, _task)| writer);
-            let writer = has_served.or_else(|| heir_since.and_then(|_| self.checkpoint_writer(&instance)));
+            let writer = has_served.or_else(|| child_since.and_then(|_| self.checkpoint_writer(&instance)));
             // Another node may have newer entities than a released instance, or than a mere copy.
             let saves = !matches!(own, Own::Given | Own::Nothing);
             let supervisor = self.modules.get(&module).map(|runnable| Arc::clone(&runnable.supervisor));
@@ -712,7 +712,7 @@ impl Driver {
                 let left = instance.running.stop(grace).await;
                 // No other node has this state. With a last checkpoint, the next start loses nothing.
                 if let Some(writer) = writer {
-                    writer.write_last(heir_since.unwrap_or_default(), own == Own::Given, grace).await;
+                    writer.write_last(child_since.unwrap_or_default(), own == Own::Given, grace).await;
                 }
                 left
             });

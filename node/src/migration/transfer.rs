@@ -50,7 +50,7 @@ use tonic::{
 use twox_hash::xxhash3_128;
 
 use super::{
-    core::{Event, InstanceId, Released},
+    core::{Event, InstanceId, Release},
     error::{is_move_over, move_over, no_state},
 };
 use crate::{
@@ -81,7 +81,7 @@ pub(crate) struct Installed {
     pub(crate) id: InstanceId,
     pub(crate) move_id: u64,
     /// Sends the release. Dropped if the module is not released.
-    pub(crate) word: oneshot::Sender<Released>,
+    pub(crate) release: oneshot::Sender<Release>,
 }
 
 /// The digest and the size of a sealed state that was sent.
@@ -342,7 +342,7 @@ impl Offer {
     ) -> Result<(), Status> {
         let known = self.sent.lock().unwrap_or_else(PoisonError::into_inner).clone();
         if known.is_some_and(|sent| !begin.installed.is_empty() && sent.digest == begin.installed) {
-            return out.step(Step::Yours(self.word().await)).await;
+            return out.step(Step::Yours(self.release().await)).await;
         }
         if !begin.installed.is_empty() {
             return Err(Status::failed_precondition("the state that the target has is not the one that was sealed"));
@@ -393,7 +393,7 @@ impl Offer {
             answer.map_err(|_| Status::deadline_exceeded("the target does not say that it has the state"))??;
         match answer.and_then(|request| request.step) {
             Some(transfer_request::Step::Installed(installed)) if installed == digest => {
-                out.step(Step::Yours(self.word().await)).await
+                out.step(Step::Yours(self.release().await)).await
             }
             _ => Err(Status::aborted("the target did not take the state")),
         }
@@ -413,13 +413,13 @@ impl Offer {
     }
 
     /// Waits until the module is released to the target. Never returns if it is not released: the log will show that.
-    async fn word(&self) -> Yours {
-        let (word, given) = oneshot::channel();
+    async fn release(&self) -> Yours {
+        let (release, given) = oneshot::channel();
         let (module, id, move_id) = (self.module.clone(), self.id, self.move_id);
         // The driver may have ended.
-        let _ = self.installed.send(Installed { module, id, move_id, word }).await;
+        let _ = self.installed.send(Installed { module, id, move_id, release }).await;
         match given.await {
-            Ok(Released { waited, cut }) => {
+            Ok(Release { waited, cut }) => {
                 Yours { waited_us: u64::try_from(waited.as_micros()).unwrap_or(u64::MAX), cut }
             }
             Err(_) => std::future::pending().await,
@@ -505,13 +505,13 @@ impl StateReceiver {
     /// refuses the state.
     /// # Cancel safety
     /// Dropping the future leaves the instance with an incomplete state, which must not serve.
-    pub(crate) async fn take(&self) -> Result<(u64, Released), NotReceived> {
+    pub(crate) async fn take(&self) -> Result<(u64, Release), NotReceived> {
         let (digest, bytes, yours) = self.try_take().await?;
         let yours = match yours {
             Some(yours) => yours,
             None => self.ask_again(&digest).await?,
         };
-        Ok((bytes, Released { waited: Duration::from_micros(yours.waited_us), cut: yours.cut }))
+        Ok((bytes, Release { waited: Duration::from_micros(yours.waited_us), cut: yours.cut }))
     }
 
     async fn event(&self, event: Event) {

@@ -39,9 +39,9 @@ use crate::{
     consensus::{LeaseView, ProposeError, view},
     link::external::Externals,
     placement::{
-        Asked, Assignment, AssignmentChange, Claim, Command, CommandRejected, Count, Declarations, Declared, Document,
-        Format, Hosting, Kind, KindName, Move, MoveCause, Notice, Pin, Proposal, Spec, State, StateClass, document,
-        scheduler,
+        Assignment, AssignmentChange, Claim, Command, CommandRejected, Count, Declarations, Declared, Document, Format,
+        Hosting, Kind, KindName, Move, MoveCause, Notice, OperatorRequest, Pin, Proposal, Spec, State, StateClass,
+        document, scheduler,
     },
     security::{Forbidden, Operator},
 };
@@ -102,7 +102,7 @@ impl Operators {
             None if proposal.by.is_empty() => format!("operator at {}", self.view.me),
             None => proposal.by.clone(),
         };
-        let asked = Asked {
+        let asked = OperatorRequest {
             id: rand::random(),
             node: self.view.me.to_string(),
             from: asker.from.clone(),

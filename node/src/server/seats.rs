@@ -10,7 +10,7 @@ use outpost_proto::cluster::v1::{
 use tonic::{Request, Response, Status};
 
 use super::Facts;
-use crate::membership::Instance;
+use crate::membership::Stage;
 
 pub(crate) fn server(facts: Arc<Facts>) -> PoolServer<impl Pool> {
     PoolServer::new(Seats(facts))
@@ -29,7 +29,7 @@ impl Pool for Seats {
         let pool = supervisor.and_then(|supervisor| supervisor.terms().borrow().pool.clone()).ok_or_else(not_here)?;
         let seat = pool.own_seat().await;
         let state = self.0.hosting.get().and_then(|hosting| Some(hosting.borrow().get(module)?.state));
-        if state != Some(Instance::Serving) {
+        if state != Some(Stage::Serving) {
             return Err(not_here());
         }
         Ok(Response::new(

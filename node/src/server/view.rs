@@ -21,7 +21,7 @@ use crate::{
     call::module::ModuleFacts,
     consensus::{LeaseView, Log, leader},
     machine::clock,
-    membership::{Hosted, Instance, Members},
+    membership::{Hosted, Members, Stage},
     placement::{Limits, State, Versions},
     supervision::{Problem, Supervisor},
 };
@@ -129,7 +129,7 @@ impl Facts {
     /// Returns the modules that run on this node. One shard stands for its module: a failed one, or else one that serves.
     pub(crate) fn hosted_modules(&self) -> BTreeMap<ModuleName, Hosted> {
         let mut instances: Vec<_> = self.hosting().into_iter().collect();
-        instances.sort_by_key(|(_, it)| (it.state == Instance::Failed, it.state == Instance::Serving, it.epoch));
+        instances.sort_by_key(|(_, it)| (it.state == Stage::Failed, it.state == Stage::Serving, it.epoch));
         instances
             .into_iter()
             .filter_map(|(name, hosted)| Some((ModuleName::parse(name.module()).ok()?, hosted)))
@@ -155,9 +155,9 @@ impl Facts {
         let hosting = self.hosted_modules();
         self.describe_as(|module| match hosting.get(&module.supervisor.facts.name).map(|hosted| hosted.state) {
             None => "elsewhere",
-            Some(Instance::Starting) => "starting",
-            Some(Instance::Failed) => "failed",
-            Some(Instance::Ready | Instance::Serving | Instance::Draining) => "running",
+            Some(Stage::Starting) => "starting",
+            Some(Stage::Failed) => "failed",
+            Some(Stage::Ready | Stage::Serving | Stage::Draining) => "running",
         })
     }
 

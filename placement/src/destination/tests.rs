@@ -1,7 +1,7 @@
 use std::sync::Arc;
 
 use super::*;
-use crate::{AssignmentChange, MoveCause, peer::Instance, scheduler::world::World};
+use crate::{AssignmentChange, MoveCause, peer::Stage, scheduler::world::World};
 
 type Members = Peers<Member>;
 
@@ -11,7 +11,7 @@ struct Member {
     alive: bool,
     zone: Option<String>,
     /// The state of its instance of `cart`.
-    instance: Option<Instance>,
+    instance: Option<Stage>,
 }
 
 impl Peer for Member {
@@ -36,7 +36,7 @@ impl Peer for Member {
     }
 
     fn serves(&self, module: &ModuleName) -> bool {
-        *module == cart() && self.instance == Some(Instance::Serving)
+        *module == cart() && self.instance == Some(Stage::Serving)
     }
 }
 
@@ -52,8 +52,8 @@ fn me() -> Incarnation {
     Incarnation { node: node("a"), generation: 1 }
 }
 
-fn members(others: &[(&str, bool, Option<Instance>)]) -> Members {
-    let member = |(name, alive, instance): &(&str, bool, Option<Instance>)| {
+fn members(others: &[(&str, bool, Option<Stage>)]) -> Members {
+    let member = |(name, alive, instance): &(&str, bool, Option<Stage>)| {
         let member = Member { generation: 1, alive: *alive, zone: None, instance: *instance };
         (node(name), member.into())
     };
@@ -111,15 +111,15 @@ fn live_serving_replicas_come_first() {
         Destination::Elsewhere { hosts, .. } => hosts,
         other => panic!("{other:?}"),
     };
-    let serving = Some(Instance::Serving);
-    assert_eq!(hosts(&members(&[("b", true, serving), ("c", true, Some(Instance::Starting))])), [node("b")]);
+    let serving = Some(Stage::Serving);
+    assert_eq!(hosts(&members(&[("b", true, serving), ("c", true, Some(Stage::Starting))])), [node("b")]);
     assert_eq!(hosts(&members(&[("b", false, serving), ("c", true, None)])), [node("c")]);
     assert_eq!(hosts(&members(&[("b", false, serving), ("c", false, serving)])), [node("b"), node("c")]);
 }
 
 #[test]
 fn replicas_in_the_same_zone_come_first() {
-    let serving = Some(Instance::Serving);
+    let serving = Some(Stage::Serving);
     let assignment = replicated(&["b", "c", "d"]);
     let mut seen = members(&[("b", true, serving), ("c", true, serving), ("d", true, serving)]);
     let hosts = |seen: &Members| match go(&assignment, Own::Nothing, seen, None) {
@@ -148,7 +148,7 @@ fn replicas_in_the_same_zone_come_first() {
 
 #[test]
 fn local_instance_is_preferred_unless_it_failed() {
-    let (assignment, seen) = (replicated(&["a", "b"]), members(&[("b", true, Some(Instance::Serving))]));
+    let (assignment, seen) = (replicated(&["a", "b"]), members(&[("b", true, Some(Stage::Serving))]));
     assert_eq!(go(&assignment, Own::Instance, &seen, None), Destination::Here);
     assert_eq!(go(&assignment, Own::Starting, &members(&[]), None), Destination::Starting);
     assert_eq!(go(&assignment, Own::Failed, &seen, None), to(3, true, &["b"]));
@@ -158,7 +158,7 @@ fn local_instance_is_preferred_unless_it_failed() {
 
 #[test]
 fn instance_that_restarts_leaves_its_calls_to_other_replicas() {
-    let seen = members(&[("b", true, Some(Instance::Serving))]);
+    let seen = members(&[("b", true, Some(Stage::Serving))]);
     assert_eq!(go(&replicated(&["a", "b"]), Own::Restarting, &seen, None), to(3, true, &["b"]));
     assert_eq!(go(&replicated(&["a"]), Own::Restarting, &seen, None), nowhere(RESTARTS));
     assert_eq!(go(&owned_by("a"), Own::Restarting, &seen, None), nowhere(RESTARTS));
@@ -166,7 +166,7 @@ fn instance_that_restarts_leaves_its_calls_to_other_replicas() {
 
 #[test]
 fn pool_prefers_no_host_and_is_a_destination_without_any() {
-    let seen = members(&[("b", true, Some(Instance::Serving))]);
+    let seen = members(&[("b", true, Some(Stage::Serving))]);
     let pool = |names: &[&str]| assigned(Hosting::Pool { hosts: names.iter().map(|name| node(name)).collect() });
     let seats = |hosts, and_here| Destination::Pool { epoch: Epoch(3), hosts, and_here };
     assert_eq!(go(&pool(&["a", "b"]), Own::Instance, &seen, None), seats(vec![node("b")], true));

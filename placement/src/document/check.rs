@@ -7,7 +7,7 @@ use outpost_proto::id::{ModuleName, NodeId};
 use super::{Document, Fault, MAX_FAULTS, in_order, kinds, meant};
 use crate::{
     scheduler::{Facts, NodeFacts, Obstacle, Standing, missing_label, satisfies},
-    spec::{Count, Effective, Kind, KindName, Origin, Pin, Rules},
+    spec::{Count, EffectiveRules, Kind, KindName, Origin, Pin, Rules},
     state::Declared,
 };
 
@@ -29,7 +29,7 @@ pub fn check(document: &Document, facts: &Facts<'_>) -> Vec<Fault> {
         }
         check.rules(&format!("module.{module}"), Some(module), rules);
     }
-    let effective: BTreeMap<&ModuleName, Effective> = facts
+    let effective: BTreeMap<&ModuleName, EffectiveRules> = facts
         .declared
         .iter()
         .map(|(module, declared)| (module, document.spec.effective(module, declared, facts.now)))
@@ -230,7 +230,7 @@ impl Check<'_> {
     }
 
     /// Checks the rules that hold for a module: its own, and the default's.
-    fn effective(&mut self, module: &ModuleName, rules: &Effective, all: &BTreeMap<&ModuleName, Effective>) {
+    fn effective(&mut self, module: &ModuleName, rules: &EffectiveRules, all: &BTreeMap<&ModuleName, EffectiveRules>) {
         let from = &rules.origins;
         if from.kept_exclusive && from.kind == Origin::Default {
             let problem = format!(
@@ -267,7 +267,13 @@ impl Check<'_> {
     }
 
     /// Checks that a pin contradicts no rule and no other pin.
-    fn pinned(&mut self, module: &ModuleName, rules: &Effective, pin: &Pin, all: &BTreeMap<&ModuleName, Effective>) {
+    fn pinned(
+        &mut self,
+        module: &ModuleName,
+        rules: &EffectiveRules,
+        pin: &Pin,
+        all: &BTreeMap<&ModuleName, EffectiveRules>,
+    ) {
         let path = format!("module.{module}.pin");
         if let Some(missing) =
             self.facts.nodes.get(&pin.node).and_then(|node| missing_label(&rules.require, &node.labels))
@@ -298,7 +304,7 @@ impl Check<'_> {
     }
 
     /// Returns the nodes that may host a module by its rules, however full they are, and the obstacles of the other nodes.
-    fn against(&self, module: &ModuleName, rules: &Effective) -> (Vec<&NodeId>, Vec<String>) {
+    fn against(&self, module: &ModuleName, rules: &EffectiveRules) -> (Vec<&NodeId>, Vec<String>) {
         let (mut may, mut against) = (Vec::new(), Vec::new());
         for (name, node) in &self.facts.nodes {
             match obstacle(module, rules, node) {
@@ -317,7 +323,7 @@ impl Check<'_> {
     }
 
     /// Returns whether there are enough nodes for the module's own rules, and reports a fault if not.
-    fn possible(&mut self, module: &ModuleName, rules: &Effective) -> bool {
+    fn possible(&mut self, module: &ModuleName, rules: &EffectiveRules) -> bool {
         let (may, against) = self.against(module, rules);
         let against = if against.is_empty() { "there are no other nodes".to_owned() } else { against.join(", ") };
         let from = &rules.origins;
@@ -344,7 +350,7 @@ impl Check<'_> {
         true
     }
 
-    fn labels_exist(&self, rules: &Effective) -> bool {
+    fn labels_exist(&self, rules: &EffectiveRules) -> bool {
         let there = |(label, value): (&String, &String)| {
             self.facts.nodes.values().any(|node| {
                 node.standing != Standing::Left && node.labels.get(label).is_some_and(|has| satisfies(has, value))
@@ -354,7 +360,7 @@ impl Check<'_> {
     }
 
     /// Checks that the modules that must be beside this module can be there.
-    fn companions(&mut self, module: &ModuleName, rules: &Effective, all: &BTreeMap<&ModuleName, Effective>) {
+    fn companions(&mut self, module: &ModuleName, rules: &EffectiveRules, all: &BTreeMap<&ModuleName, EffectiveRules>) {
         let hosts = |kind| match kind {
             Kind::Exclusive => Some(1),
             Kind::Replicated(Count::Exactly(count)) | Kind::Pool { hosts: count, .. } => Some(count),
@@ -390,7 +396,7 @@ impl Check<'_> {
 }
 
 /// Returns the obstacle that the rules of a module see in a node. A cordon is none, since it is temporary.
-fn obstacle<'r>(module: &ModuleName, rules: &'r Effective, node: &'r NodeFacts) -> Option<Obstacle<'r>> {
+fn obstacle<'r>(module: &ModuleName, rules: &'r EffectiveRules, node: &'r NodeFacts) -> Option<Obstacle<'r>> {
     let standing = match node.standing {
         Standing::Ready => None,
         Standing::Draining => Some(Obstacle::Draining),

@@ -2,7 +2,7 @@
 
 use outpost_proto::id::{Epoch, Incarnation, ModuleName};
 
-use super::{Heirs, InstanceId, Released};
+use super::{Children, InstanceId, Release};
 use crate::{AssignmentChange, Version};
 
 /// An action of the node.
@@ -50,7 +50,7 @@ pub enum Command {
         move_id: u64,
         term: Option<u64>,
     },
-    /// Start `count` heirs, seal the instance, and divide its state among them.
+    /// Start `count` children, seal the instance, and divide its state among them.
     Split {
         module: ModuleName,
         id: InstanceId,
@@ -58,7 +58,7 @@ pub enum Command {
         count: u16,
         term: Option<u64>,
     },
-    /// Make the heirs of an instance the instances of their shards, with the ids from `first` on.
+    /// Make the children of an instance the instances of their shards, with the ids from `first` on.
     Adopt {
         parent: InstanceId,
         first: InstanceId,
@@ -94,7 +94,7 @@ pub enum Event {
     /// The instance has as much of the state as it can get while the source serves.
     Copied { module: ModuleName, id: InstanceId },
     /// The instance has all of the state, `bytes` in size, and the source of the move has released the module.
-    Given { module: ModuleName, id: InstanceId, move_id: u64, bytes: u64, word: Released },
+    Given { module: ModuleName, id: InstanceId, move_id: u64, bytes: u64, release: Release },
     Activated {
         module: ModuleName,
         id: InstanceId,
@@ -108,8 +108,8 @@ pub enum Event {
     NotReceived { module: ModuleName, id: InstanceId, move_id: u64, error: String },
     /// The target of the move has the state that the instance was sealed with, and asks for the release.
     Installed { module: ModuleName, id: InstanceId, move_id: u64 },
-    /// The instance is empty, and each heir has its part of the state.
-    Divided { module: ModuleName, id: InstanceId, move_id: u64, shards: Heirs },
+    /// The instance is empty, and each child has its part of the state.
+    Divided { module: ModuleName, id: InstanceId, move_id: u64, shards: Children },
     /// The proposal for this module was answered, or given up.
     Asked { module: ModuleName },
     /// The term of the lease under which this node may serve exclusive modules, if it may.

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use outpost_proto::id::Epoch;
 
-use super::{Content, Core, Instance, Phase, Released, Tick};
+use super::{Content, Core, Instance, Phase, Release, Tick};
 
 /// The numbers in a core that grow for ever. The core only compares them, so a checker may replace them by their ranks.
 #[derive(Debug, Default)]
@@ -42,7 +42,8 @@ impl Core {
         *looked = 0;
         wanted.clear();
         let mut numbers = Numbers::default();
-        for Instance { id, phase, content, hooks: _, again: _, keeps, loss: _, own, heirs } in instances.values_mut() {
+        for Instance { id, phase, content, hooks: _, again: _, keeps, loss: _, own, children } in instances.values_mut()
+        {
             *id = 0;
             numbers.epochs.push(own);
             phase.normalize(&mut numbers);
@@ -51,7 +52,7 @@ impl Core {
             let (move_id, why) = keeps.get_or_insert_default();
             numbers.moves.push(move_id);
             why.clear();
-            numbers.moves.extend(heirs.as_mut().map(|(move_id, _)| move_id));
+            numbers.moves.extend(children.as_mut().map(|(move_id, _)| move_id));
         }
         numbers
     }
@@ -105,11 +106,11 @@ impl Content {
         match self {
             Self::Own => {}
             Self::Copy { move_id, copied: _ } => numbers.moves.push(move_id),
-            Self::Whole { move_id, epoch, bytes, word, at } => {
+            Self::Whole { move_id, epoch, bytes, release, at } => {
                 numbers.epochs.push(epoch);
                 numbers.moves.push(move_id);
                 *bytes = 0;
-                *word = Released::default();
+                *release = Release::default();
                 *at = None;
             }
         }

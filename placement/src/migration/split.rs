@@ -5,7 +5,7 @@
 
 use outpost_proto::id::{Epoch, ModuleName};
 
-use super::{Command, Content, Core, Instance, Phase, Released, Tick};
+use super::{Command, Content, Core, Instance, Phase, Release, Tick};
 use crate::{Assignment, AssignmentChange, Move, State};
 
 impl Core {
@@ -20,7 +20,7 @@ impl Core {
         let Some(&Move { id: move_id, split: Some(count), .. }) = assignment.moving() else { return false };
         let Some(instance) = self.instances.get_mut(module) else { return false };
         let (id, expect) = (instance.id, assignment.version);
-        let is_divided = instance.heirs.as_ref().is_some_and(|(by, _)| *by == move_id);
+        let is_divided = instance.children.as_ref().is_some_and(|(by, _)| *by == move_id);
         let (change, why) = match (&instance.phase, &instance.keeps) {
             _ if is_divided => (AssignmentChange::Split, String::new()),
             (_, Some((kept, why))) if *kept == move_id => (AssignmentChange::AbortMove, why.clone()),
@@ -47,7 +47,7 @@ impl Core {
 
     /// Returns the epoch of its parent if a shard has got its state by a split, and has not opened its gate yet. The parent
     /// has ended, so nobody else would write a last checkpoint.
-    pub fn heir_since(&self, shard: &ModuleName, state: &State) -> Option<Epoch> {
+    pub fn child_since(&self, shard: &ModuleName, state: &State) -> Option<Epoch> {
         let instance = self.instances.get(shard)?;
         let is_moving = state.assignments.get(shard)?.movement().is_some();
         match (&instance.phase, &instance.content) {
@@ -59,17 +59,18 @@ impl Core {
         }
     }
 
-    /// Gives the heirs of a module that was split to their shards. Rule 0 retires an heir whose shard has been elsewhere.
-    pub(super) fn bequeath(&mut self, module: &ModuleName, commands: &mut Vec<Command>) {
+    /// Gives the children of a module that was split to their shards. Rule 0 retires a child whose shard has been elsewhere.
+    pub(super) fn hand_to_children(&mut self, module: &ModuleName, commands: &mut Vec<Command>) {
         let Some(parent) = self.instances.get_mut(module) else { return };
-        let (&Phase::Sealed { epoch, move_id, .. }, Some((by, heirs))) = (&parent.phase, parent.heirs.take()) else {
+        let (&Phase::Sealed { epoch, move_id, .. }, Some((by, children))) = (&parent.phase, parent.children.take())
+        else {
             return;
         };
         if by != move_id {
             return;
         }
         commands.push(Command::Adopt { parent: parent.id, first: self.next });
-        for (shard, hooks) in heirs {
+        for (shard, hooks) in children {
             self.instances
                 .insert(shard, Instance { hooks, ..Instance::new(self.next, Phase::Ready, inherited(epoch, move_id)) });
             self.next += 1;
@@ -78,5 +79,5 @@ impl Core {
 }
 
 fn inherited(epoch: Epoch, move_id: u64) -> Content {
-    Content::Whole { move_id, epoch, bytes: 0, word: Released::default(), at: None }
+    Content::Whole { move_id, epoch, bytes: 0, release: Release::default(), at: None }
 }

@@ -192,7 +192,7 @@ fn words(command: &Command) -> String {
         Command::Seal { .. } => "seal".to_owned(),
         Command::Split { .. } => "divide".to_owned(),
         Command::Adopt { .. } => "adopt".to_owned(),
-        Command::Release { .. } => "give its word".to_owned(),
+        Command::Release { .. } => "release".to_owned(),
         Command::Retire { .. } => "retire".to_owned(),
         Command::Propose { change, .. } => change.to_string(),
     }
@@ -207,7 +207,7 @@ const SEALED_FOR: Duration = Duration::from_secs(5);
 
 /// Returns the event that the source of a move has released the module.
 fn given(id: InstanceId, move_id: u64) -> Event {
-    Event::Given { module: cart(), id, move_id, bytes: 3, word: Released::default() }
+    Event::Given { module: cart(), id, move_id, bytes: 3, release: Release::default() }
 }
 
 /// Returns commands in words.
@@ -226,7 +226,7 @@ fn move_starts_target_before_sealing_source() {
         world.hooks = hooks;
         world.change(to_b());
         world.settle();
-        let mut expected = vec!["b: start", "b: fill from a", "b: hand over", "a: seal", "a: give its word"];
+        let mut expected = vec!["b: start", "b: fill from a", "b: hand over", "a: seal", "a: release"];
         // Callers wait from the seal until b opens its gate, and no entry of the log is written in between.
         expected.extend(hooks.then_some("b: activate 2"));
         expected.extend(["b: open 2", "b: moved", "a: retire"]);
@@ -352,7 +352,7 @@ fn sealed() -> (World, InstanceId, InstanceId, u64) {
     let [Command::Seal { id: source, .. }] = &*commands else { panic!("{commands:?}") };
     let source = *source;
     assert!(world.on("a", Event::Closed { module: module.clone(), id: source }).is_empty());
-    assert!(world.on("b", Event::Asked { module }).is_empty(), "it has not got the word");
+    assert!(world.on("b", Event::Asked { module }).is_empty(), "it has not got the release");
     (world, source, target, move_id)
 }
 
@@ -390,7 +390,7 @@ fn source_resumes_at_once_if_target_is_gone() {
     let (mut world, source, _, move_id) = sealed();
     world.on("a", installed(source, move_id));
     assert!(world.on("a", untaken).is_empty());
-    assert_eq!(said(&world.on("a", installed(source, move_id))), ["give its word"]);
+    assert_eq!(said(&world.on("a", installed(source, move_id))), ["release"]);
 }
 
 #[test]
@@ -401,7 +401,7 @@ fn aborted_move_is_undone_only_before_release() {
     assert!(world.on("a", installed(source, move_id)).is_empty());
 
     let (mut world, source, _, move_id) = sealed();
-    assert_eq!(said(&world.on("a", installed(source, move_id))), ["give its word"]);
+    assert_eq!(said(&world.on("a", installed(source, move_id))), ["release"]);
     world.change(AssignmentChange::AbortMove);
     assert!(world.look("a").is_empty(), "it can't be taken back");
 }
@@ -420,7 +420,7 @@ fn take_back_without_lease_still_prevents_release() {
 fn source_repeats_release_and_keeps_state_until_moved() {
     let (mut world, source, target, move_id) = sealed();
     for _ in 0..2 {
-        assert_eq!(said(&world.on("a", installed(source, move_id))), ["give its word"]);
+        assert_eq!(said(&world.on("a", installed(source, move_id))), ["release"]);
     }
     world.now += SEALED_FOR * 2;
     assert!(world.look("a").is_empty(), "no time takes it back");

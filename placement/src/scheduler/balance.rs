@@ -9,7 +9,7 @@ use std::{cmp::Reverse, collections::BTreeMap};
 use outpost_proto::id::{ModuleName, NodeId};
 
 use super::{
-    Plan, Planned, Standing,
+    Plan, PlanStep, Standing,
     survey::Survey,
     targets::{Targets, tie},
 };
@@ -42,7 +42,7 @@ pub(crate) fn balance(survey: &Survey<'_>, targets: &Targets<'_>, plan: &mut Pla
         }
         let expect = survey.assignment(module).map_or(0, |assignment| assignment.version);
         let change = AssignmentChange::BeginMove { to: incarnation, cause: MoveCause::Balance };
-        plan.changes.push(Planned { module: module.clone(), expect, change, reason });
+        plan.changes.push(PlanStep { module: module.clone(), expect, change, reason });
     }
 }
 

@@ -17,7 +17,7 @@ use outpost_proto::{
 };
 
 use super::{
-    Plan, Planned, ShardLoad,
+    Plan, PlanStep, ShardLoad,
     survey::{Place, Survey},
     targets::{Targets, tie},
 };
@@ -146,7 +146,7 @@ pub(super) fn balance<'a>(survey: &Survey<'a>, targets: &Targets<'a>, mut most: 
             most -= 1;
             let reason =
                 reasons.entry((from, to)).or_insert_with(|| format!("balance: {}, {}", describe(from), describe(to)));
-            plan.changes.push(Planned {
+            plan.changes.push(PlanStep {
                 module: shard.name.clone(),
                 expect: survey.assignment(shard.name).map_or(0, |assignment| assignment.version),
                 change: AssignmentChange::BeginMove { to: target, cause: MoveCause::Balance },

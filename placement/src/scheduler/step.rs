@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use outpost_proto::id::{Incarnation, ModuleName, NodeId};
 
-use super::{NodeFacts, Obstacle, Plan, Planned, Standing, Unmet, survey::Survey, targets::Targets};
+use super::{NodeFacts, Obstacle, Plan, PlanStep, Shortfall, Standing, survey::Survey, targets::Targets};
 use crate::{
     assignment::{Assignment, AssignmentChange, Hosting, Move, MoveCause},
     spec::{Count, Kind, StateClass},
@@ -32,14 +32,14 @@ pub(crate) fn steps(survey: &Survey<'_>, targets: &Targets<'_>) -> Plan {
             .reports
             .unreached
             .iter()
-            .map(|(module, reasons)| Unmet { module: module.clone(), reasons: reasons.clone() }),
+            .map(|(module, reasons)| Shortfall { module: module.clone(), reasons: reasons.clone() }),
     );
     for (module, _) in survey.sharded.keys().flat_map(|module| survey.facts.shards.of(module.as_str())) {
         Step { survey, targets, module, plan: &mut plan }.exclusive();
     }
     for module in survey.facts.assignments.keys().filter(|module| survey.rules_of(module).is_none()) {
         let reasons = vec!["no program in the cluster has this module any more; its record is kept".to_owned()];
-        plan.misplaced.push(Unmet { module: module.clone(), reasons });
+        plan.misplaced.push(Shortfall { module: module.clone(), reasons });
     }
     plan
 }
@@ -55,15 +55,15 @@ struct Step<'a, 's> {
 impl Step<'_, '_> {
     fn change(&mut self, change: AssignmentChange, reason: impl Into<String>) {
         let expect = self.survey.assignment(self.module).map_or(0, |assignment| assignment.version);
-        self.plan.changes.push(Planned { module: self.module.clone(), expect, change, reason: reason.into() });
+        self.plan.changes.push(PlanStep { module: self.module.clone(), expect, change, reason: reason.into() });
     }
 
     fn unplaced(&mut self, reasons: Vec<String>) {
-        self.plan.unplaced.push(Unmet { module: self.module.clone(), reasons });
+        self.plan.unplaced.push(Shortfall { module: self.module.clone(), reasons });
     }
 
     fn misplaced(&mut self, reasons: Vec<String>) {
-        self.plan.misplaced.push(Unmet { module: self.module.clone(), reasons });
+        self.plan.misplaced.push(Shortfall { module: self.module.clone(), reasons });
     }
 
     fn objection(&self, node: &NodeId) -> Option<String> {

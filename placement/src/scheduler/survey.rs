@@ -14,7 +14,7 @@ use super::{Facts, NodeFacts, Standing};
 use crate::{
     assignment::{Assignment, Hosting},
     pool::PoolSize,
-    spec::{Count, Effective, Kind, Pin, StateClass, least},
+    spec::{Count, EffectiveRules, Kind, Pin, StateClass, least},
 };
 
 /// The facts, with everything that follows from them alone.
@@ -22,11 +22,11 @@ use crate::{
 pub(crate) struct Survey<'a> {
     pub(crate) facts: &'a Facts<'a>,
     /// The rules of each module that some program has, unless the module is sharded.
-    pub(crate) rules: BTreeMap<&'a ModuleName, Effective>,
+    pub(crate) rules: BTreeMap<&'a ModuleName, EffectiveRules>,
     /// The rules of each sharded module. They hold for each of its shards.
-    pub(crate) sharded: BTreeMap<&'a ModuleName, Effective>,
+    pub(crate) sharded: BTreeMap<&'a ModuleName, EffectiveRules>,
     /// The rules of each module that is outside the program, or can leave now. It needs no node.
-    pub(crate) external: BTreeMap<&'a ModuleName, Effective>,
+    pub(crate) external: BTreeMap<&'a ModuleName, EffectiveRules>,
     /// Modules that must not share a node, in both directions.
     apart: BTreeMap<&'a ModuleName, BTreeSet<&'a ModuleName>>,
     /// Modules that must be on each host of a module. Between two exclusive modules, this holds in both directions.
@@ -99,7 +99,7 @@ impl fmt::Display for Obstacle<'_> {
 
 impl<'a> Survey<'a> {
     pub(crate) fn of(facts: &'a Facts<'a>) -> Self {
-        let (sharded, rules): (BTreeMap<&ModuleName, Effective>, BTreeMap<_, _>) = facts
+        let (sharded, rules): (BTreeMap<&ModuleName, EffectiveRules>, BTreeMap<_, _>) = facts
             .declared
             .iter()
             .map(|(module, declared)| {
@@ -152,7 +152,7 @@ impl<'a> Survey<'a> {
     }
 
     /// Returns the rules of a module, or of one of its shards.
-    pub(crate) fn rules_of(&self, name: &ModuleName) -> Option<&Effective> {
+    pub(crate) fn rules_of(&self, name: &ModuleName) -> Option<&EffectiveRules> {
         self.rules.get(name).or_else(|| self.sharded.get(self.module_of(name))).or_else(|| self.external.get(name))
     }
 
@@ -372,7 +372,7 @@ impl NodeFacts {
 }
 
 /// Gives a pool the number of hosts that it wants. A module that waits for its move out keeps the hosts that it has.
-fn rules_now(facts: &Facts<'_>, module: &ModuleName, mut rules: Effective) -> Effective {
+fn rules_now(facts: &Facts<'_>, module: &ModuleName, mut rules: EffectiveRules) -> EffectiveRules {
     if let Kind::Pool { size, hosts } = &mut rules.kind {
         *hosts = size.clamp(facts.reports.wanted.get(module).copied().unwrap_or_default());
     }

@@ -8,7 +8,7 @@ use outpost_proto::{
     protocol::ProtocolLevel,
 };
 
-use super::{Facts, Limits, Observed, Plan, Reports, Standing, plan};
+use super::{Facts, Limits, NodeReport, Plan, Reports, Standing, plan};
 use crate::{
     assignment::{Assignment, AssignmentChange, Hosting},
     document::{Format, parse},
@@ -32,7 +32,7 @@ pub fn declared(kind: Kind, stateful: bool) -> Declared {
 #[derive(Debug, Clone)]
 pub struct World {
     pub state: State,
-    pub observed: BTreeMap<NodeId, Observed>,
+    pub observed: BTreeMap<NodeId, NodeReport>,
     pub ended: BTreeSet<Incarnation>,
     pub limits: Limits,
     pub now: Timestamp,
@@ -106,7 +106,7 @@ impl World {
             compared: 0,
             before: Vec::new(),
         }));
-        let observed = Observed {
+        let observed = NodeReport {
             avoids: BTreeMap::new(),
             standing: Standing::Ready,
             ends: false,
@@ -190,7 +190,7 @@ impl World {
 
     /// Returns the planned changes as text: "cart: assign to node-1#1".
     pub fn changes(&self) -> Vec<String> {
-        let text = |planned: &super::Planned| match &planned.change {
+        let text = |planned: &super::PlanStep| match &planned.change {
             AssignmentChange::Replicate(hosts) => {
                 let hosts: Vec<&str> = hosts.iter().map(NodeId::as_str).collect();
                 format!("{}: replicate on {}", planned.module, hosts.join(", "))
@@ -251,7 +251,7 @@ impl World {
     }
 
     /// Plans, and lets the nodes act, until there is nothing to do. Returns all changes.
-    pub fn settle(&mut self) -> Vec<super::Planned> {
+    pub fn settle(&mut self) -> Vec<super::PlanStep> {
         let mut changes = Vec::new();
         let bound = 60 + 6 * self.state.assignments.len().max(self.program.len());
         for _ in 0..bound {
@@ -283,6 +283,6 @@ impl World {
     }
 }
 
-fn reasons(unmet: &[super::Unmet], name: &str) -> Vec<String> {
+fn reasons(unmet: &[super::Shortfall], name: &str) -> Vec<String> {
     unmet.iter().filter(|unmet| unmet.module.as_str() == name).flat_map(|unmet| unmet.reasons.clone()).collect()
 }

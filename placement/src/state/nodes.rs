@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use outpost_proto::id::{Epoch, Incarnation, ModuleName, NodeId, Timestamp};
 use serde::{Deserialize, Serialize};
 
-use super::{CommandRejected, Known, Node, State, event_draft::EventDraft};
+use super::{CommandRejected, KnownInterface, Node, State, event_draft::EventDraft};
 use crate::{assignment::Hosting, interface::Interface, spec::StateClass};
 
 /// The request of a node that has started, for the first time or again.
@@ -109,7 +109,7 @@ impl State {
             return Err(CommandRejected::Uncompared { node: node.clone(), index: self.index });
         }
         for digest in unknown {
-            let known = Known { since: self.index, interface: brings[digest].clone() };
+            let known = KnownInterface { since: self.index, interface: brings[digest].clone() };
             self.interfaces.insert(digest.clone(), known);
             self.interfaces_since = self.index;
         }

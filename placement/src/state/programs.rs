@@ -13,13 +13,13 @@ use crate::spec::{Kind, StateClass};
 
 /// A state in which each program is written once. A plain state grows with nodes times modules.
 #[derive(Debug, Serialize, Deserialize)]
-pub struct Packed {
+pub struct PackedState {
     state: State,
     /// For each node whose modules are left out, a node that has the same ones.
     same_as: BTreeMap<NodeId, NodeId>,
 }
 
-impl From<State> for Packed {
+impl From<State> for PackedState {
     fn from(mut state: State) -> Self {
         state.share_programs();
         let mut first = BTreeMap::new();
@@ -35,7 +35,7 @@ impl From<State> for Packed {
     }
 }
 
-impl Packed {
+impl PackedState {
     /// Returns the state; `None` if it lacks a node that it refers to.
     pub fn unpack(mut self) -> Option<State> {
         for (name, other) in &self.same_as {

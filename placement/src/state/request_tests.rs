@@ -4,7 +4,8 @@ use super::*;
 use crate::scheduler::world::{World, module};
 
 fn asked(id: u64, command: Command) -> Proposal {
-    let asked = Asked { id, node: "a".to_owned(), from: String::new(), kind: "test".to_owned(), text: String::new() };
+    let asked =
+        OperatorRequest { id, node: "a".to_owned(), from: String::new(), kind: "test".to_owned(), text: String::new() };
     Proposal { asked: Some(asked), ..Proposal::new(Timestamp(0), "ada".to_owned(), command) }
 }
 

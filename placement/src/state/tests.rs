@@ -107,9 +107,9 @@ fn packed_state_has_each_program_once() {
     }
     // No nodes share a program after this.
     let plain: State = serde_json::from_slice(&serde_json::to_vec(&world.0).unwrap()).unwrap();
-    let packed = serde_json::to_string(&Packed::from(plain)).unwrap();
+    let packed = serde_json::to_string(&PackedState::from(plain)).unwrap();
     assert_eq!((packed.matches("old-cart").count(), packed.matches("new-cart").count()), (1, 1));
-    assert_eq!(serde_json::from_str::<Packed>(&packed).unwrap().unpack(), Some(world.0));
+    assert_eq!(serde_json::from_str::<PackedState>(&packed).unwrap().unpack(), Some(world.0));
 }
 
 #[test]

@@ -17,7 +17,7 @@ use foldhash::fast::FixedState;
 use indexmap::IndexMap;
 use outpost_placement::{
     Assignment, AssignmentChange, Hosting, MoveCause, State, StateClass, assignment,
-    migration::{Command, Core, Event, Released},
+    migration::{Command, Core, Event, Release},
     scheduler::world,
 };
 use outpost_proto::id::{self, ModuleName, Timestamp};
@@ -201,7 +201,7 @@ fn event(input: Input, term: u64) -> Event {
         Input::Failed => Event::Failed { module, id, error },
         Input::Lost => Event::Lost { module, id, error },
         Input::Copied => Event::Copied { module, id },
-        Input::Given(of) => Event::Given { module, id, move_id: of.into(), bytes: 0, word: Released::default() },
+        Input::Given(of) => Event::Given { module, id, move_id: of.into(), bytes: 0, release: Release::default() },
         Input::Activated => Event::Activated { module, id, loss: None },
         Input::Closed => Event::Closed { module, id },
         Input::NotReceived(of) => Event::NotReceived { module, id, move_id: of.into(), error },

@@ -20,7 +20,7 @@ use tracing::{debug, info};
 use super::{leadership::LeaderReport, machine, shared::Shared};
 use crate::{
     BoxError,
-    placement::{Packed, Proposal, State},
+    placement::{PackedState, Proposal, State},
 };
 
 /// The most changes that are applied to one copy of the state.
@@ -142,9 +142,9 @@ async fn watch(shared: &Shared, node: Option<&NodeId>, address: SocketAddr) -> b
 /// Applies a change to a state. After an error, the node has to ask again.
 fn learn(shared: &Shared, state: &mut Arc<State>, change: Option<Change>) -> Result<(), BoxError> {
     let whole: State = match change {
-        Some(Change::State(packed)) => {
-            serde_json::from_slice::<Packed>(&packed)?.unpack().ok_or("the state refers to a node that it lacks")?
-        }
+        Some(Change::State(packed)) => serde_json::from_slice::<PackedState>(&packed)?
+            .unpack()
+            .ok_or("the state refers to a node that it lacks")?,
         Some(Change::Entry(entry)) if entry.index > state.index + 1 => return Err("entries are missing".into()),
         Some(Change::Entry(entry)) if entry.index == state.index + 1 => {
             let state = Arc::make_mut(state);

@@ -30,7 +30,7 @@ use super::{
     types,
 };
 use crate::{
-    placement::{Command, Packed, Proposal, State},
+    placement::{Command, PackedState, Proposal, State},
     security::{self, Peer},
 };
 
@@ -246,7 +246,7 @@ impl Watching {
             }
             return Ok(());
         }
-        let whole = serde_json::to_vec(&Packed::from(State::clone(&state)));
+        let whole = serde_json::to_vec(&PackedState::from(State::clone(&state)));
         self.queue.push_back(Change::State(whole.map_err(|error| Status::internal(error.to_string()))?));
         self.after = state.index;
         Ok(())

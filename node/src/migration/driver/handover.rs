@@ -21,7 +21,7 @@ use crate::{
     host::gate::Cut,
     machine::probes::{self, Rule},
     migration::{
-        core::{Event, InstanceId, Released},
+        core::{Event, InstanceId, Release},
         destination::Own,
         transfer::{NotReceived, Offer, StateReceiver},
     },
@@ -58,10 +58,10 @@ impl Driver {
             let _turn = futures_util::future::OptionFuture::from(transfers).await;
             let began = Instant::now();
             match taking.take().await {
-                Ok((bytes, word)) => {
+                Ok((bytes, release)) => {
                     let elapsed_ms = began.elapsed().as_millis() as u64;
                     tracing::debug!(%module, move_id, bytes, elapsed_ms, "the module is this node's");
-                    Event::Given { module, id, move_id, bytes, word }
+                    Event::Given { module, id, move_id, bytes, release }
                 }
                 // The log will tell this node what becomes of the instance.
                 Err(NotReceived::Over) => Event::Look,
@@ -135,7 +135,7 @@ impl Driver {
                 offer.over.cancel();
             }
             instance.cut = Arc::default();
-            instance.heirs.clear();
+            instance.children.clear();
             instance.leaves_for_balance = false;
             instance.opened = Some(opened);
             instance.running.ownership.set(own);
@@ -249,7 +249,7 @@ impl Driver {
         let cut = self.instances.get(&id).map(|instance| instance.cut.told()).unwrap_or_default();
         tracing::debug!(%module, move_id, ?waited, cut, "given away");
         // If the release is lost, the target asks again.
-        let _ = self.asked.remove(&id).map(|word| word.send(Released { waited, cut }));
+        let _ = self.asked.remove(&id).map(|release| release.send(Release { waited, cut }));
     }
 
     /// Returns whether the state of a module moves with the module.

@@ -15,7 +15,7 @@ use tokio::{
 };
 use tokio_util::{sync::DropGuard, task::AbortOnDropHandle};
 
-use super::{CUT_OFF, restart::Down, split::Heir};
+use super::{CUT_OFF, restart::Down, split::Child};
 use crate::{
     BoxError,
     context::CallContext,
@@ -57,7 +57,7 @@ pub(super) struct Instance {
     /// Whether the instance is sealed for a move that only evens out the load.
     pub(super) leaves_for_balance: bool,
     /// The instances that wait for the end of a split.
-    pub(super) heirs: Vec<Heir>,
+    pub(super) children: Vec<Child>,
 }
 
 /// The values of [`Command::Open`](outpost_placement::migration::Command::Open).
@@ -82,7 +82,7 @@ impl Instance {
             kept,
             cut: Arc::default(),
             leaves_for_balance: false,
-            heirs: Vec::new(),
+            children: Vec::new(),
         }
     }
 

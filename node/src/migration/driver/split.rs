@@ -25,7 +25,7 @@ use crate::{
 
 /// The instance of a new shard, before the log has the shard.
 #[derive(Debug)]
-pub(super) struct Heir {
+pub(super) struct Child {
     pub(super) name: ModuleName,
     range: HashRange,
     pub(super) running: Running,
@@ -54,11 +54,11 @@ impl Driver {
         let (Some(instance), Some(parent)) = (self.instances.get(&id), self.modules.get(&module)) else { return };
         let starts = module.shards(count).zip(parent.shard.range.divide(count)).map(|(name, range)| {
             let built = self.run_factory(self.prepare_as(parent, &name, range));
-            async move { built.await.map(|(running, built)| Heir { name, range, running, built }) }.boxed()
+            async move { built.await.map(|(running, built)| Child { name, range, running, built }) }.boxed()
         });
         let (starts, state) = (try_join_all(starts.collect::<Vec<_>>()), instance.running.state.clone());
         let split = async move {
-            let heirs = starts.await?;
+            let children = starts.await?;
             let early = match &state {
                 Some(state) if probes::is_broken(Rule::SplitSealsFirst) => Some(state.save().await?),
                 _ => None,
@@ -66,14 +66,14 @@ impl Driver {
             sealing.await;
             if let Some(state) = state {
                 let parts: Vec<_> =
-                    heirs.iter().filter_map(|heir| Some((heir.running.state.clone()?, heir.range))).collect();
+                    children.iter().filter_map(|child| Some((child.running.state.clone()?, child.range))).collect();
                 divide(early.unwrap_or(state.save().await?), &parts).await?;
             }
-            Ok::<_, BoxError>(heirs)
+            Ok::<_, BoxError>(children)
         };
         let job = self.jobs.spawn(AssertUnwindSafe(split.boxed()).catch_unwind().map(move |split| {
             match split.unwrap_or_else(|_| Err("the module panicked".into())) {
-                Ok(heirs) => Done::Divided { module, id, move_id, heirs },
+                Ok(children) => Done::Divided { module, id, move_id, children },
                 Err(error) => Done::With(Event::NotReceived { module, id, move_id, error: with_causes(&*error) }),
             }
         }));
@@ -81,20 +81,20 @@ impl Driver {
     }
 
     /// Keeps the instances of new shards with their parent, unless the parent has opened its gate again.
-    pub(super) fn divided(&mut self, module: ModuleName, id: InstanceId, move_id: u64, heirs: Vec<Heir>) -> Event {
+    pub(super) fn divided(&mut self, module: ModuleName, id: InstanceId, move_id: u64, children: Vec<Child>) -> Event {
         let Some(parent) = self.instances.get_mut(&id).filter(|it| *it.empty.borrow() == move_id) else {
             return Event::Look;
         };
-        let shards = heirs.iter().map(|heir| (heir.name.clone(), heir.running.ownership.has_hooks())).collect();
-        parent.heirs = heirs;
+        let shards = children.iter().map(|child| (child.name.clone(), child.running.ownership.has_hooks())).collect();
+        parent.children = children;
         Event::Divided { module, id, move_id, shards }
     }
 
-    /// Makes the heirs of a parent instances of their own, with the ids from `first` on.
+    /// Makes the children of a parent instances of their own, with the ids from `first` on.
     pub(super) fn adopt(&mut self, parent: InstanceId, first: InstanceId) {
         let Some(parent) = self.instances.get_mut(&parent) else { return };
-        let (heirs, kept) = (std::mem::take(&mut parent.heirs), Arc::clone(&parent.kept));
-        for (id, Heir { name, range, running, built }) in (first..).zip(heirs) {
+        let (children, kept) = (std::mem::take(&mut parent.children), Arc::clone(&parent.kept));
+        for (id, Child { name, range, running, built }) in (first..).zip(children) {
             self.install(name, id, running, built);
             self.instances[&id].kept.inherit(&kept, range);
         }

@@ -10,9 +10,9 @@ use outpost_proto::{
 use super::{external, summary};
 use crate::{
     consensus::{Foreseen, Leadership, view},
-    membership::{Inside, Instance, Lifecycle, Member, Members, protocol_problems},
+    membership::{Inside, Lifecycle, Member, Members, Stage, protocol_problems},
     placement::{
-        Assignment, Count, Declared, Event, Explanation, Hosting, Kind, Node, Plan, SpecVersion, State, Unmet,
+        Assignment, Count, Declared, Event, Explanation, Hosting, Kind, Node, Plan, Shortfall, SpecVersion, State,
         document, scheduler,
     },
     server::view::View,
@@ -282,16 +282,16 @@ fn hosts(module: &ModuleName, assignment: &Assignment, members: &Members) -> Vec
         let hosted = member.filter(|member| member.alive).and_then(|member| member.hosting.get(module));
         let down = member.and_then(|member| member.troubles.get(module)).filter(|trouble| trouble.down);
         let state = match hosted.map(|hosted| hosted.state) {
-            Some(Instance::Starting) | None if down.is_some() => "restarting",
-            Some(Instance::Starting) => "starting",
-            Some(Instance::Failed) => "failed",
-            Some(Instance::Serving) => "serving",
-            Some(Instance::Draining) => "draining",
+            Some(Stage::Starting) | None if down.is_some() => "restarting",
+            Some(Stage::Starting) => "starting",
+            Some(Stage::Failed) => "failed",
+            Some(Stage::Serving) => "serving",
+            Some(Stage::Draining) => "draining",
             // Gossip is late: the assignment already says that the node serves the module.
-            Some(Instance::Ready) | None if assignment.is_settled() && member.is_some_and(|member| member.alive) => {
+            Some(Stage::Ready) | None if assignment.is_settled() && member.is_some_and(|member| member.alive) => {
                 "serving"
             }
-            Some(Instance::Ready) => "ready",
+            Some(Stage::Ready) => "ready",
             None if is_exclusive && member.is_some_and(|member| member.alive) => {
                 if assignment.source().is_some() {
                     "draining"
@@ -349,12 +349,12 @@ fn phase_of(module: &ModuleName, assignment: &Assignment, members: &Members) -> 
     let from =
         assignment.source().map_or_else(|| assignment.hosts().into_iter().next(), |from| Some(&from.who.node))?;
     let (target, source) = (hosted(&movement.to.node), hosted(from));
-    let sealed = source.is_some_and(|hosted| hosted.state == Instance::Draining);
+    let sealed = source.is_some_and(|hosted| hosted.state == Stage::Draining);
     let phase = match (assignment.source(), target.map(|hosted| hosted.state)) {
         _ if movement.split.is_some() => "splitting",
-        (None, Some(Instance::Ready)) => "copying",
+        (None, Some(Stage::Ready)) => "copying",
         (None, _) => "starting",
-        (Some(_), Some(Instance::Starting)) => "activating",
+        (Some(_), Some(Stage::Starting)) => "activating",
         (Some(_), _) if sealed => "sealed",
         (Some(_), _) => "draining",
     };
@@ -480,6 +480,6 @@ pub(crate) fn foreseen(foreseen: Foreseen) -> proto::PlannedChange {
     }
 }
 
-pub(crate) fn unmet(unmet: Unmet) -> proto::Unplaced {
+pub(crate) fn unmet(unmet: Shortfall) -> proto::Unplaced {
     proto::Unplaced { module: unmet.module.to_string(), reasons: unmet.reasons }
 }
