@@ -314,7 +314,7 @@ mod tests {
             let [certificate, key, authorities, lists] =
                 [issued.certificate.clone(), issued.key.clone(), Authority::authorities(dir), Revocations::path(dir)]
                     .map(|path| fs::read(path).unwrap());
-            Credentials::with_revocations([&certificate, &key, &authorities], Some(&lists), now())
+            Credentials::with_revocations(&certificate, &key, &authorities, Some(&lists), now())
         };
         let names = |names: &[&str]| names.iter().map(ToString::to_string).collect::<Vec<_>>();
 

@@ -106,7 +106,7 @@ impl Tls {
         };
         match peer.node() {
             Some(_) => Ok(()),
-            None => Err(format!("{peer} is there, whose certificate is no node's")),
+            None => Err(format!("the peer's certificate names {peer}, which is no node")),
         }
     }
 }

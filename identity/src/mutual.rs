@@ -43,7 +43,7 @@ pub struct Credentials {
     pub lenient: Arc<ServerConfig>,
     /// The configuration for outgoing connections.
     pub client: Arc<ClientConfig>,
-    signed: Signed,
+    signed: ServerVerifier,
 }
 
 /// The texts that credentials are made from.
@@ -89,7 +89,7 @@ impl Credentials {
     /// # Errors
     /// [`BadCredentials`] with the part.
     pub fn from_pem(certificate: &[u8], key: &[u8], authorities: &[u8], now: Duration) -> Result<Self, BadCredentials> {
-        Self::with_revocations([certificate, key, authorities], None, now)
+        Self::with_revocations(certificate, key, authorities, None, now)
     }
 
     /// Creates credentials as [`from_pem`](Self::from_pem) does, with lists of revoked certificates (see [`Lists`]).
@@ -97,7 +97,9 @@ impl Credentials {
     /// # Errors
     /// [`BadCredentials`] with the part.
     pub fn with_revocations(
-        [certificate, key, authorities]: [&[u8]; 3],
+        certificate: &[u8],
+        key: &[u8],
+        authorities: &[u8],
         revocations: Option<&[u8]>,
         now: Duration,
     ) -> Result<Self, BadCredentials> {
@@ -106,29 +108,31 @@ impl Credentials {
         let key = PrivateKeyDer::from_pem_slice(key)
             .map_err(|error| bad(Part::Key, format!("{error}; a private key in PEM is needed")))?;
         let named = read(&chain[0]).map_err(|problem| bad(Part::Certificate, problem))?;
-        let trusted = Trusted::from_pem(authorities, revocations)?;
+        let trusted = Authorities::from_pem(authorities, revocations)?;
 
         let provider = Arc::new(aws_lc_rs::default_provider());
         let clients = trusted.clients(Arc::clone(&provider));
         let lenient = clients.clone().allow_unauthenticated().build();
         let built = clients.build().and_then(|clients| Ok((clients, lenient?)));
         let (clients, lenient) = built.map_err(|error| bad(Part::Authorities, error.to_string()))?;
-        let signed = Signed { trusted, algorithms: provider.signature_verification_algorithms };
+        let signed = ServerVerifier { trusted, algorithms: provider.signature_verification_algorithms };
         let at = UnixTime::since_unix_epoch(now);
         let as_server = signed.verify(&chain[0], &chain[1..], at);
         let as_client = clients.verify_client_cert(&chain[0], &chain[1..], at).map(drop);
         as_server.and(as_client).map_err(|error| bad(Part::Certificate, told(&error)))?;
 
-        Self::configured(named, (chain, key), &provider, signed, [clients, lenient])
+        Self::configured(named, chain, key, &provider, signed, clients, lenient)
             .map_err(|error| bad(Part::Key, format!("it does not go with the certificate: {error}")))
     }
 
     fn configured(
-        Named { identity, from, expires }: Named,
-        (chain, key): (Vec<CertificateDer<'static>>, PrivateKeyDer<'static>),
+        CertificateFacts { identity, from, expires }: CertificateFacts,
+        chain: Vec<CertificateDer<'static>>,
+        key: PrivateKeyDer<'static>,
         provider: &Arc<CryptoProvider>,
-        signed: Signed,
-        verifiers: [Arc<dyn ClientCertVerifier>; 2],
+        signed: ServerVerifier,
+        clients: Arc<dyn ClientCertVerifier>,
+        lenient: Arc<dyn ClientCertVerifier>,
     ) -> Result<Self, rustls::Error> {
         let server = |clients| {
             let server = ServerConfig::builder_with_provider(Arc::clone(provider)).with_protocol_versions(&[&TLS13])?;
@@ -139,7 +143,6 @@ impl Credentials {
             server.send_tls13_tickets = 0;
             Ok::<_, rustls::Error>(Arc::new(server))
         };
-        let [clients, lenient] = verifiers;
         let (server, lenient) = (server(clients)?, server(lenient)?);
         let client = client(provider, signed.clone())?.with_client_auth_cert(chain, key)?;
         let renew = from + expires.saturating_sub(from) * 2 / 3;
@@ -173,15 +176,15 @@ impl Credentials {
 /// A description of the problem with the authorities.
 pub fn without_certificate(authorities: &[u8]) -> Result<Arc<ClientConfig>, String> {
     let provider = Arc::new(aws_lc_rs::default_provider());
-    let trusted = Trusted::from_pem(authorities, None).map_err(|bad| bad.problem)?;
-    let signed = Signed { trusted, algorithms: provider.signature_verification_algorithms };
+    let trusted = Authorities::from_pem(authorities, None).map_err(|bad| bad.problem)?;
+    let signed = ServerVerifier { trusted, algorithms: provider.signature_verification_algorithms };
     let client = client(&provider, signed).map_err(|error| told(&error))?;
     Ok(finished(client.with_no_client_auth()))
 }
 
 fn client(
     provider: &Arc<CryptoProvider>,
-    signed: Signed,
+    signed: ServerVerifier,
 ) -> Result<ConfigBuilder<ClientConfig, WantsClientCert>, rustls::Error> {
     let client = ClientConfig::builder_with_provider(Arc::clone(provider)).with_protocol_versions(&[&TLS13])?;
     Ok(client.dangerous().with_custom_certificate_verifier(Arc::new(signed)))
@@ -197,12 +200,12 @@ fn finished(mut client: ClientConfig) -> Arc<ClientConfig> {
 
 /// The trusted authorities, and the lists of certificates that they have revoked.
 #[derive(Debug, Clone)]
-struct Trusted {
+struct Authorities {
     roots: Arc<RootCertStore>,
     lists: Option<Lists>,
 }
 
-impl Trusted {
+impl Authorities {
     fn from_pem(authorities: &[u8], revocations: Option<&[u8]>) -> Result<Self, BadCredentials> {
         let bad = |part| move |problem| BadCredentials { part, problem };
         let authorities = certificates(authorities).map_err(bad(Part::Authorities))?;
@@ -219,7 +222,7 @@ impl Trusted {
     fn clients(&self, provider: Arc<CryptoProvider>) -> ClientCertVerifierBuilder {
         let clients = WebPkiClientVerifier::builder_with_provider(Arc::clone(&self.roots), provider);
         match &self.lists {
-            // The whole chain is looked up, and a certificate whose authority has no list passes. `Signed::verify` does the
+            // The whole chain is looked up, and a certificate whose authority has no list passes. `ServerVerifier::verify` does the
             // same.
             Some(lists) => clients.with_crls(lists.der.clone()).allow_unknown_revocation_status(),
             None => clients,
@@ -234,7 +237,10 @@ impl Trusted {
 pub fn peer(shown: Option<&[CertificateDer<'_>]>, own: &Identity) -> Result<Identity, String> {
     let identity = identity(shown)?;
     if !identity.is_of_cluster(own) {
-        return Err(format!("{identity} is there, which is not of cluster `{}` of {}", own.cluster, own.domain));
+        return Err(format!(
+            "the peer's certificate names {identity}, which does not belong to cluster `{}` of {}",
+            own.cluster, own.domain
+        ));
     }
     Ok(identity)
 }
@@ -247,14 +253,15 @@ pub fn peer(shown: Option<&[CertificateDer<'_>]>, own: &Identity) -> Result<Iden
 pub fn peer_of(shown: Option<&[CertificateDer<'_>]>, cluster: &str) -> Result<Identity, String> {
     let identity = identity(shown)?;
     if identity.cluster != cluster {
-        return Err(format!("{identity} is there, which is not of cluster `{cluster}`"));
+        return Err(format!("the peer's certificate names {identity}, which does not belong to cluster `{cluster}`"));
     }
     Ok(identity)
 }
 
 fn identity(shown: Option<&[CertificateDer<'_>]>) -> Result<Identity, String> {
     let certificate = shown.and_then(<[_]>::first).ok_or("it shows no certificate")?;
-    let Named { identity, .. } = read(certificate).map_err(|problem| format!("its certificate: {problem}"))?;
+    let CertificateFacts { identity, .. } =
+        read(certificate).map_err(|problem| format!("its certificate: {problem}"))?;
     Ok(identity)
 }
 
@@ -323,7 +330,7 @@ impl Clients {
         provider: Arc<CryptoProvider>,
         required: bool,
     ) -> Result<Self, BadCredentials> {
-        let trusted = Trusted::from_pem(authorities, revocations)?;
+        let trusted = Authorities::from_pem(authorities, revocations)?;
         let clients = trusted.clients(provider);
         let clients = if required { clients } else { clients.allow_unauthenticated() };
         let bad = |error: VerifierBuilderError| BadCredentials { part: Part::Authorities, problem: error.to_string() };
@@ -349,14 +356,14 @@ pub(crate) fn since_1970(time: ASN1Time) -> Duration {
 }
 
 /// The identity in a certificate, and the certificate's validity.
-struct Named {
+struct CertificateFacts {
     identity: Identity,
     /// The start of the validity. Both times are since 1970.
     from: Duration,
     expires: Duration,
 }
 
-fn read(certificate: &CertificateDer<'_>) -> Result<Named, String> {
+fn read(certificate: &CertificateDer<'_>) -> Result<CertificateFacts, String> {
     let (_, certificate) = parse_x509_certificate(certificate).map_err(|error| error.to_string())?;
     let names = names(&certificate)?;
     let uris = names.iter().filter_map(|name| match name {
@@ -369,7 +376,7 @@ fn read(certificate: &CertificateDer<'_>) -> Result<Named, String> {
     };
     let identity = uri.parse::<Identity>().map_err(|error| error.to_string())?;
     let validity = certificate.validity();
-    Ok(Named { identity, from: since_1970(validity.not_before), expires: since_1970(validity.not_after) })
+    Ok(CertificateFacts { identity, from: since_1970(validity.not_before), expires: since_1970(validity.not_after) })
 }
 
 pub(crate) fn certificates(pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, String> {
@@ -413,19 +420,19 @@ pub fn refused(error: &io::Error) -> Option<String> {
 
 /// A verifier that accepts servers whose certificate an authority has signed and not revoked, whatever their name.
 #[derive(Debug, Clone)]
-struct Signed {
-    trusted: Trusted,
+struct ServerVerifier {
+    trusted: Authorities,
     algorithms: WebPkiSupportedAlgorithms,
 }
 
-impl Signed {
+impl ServerVerifier {
     fn verify(
         &self,
         certificate: &CertificateDer<'_>,
         intermediates: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<(), rustls::Error> {
-        let Trusted { roots, lists } = &self.trusted;
+        let Authorities { roots, lists } = &self.trusted;
         let parsed = ParsedCertificate::try_from(certificate)?;
         verify_server_cert_signed_by_trust_anchor(&parsed, roots, intermediates, now, self.algorithms.all)?;
         match lists {
@@ -457,7 +464,7 @@ impl Signed {
     }
 }
 
-impl ServerCertVerifier for Signed {
+impl ServerCertVerifier for ServerVerifier {
     fn verify_server_cert(
         &self,
         certificate: &CertificateDer<'_>,

@@ -612,12 +612,12 @@ fn shown(value: &Option<String>) -> String {
     value.as_ref().map(|value| format!(" = {value}")).unwrap_or_default()
 }
 
-type ReadAny = fn(Table) -> Result<Read<Box<dyn Any + Send>>, Fault>;
+type ModuleReader = fn(Table) -> Result<Reading<Box<dyn Any + Send>>, Fault>;
 
 /// The function that reads one module's configuration.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct ModuleConfig {
-    read: ReadAny,
+    read: ModuleReader,
 }
 
 impl ModuleConfig {
@@ -627,8 +627,8 @@ impl ModuleConfig {
     {
         Self {
             read: |table| {
-                let Read { value, effective, unknown } = read::<T>(table)?;
-                Ok(Read { value: Box::new(value) as Box<dyn Any + Send>, effective, unknown })
+                let Reading { value, effective, unknown } = read::<T>(table)?;
+                Ok(Reading { value: Box::new(value) as Box<dyn Any + Send>, effective, unknown })
             },
         }
     }
@@ -786,7 +786,7 @@ fn read_modules(
 
 /// A value that was read. `effective` is the value as a table with all defaults. `unknown` has the keys that the type
 /// lacks.
-struct Read<T> {
+struct Reading<T> {
     value: T,
     effective: Table,
     unknown: Vec<String>,
@@ -815,8 +815,8 @@ fn read_leniently<T>(
     mut table: Table,
     prefix: &str,
     layers: &Layers,
-    read: impl Fn(Table) -> Result<Read<T>, Fault>,
-) -> Result<Read<T>, Fault> {
+    read: impl Fn(Table) -> Result<Reading<T>, Fault>,
+) -> Result<Reading<T>, Fault> {
     loop {
         match read(table.clone()) {
             Err(fault) if layers.as_text(prefix, &fault.key, &mut table) => {}
@@ -825,7 +825,7 @@ fn read_leniently<T>(
     }
 }
 
-fn read<T: Serialize + DeserializeOwned>(table: Table) -> Result<Read<T>, Fault> {
+fn read<T: Serialize + DeserializeOwned>(table: Table) -> Result<Reading<T>, Fault> {
     let mut unknown = Vec::new();
     let mut track = serde_path_to_error::Track::new();
     let tracked = serde_path_to_error::Deserializer::new(Value::Table(table.clone()), &mut track);
@@ -837,7 +837,7 @@ fn read<T: Serialize + DeserializeOwned>(table: Table) -> Result<Read<T>, Fault>
     })?;
     // TOML can't print some values, such as a number above its largest. They are in force all the same.
     let effective = Table::try_from(&value).unwrap_or_default();
-    Ok(Read { value, effective, unknown })
+    Ok(Reading { value, effective, unknown })
 }
 
 /// Adds the key that was probably meant, if a field is missing. `unknown` has the keys that the type lacks.

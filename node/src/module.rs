@@ -46,7 +46,7 @@ pub use error::StartError;
 pub(crate) use factory::{Built, ErasedFactory, Needs, Supply};
 pub use factory::{Factory, Parameter, ServiceSet, Services, services};
 pub use program::ProgramError;
-pub(crate) use program::{Declared, Dependency, Program};
+pub(crate) use program::{Dependency, Program, Registration};
 pub use sharding::Shards;
 pub(crate) use snapshot::{Held, Hooks};
 pub use snapshot::{SerdeState, Snapshot, SnapshotError, SnapshotReader, SnapshotWriter, State};

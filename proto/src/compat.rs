@@ -219,7 +219,7 @@ impl Comparison {
 
 /// The encodings on the wire. Types with one encoding can be read as each other.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum OnWire {
+enum WireEncoding {
     /// The encoding of plain integers. Numbers are cut to their width, as in C.
     Varint,
     ZigZag,
@@ -232,17 +232,17 @@ enum OnWire {
     Message,
 }
 
-fn on_wire(kind: &Kind) -> OnWire {
+fn on_wire(kind: &Kind) -> WireEncoding {
     match kind {
-        Kind::Int32 | Kind::Int64 | Kind::Uint32 | Kind::Uint64 | Kind::Bool | Kind::Enum(_) => OnWire::Varint,
-        Kind::Sint32 | Kind::Sint64 => OnWire::ZigZag,
-        Kind::Fixed32 | Kind::Sfixed32 => OnWire::Fixed32,
-        Kind::Fixed64 | Kind::Sfixed64 => OnWire::Fixed64,
-        Kind::Float => OnWire::Float,
-        Kind::Double => OnWire::Double,
-        Kind::String => OnWire::String,
-        Kind::Bytes => OnWire::Bytes,
-        Kind::Message(_) => OnWire::Message,
+        Kind::Int32 | Kind::Int64 | Kind::Uint32 | Kind::Uint64 | Kind::Bool | Kind::Enum(_) => WireEncoding::Varint,
+        Kind::Sint32 | Kind::Sint64 => WireEncoding::ZigZag,
+        Kind::Fixed32 | Kind::Sfixed32 => WireEncoding::Fixed32,
+        Kind::Fixed64 | Kind::Sfixed64 => WireEncoding::Fixed64,
+        Kind::Float => WireEncoding::Float,
+        Kind::Double => WireEncoding::Double,
+        Kind::String => WireEncoding::String,
+        Kind::Bytes => WireEncoding::Bytes,
+        Kind::Message(_) => WireEncoding::Message,
     }
 }
 

@@ -50,10 +50,10 @@ as_key!(bool => |flag| if *flag { b"true" } else { b"false" });
 
 /// The key of an entity. Cheap to clone. `Display` escapes a key that is no UTF-8, so store [`Key::as_bytes`].
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Key(Stored);
+pub struct Key(KeyBytes);
 
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
-enum Stored {
+enum KeyBytes {
     Inline([u8; INLINE], u8),
     Shared(Arc<[u8]>),
 }
@@ -64,9 +64,9 @@ impl Key {
     pub fn new(value: &(impl AsKey + ?Sized)) -> Self {
         value.with_bytes(|bytes| {
             let mut inline = [0; INLINE];
-            let Some(used) = inline.get_mut(..bytes.len()) else { return Self(Stored::Shared(bytes.into())) };
+            let Some(used) = inline.get_mut(..bytes.len()) else { return Self(KeyBytes::Shared(bytes.into())) };
             used.copy_from_slice(bytes);
-            Self(Stored::Inline(inline, bytes.len() as u8))
+            Self(KeyBytes::Inline(inline, bytes.len() as u8))
         })
     }
 
@@ -75,8 +75,8 @@ impl Key {
     #[must_use]
     pub fn as_bytes(&self) -> &[u8] {
         match &self.0 {
-            Stored::Inline(bytes, length) => &bytes[..usize::from(*length)],
-            Stored::Shared(bytes) => bytes,
+            KeyBytes::Inline(bytes, length) => &bytes[..usize::from(*length)],
+            KeyBytes::Shared(bytes) => bytes,
         }
     }
 }

@@ -27,7 +27,7 @@ use crate::{
 pub struct TestCluster {
     pub(crate) app: Box<dyn Fn(&str) -> App + Send + Sync>,
     pub(crate) setup: Setup,
-    pub(crate) nodes: BTreeMap<String, Running>,
+    pub(crate) nodes: BTreeMap<String, RunningNode>,
     /// The nodes that a view may still show as hosts.
     pub(crate) killed: Vec<String>,
     pub(crate) network: Option<Network>,
@@ -35,7 +35,7 @@ pub struct TestCluster {
     pub(crate) folder: TempDir,
 }
 
-pub(crate) struct Running {
+pub(crate) struct RunningNode {
     pub(crate) node: Node,
     pub(crate) admin: AdminClient<Channel>,
 }
@@ -121,15 +121,19 @@ impl TestCluster {
 
     /// Cuts the network between a node and each other running node.
     pub fn isolate(&self, node: &str) {
-        self.nodes.keys().filter(|other| *other != node).for_each(|other| self.cut(node, other));
+        for other in self.nodes.keys().filter(|other| *other != node) {
+            self.cut(node, other);
+        }
     }
 
     /// Ends all cuts.
     pub fn heal(&self) {
-        self.network.iter().for_each(Network::heal);
+        if let Some(network) = &self.network {
+            network.heal();
+        }
     }
 
-    fn running(&self, name: &str) -> &Running {
+    fn running(&self, name: &str) -> &RunningNode {
         self.nodes.get(name).unwrap_or_else(|| panic!("{name} does not run; the nodes are {:?}", self.names()))
     }
 

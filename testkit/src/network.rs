@@ -74,7 +74,9 @@ impl Network {
 impl Drop for Network {
     fn drop(&mut self) {
         // A plain drop would block, which tokio forbids within a test's runtime.
-        self.relays.take().into_iter().for_each(Runtime::shutdown_background);
+        if let Some(relays) = self.relays.take() {
+            relays.shutdown_background();
+        }
     }
 }
 

@@ -10,7 +10,7 @@ use tracing_subscriber::EnvFilter;
 use crate::{
     Port, Setup, TestCluster,
     admin::{Cluster, admin_client::AdminClient},
-    cluster::Running,
+    cluster::RunningNode,
     network::Network,
     wait::{LIMIT, within},
 };
@@ -160,8 +160,10 @@ impl TestCluster {
     fn put(&mut self, name: &str, node: Node) {
         let address = node.admin_address().expect("the test kit needs the admin API");
         self.killed.retain(|killed| killed != name);
-        self.nodes
-            .insert(name.to_owned(), Running { node, admin: AdminClient::new((self.setup.connect_admin)(address)) });
+        self.nodes.insert(
+            name.to_owned(),
+            RunningNode { node, admin: AdminClient::new((self.setup.connect_admin)(address)) },
+        );
     }
 }
 

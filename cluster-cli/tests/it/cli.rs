@@ -499,7 +499,7 @@ async fn token_is_sent_only_to_the_intended_cluster() {
     }
     run(&["status"]).await.ok();
     let other = run(&["status", "--context", "bank"]).await.failed(4);
-    assert!(other.contains("is there, which is not of cluster `bank`"), "{other}");
+    assert!(other.contains("which does not belong to cluster `bank`"), "{other}");
     let half = run(&["context", "set", "x", "--node", &admin, "--authorities", &authorities]).await.failed(2);
     assert!(half.contains("authorities and cluster"), "{half}");
 }

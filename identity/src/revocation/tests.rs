@@ -91,7 +91,8 @@ fn credentials(
 ) -> Result<Credentials, BadCredentials> {
     let lists = lists.into();
     let texts = [pair[0].as_bytes(), pair[1].as_bytes(), authorities.as_bytes()];
-    Credentials::with_revocations(texts, lists.as_ref().map(String::as_bytes), NOW)
+    let [certificate, key, authorities] = texts;
+    Credentials::with_revocations(certificate, key, authorities, lists.as_ref().map(String::as_bytes), NOW)
 }
 
 /// Returns whether a chain of certificates is accepted. Both ends of a connection have to agree.

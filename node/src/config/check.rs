@@ -6,26 +6,27 @@ use url::Url;
 
 use super::{ClientCertificates, PlainGossip, Seed, Settings};
 
+/// The receiver of each invalid setting's key, and of the problem.
+type Report<'a> = &'a mut dyn FnMut(&'static str, &str);
+
 impl Settings {
     /// Returns the key of each invalid setting, with the problem.
     pub(super) fn faults(&self) -> Vec<(&'static str, String)> {
         let mut faults = Vec::new();
-        let mut fault = |key, problem: &str| faults.push((key, problem.to_owned()));
-        let Self {
-            external: _,
-            pools: _,
-            node,
-            cluster,
-            supervision,
-            trust,
-            ingress,
-            callers,
-            admin,
-            health: _,
-            metrics,
-            checkpoints,
-            log,
-        } = self;
+        let fault: Report<'_> = &mut |key, problem| faults.push((key, problem.to_owned()));
+        self.check_times(fault);
+        self.check_node(fault);
+        self.check_cluster(fault);
+        self.check_listeners(fault);
+        self.check_trust(fault);
+        self.check_callers(fault);
+        self.check_ingress(fault);
+        self.check_output(fault);
+        faults
+    }
+
+    fn check_times(&self, fault: Report<'_>) {
+        let Self { node, cluster, ingress, checkpoints, .. } = self;
         for (key, span) in [
             ("node.start_timeout", node.start_timeout),
             ("checkpoints.timeout", checkpoints.timeout),
@@ -41,11 +42,12 @@ impl Settings {
                 fault(key, "must be longer than zero");
             }
         }
+    }
+
+    fn check_node(&self, fault: Report<'_>) {
+        let Self { node, supervision, .. } = self;
         if node.max_activations == 0 {
             fault("node.max_activations", "must be at least 1");
-        }
-        if !checkpoints.url.is_empty() && Url::parse(&checkpoints.url).is_err() {
-            fault("checkpoints.url", "is no URL; write \"file:///var/lib/shop/checkpoints\" or \"s3://bucket/prefix\"");
         }
         if !(50..=3_600_000).contains(&supervision.stall.get().as_millis()) {
             fault("supervision.stall", "must be from 50ms to 1h: the node looks at its threads every 50ms");
@@ -64,6 +66,10 @@ impl Settings {
         if node.labels.len() > 64 {
             fault("node.labels", "there may be 64 labels at the most");
         }
+    }
+
+    fn check_cluster(&self, fault: Report<'_>) {
+        let Self { cluster, .. } = self;
         if cluster.name.len() > 63 {
             fault("cluster.name", "must be 63 bytes at the most");
         }
@@ -96,50 +102,10 @@ impl Settings {
         if !cluster.initial_voters.is_empty() && !matches!(cluster.initial_voters.len(), 1 | 3 | 5) {
             fault("cluster.initial_voters", "must be the names of 1, 3 or 5 nodes");
         }
-        for (key, path) in [
-            ("trust.certificate", &trust.certificate),
-            ("trust.key", &trust.key),
-            ("trust.authorities", &trust.authorities),
-        ] {
-            if path.is_none() && (trust.certificate.is_some() || trust.key.is_some() || trust.authorities.is_some()) {
-                fault(key, "is missing: a certificate, its key and the authorities go together");
-            }
-        }
-        if let Some(tokens) = &callers.tokens {
-            if tokens.issuer.is_empty() {
-                fault(
-                    "callers.tokens.issuer",
-                    "must name the one whose tokens are believed, as their claim `iss` does",
-                );
-            }
-            if tokens.audiences.is_empty() || tokens.audiences.iter().any(String::is_empty) {
-                fault("callers.tokens.audiences", "must name whom tokens have to be for, as their claim `aud` does");
-            }
-            if tokens.algorithms.is_empty() {
-                fault("callers.tokens.algorithms", "must name one at least, such as \"ES256\"");
-            }
-            if tokens.leeway.get().as_secs() > 600 {
-                fault("callers.tokens.leeway", "must be 10m at the most");
-            }
-        }
-        if let Some(tls) = &ingress.tls
-            && tls.client_certificates == ClientCertificates::Required
-            && tls.client_authorities.is_none()
-        {
-            fault("ingress.tls.client_authorities", "is missing: nobody could show a certificate that is believed");
-        }
-        if let Some(tls) = &ingress.tls
-            && tls.client_revocations.is_some()
-            && tls.client_authorities.is_none()
-        {
-            fault("ingress.tls.client_revocations", "is of use only with `ingress.tls.client_authorities`");
-        }
-        if trust.revocations.is_some() && trust.authorities.is_none() {
-            fault("trust.revocations", "is of use only with `trust.authorities`");
-        }
-        if trust.plain_gossip != PlainGossip::Refuse && trust.gossip_keys.is_none() {
-            fault("trust.plain_gossip", "is of use only with `trust.gossip_keys`");
-        }
+    }
+
+    fn check_listeners(&self, fault: Report<'_>) {
+        let Self { cluster, trust, ingress, admin, metrics, .. } = self;
         let open = !cluster.listen.address().ip().is_loopback();
         if open && !cluster.plaintext_beyond_loopback && trust.is_set() && !trust.seals() {
             fault(
@@ -169,18 +135,6 @@ impl Settings {
         if cluster.listen.address().ip().is_unspecified() && cluster.advertise.is_none() {
             fault("cluster.listen", "is no address that other nodes can connect to; set `cluster.advertise` to one");
         }
-        if ingress.max_connections == 0 {
-            fault("ingress.max_connections", "must be at least 1, or no client can connect");
-        }
-        if ingress.max_concurrent_streams == 0 {
-            fault("ingress.max_concurrent_streams", "must be at least 1, or no client can call");
-        }
-        if !(1..=u64::from(u32::MAX)).contains(&ingress.max_message_size.bytes()) {
-            fault("ingress.max_message_size", "must be from 1 byte to 4 GiB, what a gRPC message can announce");
-        }
-        if !(1024..=16 << 20).contains(&ingress.max_header_list_size.bytes()) {
-            fault("ingress.max_header_list_size", "must be from 1 KiB to 16 MiB");
-        }
         let open = !ingress.listen.address().ip().is_loopback();
         if open && ingress.tls.is_none() && !ingress.plaintext_beyond_loopback {
             fault(
@@ -205,6 +159,74 @@ impl Settings {
                  busy they are; accept that with `metrics.plaintext_beyond_loopback = true`",
             );
         }
+    }
+
+    fn check_trust(&self, fault: Report<'_>) {
+        let Self { trust, .. } = self;
+        for (key, path) in [
+            ("trust.certificate", &trust.certificate),
+            ("trust.key", &trust.key),
+            ("trust.authorities", &trust.authorities),
+        ] {
+            if path.is_none() && (trust.certificate.is_some() || trust.key.is_some() || trust.authorities.is_some()) {
+                fault(key, "is missing: a certificate, its key and the authorities go together");
+            }
+        }
+        if trust.revocations.is_some() && trust.authorities.is_none() {
+            fault("trust.revocations", "is of use only with `trust.authorities`");
+        }
+        if trust.plain_gossip != PlainGossip::Refuse && trust.gossip_keys.is_none() {
+            fault("trust.plain_gossip", "is of use only with `trust.gossip_keys`");
+        }
+    }
+
+    fn check_callers(&self, fault: Report<'_>) {
+        let Self { callers, .. } = self;
+        if let Some(tokens) = &callers.tokens {
+            if tokens.issuer.is_empty() {
+                fault(
+                    "callers.tokens.issuer",
+                    "must name the one whose tokens are believed, as their claim `iss` does",
+                );
+            }
+            if tokens.audiences.is_empty() || tokens.audiences.iter().any(String::is_empty) {
+                fault("callers.tokens.audiences", "must name whom tokens have to be for, as their claim `aud` does");
+            }
+            if tokens.algorithms.is_empty() {
+                fault("callers.tokens.algorithms", "must name one at least, such as \"ES256\"");
+            }
+            if tokens.leeway.get().as_secs() > 600 {
+                fault("callers.tokens.leeway", "must be 10m at the most");
+            }
+        }
+    }
+
+    fn check_ingress(&self, fault: Report<'_>) {
+        let Self { ingress, .. } = self;
+        if let Some(tls) = &ingress.tls
+            && tls.client_certificates == ClientCertificates::Required
+            && tls.client_authorities.is_none()
+        {
+            fault("ingress.tls.client_authorities", "is missing: nobody could show a certificate that is believed");
+        }
+        if let Some(tls) = &ingress.tls
+            && tls.client_revocations.is_some()
+            && tls.client_authorities.is_none()
+        {
+            fault("ingress.tls.client_revocations", "is of use only with `ingress.tls.client_authorities`");
+        }
+        if ingress.max_connections == 0 {
+            fault("ingress.max_connections", "must be at least 1, or no client can connect");
+        }
+        if ingress.max_concurrent_streams == 0 {
+            fault("ingress.max_concurrent_streams", "must be at least 1, or no client can call");
+        }
+        if !(1..=u64::from(u32::MAX)).contains(&ingress.max_message_size.bytes()) {
+            fault("ingress.max_message_size", "must be from 1 byte to 4 GiB, what a gRPC message can announce");
+        }
+        if !(1024..=16 << 20).contains(&ingress.max_header_list_size.bytes()) {
+            fault("ingress.max_header_list_size", "must be from 1 KiB to 16 MiB");
+        }
         for origin in &ingress.grpc_web_origins {
             let web = origin.strip_prefix("https://").or_else(|| origin.strip_prefix("http://"));
             if origin != "*" && !web.is_some_and(|host| !host.is_empty() && !host.contains('/')) {
@@ -215,10 +237,16 @@ impl Settings {
                 );
             }
         }
+    }
+
+    fn check_output(&self, fault: Report<'_>) {
+        let Self { checkpoints, log, .. } = self;
+        if !checkpoints.url.is_empty() && Url::parse(&checkpoints.url).is_err() {
+            fault("checkpoints.url", "is no URL; write \"file:///var/lib/shop/checkpoints\" or \"s3://bucket/prefix\"");
+        }
         if let Err(error) = tracing_subscriber::EnvFilter::try_new(&log.filter) {
             let problem = format!("{error}; write a level (error, warn, info, debug, trace), or `warn,shop=debug`");
             fault("log.filter", &problem);
         }
-        faults
     }
 }

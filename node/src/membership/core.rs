@@ -51,13 +51,13 @@ pub(crate) enum TooLarge {
 /// A value from another node that makes no sense.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("`{key}` is {value:?}: {problem}")]
-pub(crate) struct Malformed {
+pub(crate) struct MalformedValue {
     key: String,
     value: String,
     problem: String,
 }
 
-impl Malformed {
+impl MalformedValue {
     pub(crate) fn new(key: &str, value: &str, problem: impl ToString) -> Self {
         Self { key: cut(key, 64).to_owned(), value: cut(value, 120).to_owned(), problem: problem.to_string() }
     }
@@ -224,7 +224,7 @@ pub(crate) fn decode<'a>(
     generation: u64,
     address: SocketAddr,
     words: impl Iterator<Item = (&'a str, &'a str)>,
-) -> Result<Option<Member>, Malformed> {
+) -> Result<Option<Member>, MalformedValue> {
     let mut member = Member::new(generation, address);
     let mut complete = false;
     for (key, value) in words {
@@ -239,7 +239,7 @@ pub(crate) fn decode<'a>(
             keys::APPLICATION => value.clone_into(&mut member.application),
             keys::VERSION => value.clone_into(&mut member.version),
             keys::RAFT_ID => {
-                member.raft_id = value.parse().map_err(|error| Malformed::new(key, value, error))?;
+                member.raft_id = value.parse().map_err(|error| MalformedValue::new(key, value, error))?;
             }
             keys::PERSISTENT => member.persistent = value == "true",
             keys::ENDS => member.ends = value == "true",
@@ -262,21 +262,21 @@ pub(crate) fn decode<'a>(
     }
     // Nodes are identified by this number on the wire, and none has the number 0.
     if member.raft_id == 0 {
-        return Err(Malformed::new(keys::RAFT_ID, "0", "no node has this number"));
+        return Err(MalformedValue::new(keys::RAFT_ID, "0", "no node has this number"));
     }
     Ok(Some(member))
 }
 
 /// Checks the name and the address by which chitchat knows a node.
-pub(crate) fn name(node: &str, address: SocketAddr) -> Result<NodeId, Malformed> {
+pub(crate) fn name(node: &str, address: SocketAddr) -> Result<NodeId, MalformedValue> {
     if address.port() == 0 || address.ip().is_unspecified() || address.ip().is_multicast() {
-        return Err(Malformed::new("address", &address.to_string(), "nothing can be sent there"));
+        return Err(MalformedValue::new("address", &address.to_string(), "nothing can be sent there"));
     }
-    NodeId::parse(node).map_err(|error| Malformed::new("node", node, error))
+    NodeId::parse(node).map_err(|error| MalformedValue::new("node", node, error))
 }
 
-fn read_json<T: DeserializeOwned>(key: &str, value: &str) -> Result<T, Malformed> {
-    serde_json::from_str(value).map_err(|error| Malformed::new(key, value, error))
+fn read_json<T: DeserializeOwned>(key: &str, value: &str) -> Result<T, MalformedValue> {
+    serde_json::from_str(value).map_err(|error| MalformedValue::new(key, value, error))
 }
 
 /// Returns the start of a text, of at most `max` bytes. Half an id would look like another id, so a word is not cut in two,
@@ -315,7 +315,7 @@ fn newest(all: impl Iterator<Item = (NodeId, Arc<Member>)>) -> Members {
         match members.entry(node) {
             Entry::Vacant(vacant) => drop(vacant.insert(member)),
             Entry::Occupied(mut known) => {
-                let place = |member: &Member| (member.generation, member.address);
+                let place = |member: &Member| Process { generation: member.generation, address: member.address };
                 if supersedes(place(&member), place(known.get())) {
                     known.insert(member);
                 }
@@ -325,10 +325,17 @@ fn newest(all: impl Iterator<Item = (NodeId, Arc<Member>)>) -> Members {
     members
 }
 
+/// One of the processes that have a node's name.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Process {
+    pub(crate) generation: u64,
+    pub(crate) address: SocketAddr,
+}
+
 /// Returns whether a process is newer than another one of the same name. If both have one generation, the lower address
 /// wins.
-pub(crate) fn supersedes(one: (u64, SocketAddr), other: (u64, SocketAddr)) -> bool {
-    (one.0, Reverse(one.1)) > (other.0, Reverse(other.1))
+pub(crate) fn supersedes(one: Process, other: Process) -> bool {
+    (one.generation, Reverse(one.address)) > (other.generation, Reverse(other.address))
 }
 
 /// Returns whether two views differ in nothing but load. Load changes all the time, and nobody waits for it.
@@ -377,11 +384,11 @@ mod tests {
         }
     }
 
-    fn decoded(words: &Words) -> Result<Option<Member>, Malformed> {
+    fn decoded(words: &Words) -> Result<Option<Member>, MalformedValue> {
         decode(9, address(), words.iter().map(|(key, value)| (key.as_str(), value.as_str())))
     }
 
-    fn with(key: &str, value: &str) -> Result<Option<Member>, Malformed> {
+    fn with(key: &str, value: &str) -> Result<Option<Member>, MalformedValue> {
         let mut words = encode(&full()).unwrap();
         words.retain(|(known, _)| known != key);
         words.push((key.to_owned(), value.to_owned()));

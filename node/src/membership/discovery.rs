@@ -11,7 +11,7 @@ pub(super) mod kubernetes;
 /// A stand-in where the client of Kubernetes is left out. No seed is a Service then.
 #[cfg(not(feature = "kubernetes-client"))]
 mod kubernetes {
-    pub(crate) async fn watch(_: super::Service, _: &[std::net::SocketAddr], _: impl Fn(super::Found)) {}
+    pub(crate) async fn watch(_: super::Service, _: &[std::net::SocketAddr], _: impl Fn(super::Findings)) {}
 }
 
 use std::{
@@ -55,7 +55,7 @@ pub(crate) struct Seeds {
 
 /// The addresses that were found, and the problems with the other seeds.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-struct Found {
+struct Findings {
     addresses: BTreeSet<SocketAddr>,
     problems: BTreeSet<String>,
 }
@@ -79,7 +79,7 @@ impl Seeds {
     }
 
     #[cfg(test)]
-    async fn find(&self) -> Found {
+    async fn find(&self) -> Findings {
         let (names, problems) = self.names().await;
         self.look_up(&names, problems).await
     }
@@ -97,11 +97,11 @@ impl Seeds {
                 names = now_named;
                 services.follow(&names, &self.own);
                 let mut all = self.look_up(&names, problems).await;
-                for Found { addresses, problems } in services.news.borrow_and_update().values() {
+                for Findings { addresses, problems } in services.news.borrow_and_update().values() {
                     all.addresses.extend(addresses);
                     all.problems.extend(problems.iter().cloned());
                 }
-                let Found { addresses, problems } = all;
+                let Findings { addresses, problems } = all;
                 due = Instant::now() + if addresses.is_empty() { RETRY_INTERVAL } else { REFRESH_INTERVAL };
                 for problem in problems.difference(&told) {
                     warn!("{problem}");
@@ -157,7 +157,7 @@ impl Seeds {
         (names, problems)
     }
 
-    async fn look_up(&self, names: &BTreeSet<Seed>, mut problems: BTreeSet<String>) -> Found {
+    async fn look_up(&self, names: &BTreeSet<Seed>, mut problems: BTreeSet<String>) -> Findings {
         let hosts = names.iter().filter_map(|seed| if let Seed::Host(host) = seed { Some(host) } else { None });
         let lookups = hosts.map(|name| async move {
             // An address needs no resolver, not even a broken one.
@@ -178,7 +178,7 @@ impl Seeds {
                 Err(error) => drop(problems.insert(format!("can't look up seed `{name}`: {error}; it is tried again"))),
             }
         }
-        Found { addresses, problems }
+        Findings { addresses, problems }
     }
 }
 
@@ -186,8 +186,8 @@ impl Seeds {
 #[derive(Debug)]
 struct Services {
     tasks: BTreeMap<Service, JoinSet<()>>,
-    tell: watch::Sender<BTreeMap<Service, Found>>,
-    news: watch::Receiver<BTreeMap<Service, Found>>,
+    tell: watch::Sender<BTreeMap<Service, Findings>>,
+    news: watch::Receiver<BTreeMap<Service, Findings>>,
 }
 
 impl Default for Services {
@@ -214,7 +214,7 @@ impl Services {
                 let mut task = JoinSet::new();
                 task.spawn(async move {
                     let key = service.clone();
-                    let tell = |new: Found| {
+                    let tell = |new: Findings| {
                         tell.send_if_modified(|found| found.insert(key.clone(), new.clone()).as_ref() != Some(&new));
                     };
                     kubernetes::watch(service, &own, tell).await;

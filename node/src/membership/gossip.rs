@@ -40,7 +40,7 @@ use tracing::{debug, error, info, warn};
 
 use super::{
     Hosted, Lifecycle, Load, Member, Members,
-    core::{self, Malformed, TooLarge},
+    core::{self, MalformedValue, TooLarge},
     discovery::Seeds,
 };
 use crate::{
@@ -134,13 +134,55 @@ struct Inner {
 #[cfg(not(feature = "simulation"))]
 fn sealing(seal: GossipKeys, config: &ChitchatConfig) -> Box<dyn Transport> {
     let own = config.chitchat_id.gossip_advertise_addr;
-    Box::new(super::transport::Sealed { seal, cluster: config.cluster_id.clone(), own })
+    Box::new(super::transport::SealedTransport { seal, cluster: config.cluster_id.clone(), own })
 }
 
 /// A simulated machine sends gossip unencrypted.
 #[cfg(feature = "simulation")]
 fn sealing(_: GossipKeys, _: &ChitchatConfig) -> Box<dyn Transport> {
     Box::new(UdpTransport)
+}
+
+/// Opens the socket, and begins to gossip this node's first description.
+async fn start_chitchat(options: &Options) -> Result<ChitchatHandle, GossipError> {
+    let Options { node, cluster, own, .. } = options;
+    let Options { listen, interval, phi, .. } = *options;
+    if own.address.port() == 0 || own.address.ip().is_unspecified() {
+        return Err(GossipError::Advertise { advertise: own.address });
+    }
+    if cluster.len() > 255 {
+        return Err(GossipError::ClusterName { bytes: cluster.len() });
+    }
+    let words = core::encode(own)?;
+    let config = ChitchatConfig {
+        chitchat_id: ChitchatId::new(node.as_str(), own.generation, own.address),
+        cluster_id: cluster.clone(),
+        gossip_interval: interval,
+        listen_addr: listen,
+        seed_nodes: Vec::new(), // `Seeds` finds them, and `introduce` greets them
+        failure_detector_config: FailureDetectorConfig {
+            phi_threshold: phi,
+            sampling_window_size: WINDOW,
+            max_interval: interval * 10,
+            initial_interval: interval,
+            dead_node_grace_period: GRACE,
+        },
+        marked_for_deletion_grace_period: GRACE,
+        catchup_callback: None,
+        extra_liveness_predicate: None,
+        protocol_version: ProtocolVersion::V1,
+    };
+    let transport: Box<dyn Transport> = match options.seal.clone() {
+        Some(seal) => sealing(seal, &config),
+        None => Box::new(UdpTransport),
+    };
+    let transport = match options.switch.clone() {
+        Some(switch) => Box::new(Switched(transport, switch)),
+        None => transport,
+    };
+    spawn_chitchat(config, words, &*transport)
+        .await
+        .map_err(|error| GossipError::Listen { listen, problem: error.root_cause().to_string() })
 }
 
 debug_fields!(Membership {});
@@ -151,44 +193,8 @@ impl Membership {
     /// # Errors
     /// An address that can't be used, or a description that is larger than gossip can carry.
     pub(crate) async fn start(options: Options) -> Result<Self, GossipError> {
-        let Options { node, cluster, listen, seeds, remembered, seal, switch, interval, phi, own } = options;
-        if own.address.port() == 0 || own.address.ip().is_unspecified() {
-            return Err(GossipError::Advertise { advertise: own.address });
-        }
-        if cluster.len() > 255 {
-            return Err(GossipError::ClusterName { bytes: cluster.len() });
-        }
-        let words = core::encode(&own)?;
-        let config = ChitchatConfig {
-            chitchat_id: ChitchatId::new(node.as_str(), own.generation, own.address),
-            cluster_id: cluster,
-            gossip_interval: interval,
-            listen_addr: listen,
-            seed_nodes: Vec::new(), // `Seeds` finds them, and `introduce` greets them
-            failure_detector_config: FailureDetectorConfig {
-                phi_threshold: phi,
-                sampling_window_size: WINDOW,
-                max_interval: interval * 10,
-                initial_interval: interval,
-                dead_node_grace_period: GRACE,
-            },
-            marked_for_deletion_grace_period: GRACE,
-            catchup_callback: None,
-            extra_liveness_predicate: None,
-            protocol_version: ProtocolVersion::V1,
-        };
-        let transport: Box<dyn Transport> = match seal {
-            Some(seal) => sealing(seal, &config),
-            None => Box::new(UdpTransport),
-        };
-        let transport = match switch {
-            Some(switch) => Box::new(Switched(transport, switch)),
-            None => transport,
-        };
-        let chitchat = spawn_chitchat(config, words, &*transport)
-            .await
-            .map_err(|error| GossipError::Listen { listen, problem: error.root_cause().to_string() })?;
-        let chitchat = Arc::new(chitchat);
+        let chitchat = Arc::new(start_chitchat(&options).await?);
+        let Options { node, listen, seeds, remembered, interval, phi, own, .. } = options;
 
         let news = Arc::new(Notify::new());
         let bell = news.clone();
@@ -238,8 +244,7 @@ impl Membership {
         if !seeds.is_empty() || !remembered.is_empty() {
             let (found, addresses) = watch::channel(Vec::new());
             sought = (!seeds.is_empty()).then(|| addresses.clone());
-            let strangers = (addresses, remembered);
-            let greeting = introduce(chitchat.clone(), node.clone(), strangers, members.clone(), interval);
+            let greeting = introduce(chitchat.clone(), node.clone(), addresses, remembered, members.clone(), interval);
             let ended = stop.clone();
             tasks.spawn(async move {
                 ended.run_until_cancelled(async { tokio::join!(seeds.watch(found), greeting) }).await;
@@ -511,7 +516,8 @@ fn greet(chitchat: &ChitchatHandle, addresses: impl Iterator<Item = SocketAddr>)
 async fn introduce(
     chitchat: Arc<ChitchatHandle>,
     node: NodeId,
-    (mut seeds, remembered): (watch::Receiver<Vec<SocketAddr>>, Vec<SocketAddr>),
+    mut seeds: watch::Receiver<Vec<SocketAddr>>,
+    remembered: Vec<SocketAddr>,
     members: watch::Receiver<Arc<Members>>,
     interval: Duration,
 ) {
@@ -538,7 +544,7 @@ async fn introduce(
 }
 
 /// A process, as chitchat knew it at the last look.
-struct Known {
+struct KnownProcess {
     /// The version, which changes with each value.
     version: (u64, u64),
     /// The decoded member; `None` while values are missing or make no sense.
@@ -556,9 +562,9 @@ struct Run {
     superseded: watch::Sender<Option<u64>>,
     copied: watch::Sender<Option<SocketAddr>>,
     /// The processes that chitchat knows. Each is decoded only when it has changed.
-    known: BTreeMap<ChitchatId, Known>,
+    known: BTreeMap<ChitchatId, KnownProcess>,
     /// The other processes of this node's name, with the time at which each was first noticed.
-    rivals: BTreeMap<(u64, SocketAddr), Rival>,
+    rivals: BTreeMap<core::Process, Rival>,
     /// The time after which a rival is logged. A restarted node sees its own former process for a while.
     patience: Duration,
     complaints: Complaints,
@@ -685,23 +691,23 @@ impl Run {
     }
 
     /// Returns whether a process runs on this node's data directory, or on a copy of it.
-    fn has_own_directory(&self, process: &Known) -> bool {
+    fn has_own_directory(&self, process: &KnownProcess) -> bool {
         let own = self.own.borrow();
         process.member.as_ref().is_some_and(|(_, it)| it.persistent && own.persistent && it.raft_id == own.raft_id)
     }
 
     /// Looks for other processes of this node's name.
     fn judge_rivals(&mut self, now: Instant, own: &ChitchatId, alive: &BTreeSet<ChitchatId>, cluster: &str) {
-        let place = |id: &ChitchatId| (id.generation_id, id.gossip_advertise_addr);
+        let place = |id: &ChitchatId| core::Process { generation: id.generation_id, address: id.gossip_advertise_addr };
         // A node of another cluster may have any name. A node that has yet to join may belong to any cluster.
-        let of_this = |known: &Known| known.member.as_ref().is_some_and(|(_, member)| member.cluster == cluster);
+        let of_this = |known: &KnownProcess| known.member.as_ref().is_some_and(|(_, member)| member.cluster == cluster);
         let namesakes =
             self.known.iter().filter(|(id, known)| id.node_id == own.node_id && *id != own && of_this(known));
         let namesakes: Vec<_> = namesakes.map(|(id, _)| id).collect();
         self.rivals.retain(|rival, _| namesakes.iter().any(|id| place(id) == *rival));
         for id in namesakes {
             let newer = core::supersedes(place(id), place(own));
-            let (generation, address) = place(id);
+            let core::Process { generation, address } = place(id);
             // This process has the lock on its data directory, so another one with the same number runs on a copy. Or the
             // directory was taken to another machine, which the log notices.
             let copy = self.has_own_directory(&self.known[id]);
@@ -750,9 +756,9 @@ impl Run {
 
 /// Decodes processes that have changed, and forgets those that chitchat has forgotten.
 fn refresh(
-    known: &mut BTreeMap<ChitchatId, Known>,
+    known: &mut BTreeMap<ChitchatId, KnownProcess>,
     chitchat: &Chitchat,
-    mut complain: impl FnMut(&ChitchatId, Malformed),
+    mut complain: impl FnMut(&ChitchatId, MalformedValue),
 ) {
     let states = chitchat.node_states();
     known.retain(|id, _| states.contains_key(id));
@@ -769,7 +775,7 @@ fn refresh(
             complain(id, problem);
             None
         });
-        known.insert(id.clone(), Known { version, member });
+        known.insert(id.clone(), KnownProcess { version, member });
     }
 }
 
@@ -781,7 +787,7 @@ struct Complaints {
 }
 
 impl Complaints {
-    fn add(&mut self, now: Instant, id: &ChitchatId, problem: &Malformed) {
+    fn add(&mut self, now: Instant, id: &ChitchatId, problem: &MalformedValue) {
         if self.last.is_some_and(|last| now.duration_since(last) < COMPLAIN_EVERY) {
             self.unsaid += 1;
             return;

@@ -66,12 +66,12 @@ pub(crate) enum IdentityError {
 
 /// The content of `identity.json`. Keys that only newer versions know are ignored.
 #[derive(Serialize, Deserialize)]
-struct Written {
+struct IdentityFile {
     marker: String,
     raft_id: RaftId,
 }
 
-impl Written {
+impl IdentityFile {
     fn new() -> Self {
         Self { marker: format!("{:032x}", rand::random::<u128>()), raft_id: (rand::random::<u64>() >> 1).max(1) }
     }
@@ -103,15 +103,15 @@ impl Identity {
     /// A directory that can't be written, that another process uses, or whose files are damaged.
     pub(crate) fn load(data_dir: Option<&Path>, wall: Timestamp) -> Result<Self, IdentityError> {
         let Some(dir) = data_dir else {
-            let Written { marker, raft_id } = Written::new();
+            let IdentityFile { marker, raft_id } = IdentityFile::new();
             let starts = Vec::new();
             return Ok(Self { generation: wall.0, marker, raft_id, persistent: false, starts, _lock: None });
         };
         create(dir).map_err(io_error("create", dir))?;
         let lock = lock(dir)?;
-        let (Written { marker, raft_id }, last) = match read_identity(&dir.join(IDENTITY))? {
+        let (IdentityFile { marker, raft_id }, last) = match read_identity(&dir.join(IDENTITY))? {
             Some(written) => (written, read_generation(&dir.join(GENERATION), wall)?),
-            None => (Written::new(), 0),
+            None => (IdentityFile::new(), 0),
         };
         let generation = wall.0.max(last.saturating_add(1));
         // The generation is written first, so no crash can leave an identity without a generation.
@@ -181,14 +181,14 @@ fn lock(dir: &Path) -> Result<File, IdentityError> {
     }
 }
 
-fn read_identity(path: &Path) -> Result<Option<Written>, IdentityError> {
+fn read_identity(path: &Path) -> Result<Option<IdentityFile>, IdentityError> {
     let text = match fs::read(path) {
         Ok(text) => text,
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
         Err(error) => return Err(io_error("read", path)(error)),
     };
     let damaged = |problem| IdentityError::Damaged { path: path.to_owned(), problem };
-    let written: Written = serde_json::from_slice(&text).map_err(|error| damaged(error.to_string()))?;
+    let written: IdentityFile = serde_json::from_slice(&text).map_err(|error| damaged(error.to_string()))?;
     match written.fault() {
         Some(problem) => Err(damaged(problem)),
         None => Ok(Some(written)),

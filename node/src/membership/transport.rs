@@ -40,7 +40,7 @@ use crate::{
     machine::{clock, net::UdpSocket},
     security::{
         GossipKeys,
-        gossip_crypto::{Dropped, Opened, Opener, Sealer},
+        gossip_crypto::{Dropped, Opener, PlainMessage, Sealer},
     },
 };
 
@@ -63,14 +63,14 @@ const TELL: Duration = Duration::from_secs(10);
 const PLAIN: [u8; 2] = 45_139u16.to_le_bytes();
 
 /// A transport whose sockets encrypt their datagrams.
-pub(crate) struct Sealed {
+pub(crate) struct SealedTransport {
     pub(crate) seal: GossipKeys,
     pub(crate) cluster: String,
     /// The address to which other nodes send.
     pub(crate) own: SocketAddr,
 }
 
-struct Sending {
+struct SealingSender {
     seal: GossipKeys,
     sealer: Sealer,
     network: Arc<UdpSocket>,
@@ -100,7 +100,7 @@ async fn inner() -> anyhow::Result<(Inner, UdpSocket)> {
 }
 
 #[async_trait]
-impl Transport for Sealed {
+impl Transport for SealedTransport {
     async fn open(&self, listen: SocketAddr) -> anyhow::Result<Box<dyn Socket>> {
         let network = Arc::new(UdpSocket::bind(listen).await?);
         let (inner, side) = inner().await?;
@@ -121,12 +121,12 @@ impl Transport for Sealed {
         tasks.spawn(pump.run().boxed());
         let sealer = Sealer::new(&self.cluster, self.own, rand::random());
         let (seal, buffer) = (self.seal.clone(), vec![0; MAX_SIZE]);
-        Ok(Box::new(Sending { seal, sealer, network, inner, side, buffer, received, _pump: tasks }))
+        Ok(Box::new(SealingSender { seal, sealer, network, inner, side, buffer, received, _pump: tasks }))
     }
 }
 
 #[async_trait]
-impl Socket for Sending {
+impl Socket for SealingSender {
     fn local_addr(&self) -> anyhow::Result<SocketAddr> {
         Ok(self.network.local_addr()?)
     }
@@ -254,9 +254,9 @@ impl Pump {
         }
     }
 
-    fn open(&mut self, datagram: &[u8], from: SocketAddr) -> Result<Option<Opened>, Dropped> {
+    fn open(&mut self, datagram: &[u8], from: SocketAddr) -> Result<Option<PlainMessage>, Dropped> {
         if self.seal.plain != PlainGossip::Refuse && datagram.starts_with(&PLAIN) {
-            return Ok(Some(Opened { from, message: datagram.to_vec() }));
+            return Ok(Some(PlainMessage { from, message: datagram.to_vec() }));
         }
         self.opener.open(&self.seal.ring(), datagram, clock::wall().0 / 1000)
     }

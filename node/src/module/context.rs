@@ -108,7 +108,7 @@ impl Context {
     /// [`fence`](crate::fence). Ask for it anew in each hook and each call.
     #[must_use]
     pub fn fence(&self) -> Fence {
-        let Owned { claim, holder, .. } = &*self.ownership.0;
+        let OwnershipState { claim, holder, .. } = &*self.ownership.0;
         Fence {
             shard: self.module.clone(),
             claim: claim.lock().unwrap_or_else(PoisonError::into_inner).clone(),
@@ -298,9 +298,9 @@ type Work = BoxFuture<'static, Result<(), BoxError>>;
 
 /// The terms on which an instance of a module serves, and the hooks that run before and after it does. Cheap to clone.
 #[derive(Debug, Clone)]
-pub(crate) struct Ownership(Arc<Owned>);
+pub(crate) struct Ownership(Arc<OwnershipState>);
 
-struct Owned {
+struct OwnershipState {
     module: ModuleName,
     epoch: AtomicU64,
     /// The cluster's claim to the module's data, as it was at the last activation.
@@ -312,7 +312,7 @@ struct Owned {
     checkpoints: CheckpointRequests,
 }
 
-debug_fields!(Owned { epoch });
+debug_fields!(OwnershipState { epoch });
 
 #[derive(Default)]
 struct InstanceHooks {
@@ -346,7 +346,7 @@ impl Ownership {
     fn held_by(module: &ModuleName, holder: String, state: watch::Receiver<Arc<State>>) -> Self {
         let claim = Mutex::new(state.borrow().claim(module));
         let module = module.clone();
-        Self(Arc::new(Owned {
+        Self(Arc::new(OwnershipState {
             module,
             epoch: AtomicU64::new(0),
             claim,

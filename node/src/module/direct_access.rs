@@ -30,14 +30,14 @@ pub struct Limits {
     pub max_message_bytes: usize,
 }
 
-type ToDirect<S> = fn(&S) -> Direct;
+type DirectAccessor<S> = fn(&S) -> Direct;
 
 /// Functions `ToDirect<S>`, each under the id of `S`.
-type Announced = HashMap<TypeId, Box<dyn Any + Send + Sync>>;
+type DirectAccessors = HashMap<TypeId, Box<dyn Any + Send + Sync>>;
 
 /// The registered types. This is a global, since facts about types hold for the whole process. It only grows, by an entry
 /// for each type.
-static ANNOUNCED: RwLock<Option<Announced>> = RwLock::new(None);
+static ANNOUNCED: RwLock<Option<DirectAccessors>> = RwLock::new(None);
 
 thread_local! {
     static LIMITS: Cell<Option<Limits>> = const { Cell::new(None) };
@@ -54,7 +54,7 @@ pub fn built<S: Reach>(server: S) -> S {
         .as_ref()
         .is_some_and(|announced| announced.contains_key(&id));
     if !known {
-        let direct: ToDirect<S> = S::direct;
+        let direct: DirectAccessor<S> = S::direct;
         let mut announced = ANNOUNCED.write().unwrap_or_else(PoisonError::into_inner);
         announced.get_or_insert_default().insert(id, Box::new(direct));
     }
@@ -67,7 +67,7 @@ pub fn built<S: Reach>(server: S) -> S {
 /// Returns the trait in a server, if `outpost-build` generated the server and no layer wraps it.
 pub(crate) fn direct_of<S: 'static>(server: &S) -> Option<Direct> {
     let announced = ANNOUNCED.read().unwrap_or_else(PoisonError::into_inner);
-    let direct = announced.as_ref()?.get(&TypeId::of::<S>())?.downcast_ref::<ToDirect<S>>()?;
+    let direct = announced.as_ref()?.get(&TypeId::of::<S>())?.downcast_ref::<DirectAccessor<S>>()?;
     Some(direct(server))
 }
 

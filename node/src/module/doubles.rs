@@ -28,14 +28,14 @@ impl Module {
     }
 
     pub(crate) fn encode_all_calls(&mut self) {
-        self.factory = Arc::new(Encoded(Arc::clone(&self.factory)));
+        self.factory = Arc::new(EncodingFactory(Arc::clone(&self.factory)));
     }
 }
 
 /// A factory whose services take no direct calls.
-struct Encoded(Arc<dyn ErasedFactory>);
+struct EncodingFactory(Arc<dyn ErasedFactory>);
 
-impl ErasedFactory for Encoded {
+impl ErasedFactory for EncodingFactory {
     fn config(&self) -> Option<&ModuleConfig> {
         self.0.config()
     }

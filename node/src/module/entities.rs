@@ -198,7 +198,7 @@ impl<T: EntityState> Entities<T> {
         context.supervise("eviction", Restart::Always, move || Arc::clone(&swept).sweep());
         let reminded = Arc::clone(&entities);
         context.supervise("reminders", Restart::Always, move || Arc::clone(&reminded).remind());
-        Keyed(Arc::new(Served { methods, entities }))
+        Keyed(Arc::new(KeyedParts { methods, entities }))
     }
 
     fn is_durable(&self) -> bool {
@@ -231,10 +231,10 @@ impl<T> fmt::Debug for Entities<T> {
 
 /// A service whose methods `S` each get the entity of their key. [`Entities::serve`] makes one.
 #[derive(Debug)]
-pub struct Keyed<S, T>(Arc<Served<S, T>>);
+pub struct Keyed<S, T>(Arc<KeyedParts<S, T>>);
 
 #[derive(Debug)]
-struct Served<S, T> {
+struct KeyedParts<S, T> {
     methods: S,
     entities: Arc<Entities<T>>,
 }

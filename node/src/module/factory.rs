@@ -262,7 +262,7 @@ pub(crate) trait ErasedFactory: Send + Sync {
     fn build(&self, supply: Supply) -> BoxFuture<'static, Result<Vec<Built>, BoxError>>;
 }
 
-struct Erased<F, P> {
+struct TypedFactory<F, P> {
     factory: F,
     config: Option<ModuleConfig>,
     _parameters: std::marker::PhantomData<fn(P)>,
@@ -273,10 +273,10 @@ where
     F: Factory<P>,
     P: 'static,
 {
-    Arc::new(Erased { factory, config, _parameters: std::marker::PhantomData })
+    Arc::new(TypedFactory { factory, config, _parameters: std::marker::PhantomData })
 }
 
-impl<F: Factory<P>, P: 'static> ErasedFactory for Erased<F, P> {
+impl<F: Factory<P>, P: 'static> ErasedFactory for TypedFactory<F, P> {
     fn config(&self) -> Option<&ModuleConfig> {
         self.config.as_ref()
     }

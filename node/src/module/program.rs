@@ -25,7 +25,7 @@ pub(crate) enum Dependency {
 
 /// A module as the application registered it.
 #[derive(Debug)]
-pub(crate) struct Declared<'a> {
+pub(crate) struct Registration<'a> {
     pub(crate) name: &'a str,
     pub(crate) services: &'a [&'static str],
     pub(crate) depends_on: &'a [Dependency],
@@ -38,7 +38,7 @@ pub(crate) struct Declared<'a> {
     pub(crate) budget: Budget,
 }
 
-impl Declared<'_> {
+impl Registration<'_> {
     /// Returns the faults of the registration itself.
     fn faults(&self, name: &ModuleName) -> Vec<ProgramError> {
         let mut faults = Vec::new();
@@ -188,7 +188,7 @@ pub(crate) struct Program {
 
 impl Program {
     /// Checks the modules, and reports every fault at once.
-    pub(crate) fn check(modules: &[Declared<'_>]) -> Result<Self, Vec<ProgramError>> {
+    pub(crate) fn check(modules: &[Registration<'_>]) -> Result<Self, Vec<ProgramError>> {
         let mut errors = Vec::new();
         let mut names: Vec<ModuleName> = Vec::new();
         let mut served: HashMap<&str, ModuleName> = HashMap::new();
@@ -275,8 +275,8 @@ mod tests {
         ModuleName::parse(name).unwrap()
     }
 
-    fn module<'a>(name: &'a str, services: &'a [&'static str], depends_on: &'a [Dependency]) -> Declared<'a> {
-        Declared {
+    fn module<'a>(name: &'a str, services: &'a [&'static str], depends_on: &'a [Dependency]) -> Registration<'a> {
+        Registration {
             name,
             services,
             depends_on,

@@ -75,10 +75,10 @@ struct Shift {
 
 /// The tasks of one instance of a module. Cheap to clone.
 #[derive(Debug, Clone)]
-pub(crate) struct Tasks(Arc<Shared>);
+pub(crate) struct Tasks(Arc<TaskSet>);
 
 #[derive(Debug)]
-struct Shared {
+struct TaskSet {
     /// The name of the module, or of its shard.
     shard: ModuleName,
     supervisor: Arc<Supervisor>,
@@ -109,7 +109,7 @@ impl Tasks {
         let runs = TaskTracker::new();
         // A closed tracker still takes runs, and `wait` returns whenever it has none.
         runs.close();
-        Self(Arc::new(Shared {
+        Self(Arc::new(TaskSet {
             shard,
             supervisor,
             gate,
@@ -161,19 +161,25 @@ impl Tasks {
 
     /// Asks supervised tasks to end their runs, and wakes all who wait in [`Context::draining`](super::Context::draining).
     pub(crate) fn drain(&self) {
-        self.0.shift.borrow().iter().for_each(|shift| shift.ending.cancel());
+        if let Some(shift) = &*self.0.shift.borrow() {
+            shift.ending.cancel();
+        }
         self.0.draining.send_replace(true);
     }
 
     /// Drops the runs of supervised tasks. No poll of them begins after this.
     pub(crate) fn interrupt(&self) {
-        self.0.shift.borrow().iter().for_each(|shift| shift.over.cancel());
+        if let Some(shift) = &*self.0.shift.borrow() {
+            shift.over.cancel();
+        }
     }
 
     /// Ends the supervised tasks that were started since the last call, so that hooks which run again start no task twice.
     pub(crate) fn end_late_tasks(&self) {
         let last = self.0.late.lock().unwrap_or_else(PoisonError::into_inner).replace(self.0.end.child_token());
-        last.iter().for_each(CancellationToken::cancel);
+        if let Some(last) = last {
+            last.cancel();
+        }
     }
 
     /// Waits until no supervised task runs, for `limit` at most.
@@ -185,7 +191,7 @@ impl Tasks {
 
     /// Asks the tasks to end, waits for them for `grace`, and drops the rest. Returns how many were left.
     pub(crate) async fn stop(&self, grace: Duration) -> usize {
-        let Shared { tracker, stopping, end, .. } = &*self.0;
+        let TaskSet { tracker, stopping, end, .. } = &*self.0;
         self.drain();
         stopping.cancel();
         tracker.close();
@@ -244,7 +250,7 @@ impl Tasks {
 
     /// Starts a task that runs once, whether or not the instance serves.
     pub(super) fn spawn(&self, name: &'static str, run: Run) {
-        let (this, mut listed) = (self.clone(), Listed::new(self, name, ""));
+        let (this, mut listed) = (self.clone(), Listing::new(self, name, ""));
         listed.set(TaskState::Running);
         self.0.tracker.spawn(async move {
             let run = until_asked(run, this.0.stopping.clone(), this.0.end.clone());
@@ -293,13 +299,13 @@ impl Tasks {
 
     /// Starts a task that runs while the instance serves. `start` must run no code of the module before its first poll.
     pub(super) fn supervise(&self, name: &'static str, restart: Restart, start: impl FnMut() -> Run + Send + 'static) {
-        let (this, listed) = (self.clone(), Listed::new(self, name, restart.as_str()));
+        let (this, listed) = (self.clone(), Listing::new(self, name, restart.as_str()));
         let end = self.0.late.lock().unwrap_or_else(PoisonError::into_inner).as_ref().unwrap_or(&self.0.end).clone();
         self.0.tracker.spawn(async move { end.run_until_cancelled(this.keep(listed, restart, start)).await });
     }
 
-    async fn keep(&self, mut listed: Listed, restart: Restart, mut start: impl FnMut() -> Run) {
-        let (Shared { supervisor, stopping, .. }, name) = (&*self.0, listed.name);
+    async fn keep(&self, mut listed: Listing, restart: Restart, mut start: impl FnMut() -> Run) {
+        let (TaskSet { supervisor, stopping, .. }, name) = (&*self.0, listed.name);
         let mut pause = Duration::ZERO;
         while let Some(shift) = stopping.run_until_cancelled(self.turn(&mut listed, std::mem::take(&mut pause))).await {
             listed.set(TaskState::Running);
@@ -325,7 +331,7 @@ impl Tasks {
     }
 
     /// Waits for `pause`, and then until the task may run.
-    async fn turn(&self, listed: &mut Listed, pause: Duration) -> Shift {
+    async fn turn(&self, listed: &mut Listing, pause: Duration) -> Shift {
         if !pause.is_zero() {
             sleep(pause).await;
         }
@@ -435,14 +441,14 @@ fn want_time() {
 }
 
 /// A task in its supervisor's list. Dropping this takes the task off the list.
-struct Listed {
+struct Listing {
     supervisor: Arc<Supervisor>,
     name: &'static str,
     rule: &'static str,
     state: Option<TaskState>,
 }
 
-impl Listed {
+impl Listing {
     fn new(tasks: &Tasks, name: &'static str, rule: &'static str) -> Self {
         Self { supervisor: Arc::clone(&tasks.0.supervisor), name, rule, state: None }
     }
@@ -462,7 +468,7 @@ impl Listed {
     }
 }
 
-impl Drop for Listed {
+impl Drop for Listing {
     fn drop(&mut self) {
         self.supervisor.task_changes(self.name, self.rule, self.state, None);
     }

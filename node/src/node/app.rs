@@ -10,7 +10,7 @@ use crate::{
 };
 pub(crate) use crate::{
     config::{Loaded, Sources},
-    module::{Declared, Factory, Module, Program, StartError},
+    module::{Factory, Module, Program, Registration, StartError},
 };
 
 /// A program made of modules.
@@ -78,10 +78,10 @@ impl App {
 
     /// Checks that the modules fit together. Runs none of their code.
     pub(crate) fn program(&self) -> Result<Program, StartError> {
-        let declared: Vec<Declared<'_>> = self
+        let declared: Vec<Registration<'_>> = self
             .modules
             .iter()
-            .map(|module| Declared {
+            .map(|module| Registration {
                 name: &module.name,
                 services: &module.services,
                 depends_on: &module.depends_on,

@@ -14,7 +14,7 @@ use super::{
     cert_expiry::Until,
     client::Client,
     error::TrustError,
-    files::{File, Follows, FromFiles, warn_if_open},
+    files::{File, FileValue, Follows, warn_if_open},
     node_tls::{NodeTls, Peer, in_words, refused},
     operator_admission::OperatorAdmission,
     tls,
@@ -35,9 +35,9 @@ pub(crate) struct Acceptor(Kind);
 
 #[derive(Clone)]
 enum Kind {
-    Clients(Arc<FromFiles<tls::ForClients>>),
-    Nodes(Arc<FromFiles<Credentials>>),
-    Operators(Arc<FromFiles<Credentials>>, OperatorAdmission),
+    Clients(Arc<FileValue<tls::ClientListenerTls>>),
+    Nodes(Arc<FileValue<Credentials>>),
+    Operators(Arc<FileValue<Credentials>>, OperatorAdmission),
 }
 
 impl Acceptor {
@@ -59,7 +59,7 @@ impl Acceptor {
         }
         let required = settings.client_certificates == ClientCertificates::Required;
         let build = move |files: &[File], contents: &[Vec<u8>]| tls::for_clients(files, contents, required);
-        let config = FromFiles::load(files, build)?.due(3, |config| config.clients.as_ref()?.lists_due);
+        let config = FileValue::load(files, build)?.due(3, |config| config.clients.as_ref()?.lists_due);
         Ok(Self(Kind::Clients(Arc::new(config))))
     }
 

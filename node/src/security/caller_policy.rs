@@ -21,7 +21,7 @@ use super::client::Client;
 /// The clients that a policy names.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 #[serde(try_from = "String")]
-pub(crate) enum Who {
+pub(crate) enum ClientPattern {
     /// All clients, whether they show something or not.
     Anyone,
     /// Clients that show a token. The name, if there is one, is the token's subject.
@@ -56,7 +56,7 @@ impl Name {
     }
 }
 
-impl TryFrom<String> for Who {
+impl TryFrom<String> for ClientPattern {
     type Error = String;
 
     fn try_from(text: String) -> Result<Self, String> {
@@ -75,7 +75,7 @@ impl TryFrom<String> for Who {
     }
 }
 
-impl Who {
+impl ClientPattern {
     fn includes(&self, client: Option<&Client>) -> bool {
         let fits = |name: &Option<Name>, shown: &str| name.as_ref().is_none_or(|name| name.is(shown));
         let token = client.and_then(Client::token);
@@ -93,7 +93,7 @@ impl Who {
 #[serde(deny_unknown_fields)]
 struct Callers {
     /// The clients that may call; `None` if the module itself decides.
-    clients: Option<Vec<Who>>,
+    clients: Option<Vec<ClientPattern>>,
     /// The modules that may call; `None` is all that depend on this one.
     modules: Option<BTreeSet<ModuleName>>,
 }
@@ -101,7 +101,7 @@ struct Callers {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Rules {
-    clients: Option<Vec<Who>>,
+    clients: Option<Vec<ClientPattern>>,
     modules: Option<BTreeSet<ModuleName>>,
     /// The rules of single methods, by `package.Service/Method`.
     #[serde(default)]
@@ -182,15 +182,15 @@ impl Policy {
 
     /// Returns whether some rule admits clients by a token.
     pub(crate) fn asks_for_tokens(&self) -> bool {
-        self.names(|who| matches!(who, Who::Token(_) | Who::Scope(_)))
+        self.names(|who| matches!(who, ClientPattern::Token(_) | ClientPattern::Scope(_)))
     }
 
     /// Returns whether some rule admits clients by a certificate.
     pub(crate) fn asks_for_certificates(&self) -> bool {
-        self.names(|who| matches!(who, Who::Certificate(_)))
+        self.names(|who| matches!(who, ClientPattern::Certificate(_)))
     }
 
-    fn names(&self, which: impl Fn(&Who) -> bool) -> bool {
+    fn names(&self, which: impl Fn(&ClientPattern) -> bool) -> bool {
         self.rules().filter_map(|callers| callers.clients.as_ref()).flatten().any(which)
     }
 

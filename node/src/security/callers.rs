@@ -25,7 +25,7 @@ use super::{
     Exposed, TrustError,
     caller_policy::{Policy, Verdict},
     client::Client,
-    files::{File, Follows, FromFiles},
+    files::{File, FileValue, Follows},
     tokens::Tokens,
 };
 use crate::{
@@ -97,8 +97,8 @@ pub(crate) struct CallPolicy(Arc<Inner>);
 
 #[derive(Default)]
 struct Inner {
-    policy: Option<Arc<FromFiles<Policy>>>,
-    tokens: Option<Arc<FromFiles<Tokens>>>,
+    policy: Option<Arc<FileValue<Policy>>>,
+    tokens: Option<Arc<FileValue<Tokens>>>,
     mode: CallersMode,
     unmarked: UnmarkedModules,
     /// The warnings that were logged already. They consist of the program's own names, so their number has a bound.
@@ -124,14 +124,14 @@ impl CallPolicy {
     ) -> Result<Self, TrustError> {
         let tokens = settings.tokens.is_some();
         let policy = settings.policy.as_ref().map(|path| {
-            FromFiles::load(vec![File::new("callers.policy", path)], move |files, contents| {
+            FileValue::load(vec![File::new("callers.policy", path)], move |files, contents| {
                 let policy = Policy::parse(&String::from_utf8_lossy(&contents[0]));
                 let policy = policy.and_then(|policy| fits(&policy, &known, tokens, certificates).map(|()| policy));
                 policy.map_err(|problem| files[0].unusable(problem))
             })
         });
         let tokens = settings.tokens.clone().map(|tokens| {
-            FromFiles::load(vec![File::new("callers.tokens.keys", &tokens.keys)], move |files, contents| {
+            FileValue::load(vec![File::new("callers.tokens.keys", &tokens.keys)], move |files, contents| {
                 Tokens::new(&contents[0], &tokens).map_err(|problem| files[0].unusable(problem))
             })
         });
@@ -151,7 +151,8 @@ impl CallPolicy {
     /// An invalid token or certificate, or a client that may not make the call.
     pub(crate) fn admit(
         &self,
-        (module, exposed): (&ModuleName, Exposed),
+        module: &ModuleName,
+        exposed: Exposed,
         path: &str,
         headers: &HeaderMap,
         certified: Option<&Certified>,
@@ -287,7 +288,7 @@ impl CallPolicy {
 
     fn look_at_caller(
         &self,
-        policy: &FromFiles<Policy>,
+        policy: &FileValue<Policy>,
         from: &CallingModule,
         module: &ModuleName,
         path: &str,

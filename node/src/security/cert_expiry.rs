@@ -9,7 +9,7 @@ use tokio::{
 };
 use tokio_rustls::rustls::pki_types::CertificateDer;
 
-use super::{files::FromFiles, tls::ForClients};
+use super::{files::FileValue, tls::ClientListenerTls};
 use crate::machine::clock;
 
 /// The longest wait before a connection is renewed after a change of this end's files. Waits are random, so that not all
@@ -38,22 +38,22 @@ pub(crate) struct Until {
     renew: Option<Instant>,
     no_more: Option<Instant>,
     over: Option<Instant>,
-    between: Option<Between>,
+    between: Option<PeerTrust>,
 }
 
 /// The files that say which certificates are trusted now.
-trait Believes: fmt::Debug + Send + Sync {
+trait TrustSource: fmt::Debug + Send + Sync {
     /// Returns whether a chain of certificates is trusted at `now`, a time since 1970.
     fn believes(&self, shown: &[CertificateDer<'_>], now: Duration) -> bool;
 }
 
-impl Believes for FromFiles<Credentials> {
+impl TrustSource for FileValue<Credentials> {
     fn believes(&self, shown: &[CertificateDer<'_>], now: Duration) -> bool {
         self.now().believes(shown, now)
     }
 }
 
-impl Believes for FromFiles<ForClients> {
+impl TrustSource for FileValue<ClientListenerTls> {
     fn believes(&self, shown: &[CertificateDer<'_>], now: Duration) -> bool {
         self.now().clients.as_ref().is_some_and(|clients| clients.believes(shown, now))
     }
@@ -61,7 +61,7 @@ impl Believes for FromFiles<ForClients> {
 
 /// The role of the other end.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Other {
+enum PeerRole {
     /// A node. Another connection replaces this one when this end's files change.
     Node,
     /// A client, which renews its connections itself.
@@ -72,19 +72,19 @@ enum Other {
 
 /// The certificates that the other end has shown, and the files that decide whether they are trusted.
 #[derive(Debug, Clone)]
-struct Between {
-    files: Arc<dyn Believes>,
+struct PeerTrust {
+    files: Arc<dyn TrustSource>,
     changes: watch::Receiver<()>,
     shown: Vec<CertificateDer<'static>>,
-    other: Other,
+    other: PeerRole,
 }
 
-impl Between {
+impl PeerTrust {
     fn new(
-        files: Arc<dyn Believes>,
+        files: Arc<dyn TrustSource>,
         changes: watch::Receiver<()>,
         shown: Option<&[CertificateDer<'_>]>,
-        other: Other,
+        other: PeerRole,
     ) -> Option<Self> {
         let shown = shown.unwrap_or_default().iter().map(|certificate| certificate.clone().into_owned()).collect();
         Some(Self { files, changes, shown, other })
@@ -95,36 +95,36 @@ impl Until {
     /// Returns the life of a client's connection. It takes no more calls once the certificate `expires` (since 1970), or is
     /// trusted no more.
     pub(crate) fn client(
-        config: &Arc<FromFiles<ForClients>>,
+        config: &Arc<FileValue<ClientListenerTls>>,
         changes: watch::Receiver<()>,
         shown: &[CertificateDer<'_>],
         expires: Duration,
     ) -> Self {
-        let between = Between::new(config.clone(), changes, Some(shown), Other::Client);
+        let between = PeerTrust::new(config.clone(), changes, Some(shown), PeerRole::Client);
         Self { no_more: Some(instant(expires)), between, ..Self::default() }
     }
 
     /// Returns the life of an operator's connection. It ends once the certificate has expired, or is trusted no more.
     pub(crate) fn shown(
-        credentials: &Arc<FromFiles<Credentials>>,
+        credentials: &Arc<FileValue<Credentials>>,
         changes: watch::Receiver<()>,
         shown: Option<&[CertificateDer<'_>]>,
     ) -> Self {
-        let between = Between::new(credentials.clone(), changes, shown, Other::Operator);
+        let between = PeerTrust::new(credentials.clone(), changes, shown, PeerRole::Operator);
         Self { over: mutual::expires(shown).map(instant), between, ..Self::default() }
     }
 
     /// Returns the life of a connection between nodes. It lasts while the certificates of both ends are valid, and until
     /// this end's files change. `now` are the credentials that this end has shown, read after `changes` was created.
     pub(crate) fn between(
-        credentials: &Arc<FromFiles<Credentials>>,
+        credentials: &Arc<FileValue<Credentials>>,
         changes: watch::Receiver<()>,
         now: &Credentials,
         shown: Option<&[CertificateDer<'_>]>,
     ) -> Self {
         let expires = mutual::expires(shown).map_or(now.expires, |theirs| theirs.min(now.expires));
         let no_more = instant(expires);
-        let between = Between::new(credentials.clone(), changes, shown, Other::Node);
+        let between = PeerTrust::new(credentials.clone(), changes, shown, PeerRole::Node);
         Self { renew: None, no_more: Some(no_more), over: Some(no_more + GRACE), between }
     }
 
@@ -169,16 +169,16 @@ impl Until {
         let by = Instant::now() + FIRST + (SPREAD - FIRST).mul_f64(rand::random());
         let now = Duration::from_millis(clock::wall().0);
         let told = self.no_more.is_none();
-        if between.other == Other::Client && told {
+        if between.other == PeerRole::Client && told {
             // The certificate has expired. Calls that began before may finish, whatever changes here.
             return;
         }
         if !between.files.believes(&between.shown, now) {
-            let over = if between.other == Other::Operator { Instant::now() } else { by + GRACE };
+            let over = if between.other == PeerRole::Operator { Instant::now() } else { by + GRACE };
             // This event is reported only once.
             self.no_more = (!told).then(Instant::now);
             self.over = Some(self.over.map_or(over, |at| at.min(over)));
-        } else if between.other == Other::Node && !told {
+        } else if between.other == PeerRole::Node && !told {
             self.renew = Some(self.renew.map_or(by, |at| at.min(by)));
         }
     }

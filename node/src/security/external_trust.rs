@@ -22,7 +22,7 @@ use tokio_util::either::Either;
 
 use super::{
     TrustError,
-    files::{File, Follows, FromFiles},
+    files::{File, FileValue, Follows},
 };
 use crate::{
     config::ExternalSettings,
@@ -43,7 +43,7 @@ static SYSTEM: LazyLock<Arc<RootCertStore>> = LazyLock::new(|| {
 /// The credentials for one external module. The default trusts the system's authorities, and shows nothing.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct ExternalTrust {
-    files: Option<Arc<FromFiles<Credentials>>>,
+    files: Option<Arc<FileValue<Credentials>>>,
     server_name: Option<String>,
 }
 
@@ -59,7 +59,7 @@ impl ExternalTrust {
         let ExternalSettings { authorities, certificate, key, token, server_name, .. } = settings;
         let named = [(AUTHORITIES, authorities), (CERTIFICATE, certificate), (KEY, key), (TOKEN, token)];
         let files = named.into_iter().filter_map(|(key, path)| Some(File::new(key, path.as_ref()?))).collect();
-        Ok(Self { files: Some(Arc::new(FromFiles::load(files, credentials)?)), server_name: server_name.clone() })
+        Ok(Self { files: Some(Arc::new(FileValue::load(files, credentials)?)), server_name: server_name.clone() })
     }
 
     pub(crate) fn follows(&self) -> Option<Arc<dyn Follows>> {

@@ -63,28 +63,28 @@ impl File {
 type Build<T> = Box<dyn Fn(&[File], &[Vec<u8>]) -> Result<T, TrustError> + Send + Sync>;
 
 /// A value that is built from files, and built again when they change.
-pub(crate) struct FromFiles<T> {
+pub(crate) struct FileValue<T> {
     files: Vec<File>,
     build: Build<T>,
     current: ArcSwap<T>,
-    read: Mutex<Read>,
+    read: Mutex<Digests>,
     /// The version of the current value. It grows by one with each change.
     version: AtomicU64,
     changes: watch::Sender<()>,
-    due: Option<Due<T>>,
+    due: Option<Renewal<T>>,
 }
 
 /// The index of a file, and a function for the time (since 1970) at which the file's content should be replaced.
-type Due<T> = (usize, fn(&T) -> Option<Duration>);
+type Renewal<T> = (usize, fn(&T) -> Option<Duration>);
 
 /// `Debug` shows only the paths: the files may hold secrets.
-impl<T> fmt::Debug for FromFiles<T> {
+impl<T> fmt::Debug for FileValue<T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_list().entries(self.files.iter().map(|file| &file.path)).finish()
     }
 }
 
-struct Read {
+struct Digests {
     /// The digests of the files in force. The content itself is secret, and is not kept.
     digests: Vec<blake3::Hash>,
     /// The digests at the last look, if they are not in force. A change is used only when it was seen twice: a file that is
@@ -96,14 +96,14 @@ struct Read {
     overdue: bool,
 }
 
-impl<T> FromFiles<T> {
+impl<T> FileValue<T> {
     pub(crate) fn load(
         files: Vec<File>,
         build: impl Fn(&[File], &[Vec<u8>]) -> Result<T, TrustError> + Send + Sync + 'static,
     ) -> Result<Self, TrustError> {
         let contents = files.iter().map(File::read).collect::<Result<Vec<_>, _>>()?;
         let built = build(&files, &contents)?;
-        let read = Mutex::new(Read { digests: digests(&contents), seen: None, fault: None, overdue: false });
+        let read = Mutex::new(Digests { digests: digests(&contents), seen: None, fault: None, overdue: false });
         let (build, current) = (Box::new(build), ArcSwap::from_pointee(built));
         let (version, changes) = (AtomicU64::new(1), watch::Sender::new(()));
         Ok(Self { files, build, current, read, version, changes, due: None })
@@ -206,7 +206,7 @@ pub(crate) trait Follows: fmt::Debug + Send + Sync {
     fn overdue(&self) -> Option<String>;
 }
 
-impl<T: Send + Sync> Follows for FromFiles<T> {
+impl<T: Send + Sync> Follows for FileValue<T> {
     fn follow(&self) {
         self.look();
         self.tell_if_overdue();
@@ -217,7 +217,7 @@ impl<T: Send + Sync> Follows for FromFiles<T> {
     }
 
     fn overdue(&self) -> Option<String> {
-        FromFiles::overdue(self)
+        FileValue::overdue(self)
     }
 }
 
@@ -270,11 +270,11 @@ mod tests {
     }
 
     /// Creates a file with a 1 in it.
-    fn one() -> (tempfile::TempDir, PathBuf, FromFiles<u32>) {
+    fn one() -> (tempfile::TempDir, PathBuf, FileValue<u32>) {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("number");
         fs::write(&path, "1").unwrap();
-        let followed = FromFiles::load(vec![File::new("a.b", &path)], number).unwrap();
+        let followed = FileValue::load(vec![File::new("a.b", &path)], number).unwrap();
         (folder, path, followed)
     }
 
@@ -282,7 +282,7 @@ mod tests {
     fn unusable_file_is_reported_and_old_value_stays() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("number");
-        let load = || FromFiles::load(vec![File::new("a.b", &path)], number);
+        let load = || FileValue::load(vec![File::new("a.b", &path)], number);
         let missing = load().err().unwrap().to_string();
         assert!(missing.contains("a.b") && missing.contains("number"), "{missing}");
 

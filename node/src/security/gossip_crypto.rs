@@ -304,10 +304,10 @@ struct Boot {
     highest: u64,
     seen: [u64; (WINDOW / 64) as usize],
     last: u64,
-    partial: BTreeMap<u64, Partial>,
+    partial: BTreeMap<u64, PartialMessage>,
 }
 
-struct Partial {
+struct PartialMessage {
     since: u64,
     bytes: usize,
     pieces: Vec<Option<Vec<u8>>>,
@@ -349,7 +349,7 @@ impl Boot {
 
 /// A decrypted message, and the address at which its sender is answered.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Opened {
+pub(crate) struct PlainMessage {
     pub(crate) from: SocketAddr,
     pub(crate) message: Vec<u8>,
 }
@@ -379,7 +379,7 @@ impl Opener {
     ///
     /// # Errors
     /// The reason why the datagram is dropped.
-    pub(crate) fn open(&mut self, ring: &Ring, datagram: &[u8], now: u64) -> Result<Option<Opened>, Dropped> {
+    pub(crate) fn open(&mut self, ring: &Ring, datagram: &[u8], now: u64) -> Result<Option<PlainMessage>, Dropped> {
         let rest = datagram.strip_prefix(&MAGIC).filter(|_| datagram.len() <= MAX_SIZE).ok_or(Dropped::NotSealed)?;
         let (id, rest) = rest.split_first_chunk::<4>().ok_or(Dropped::NotSealed)?;
         let (nonce, sealed) = rest.split_first_chunk::<NONCE>().ok_or(Dropped::NotSealed)?;
@@ -409,7 +409,7 @@ impl Opener {
         // The sender's clock may be ahead. The boot is remembered for as long as its datagrams would pass for new.
         boot.last = boot.last.max(now).max(head.seconds.min(now + SKEW));
         if head.pieces == 1 {
-            return Ok(Some(Opened { from: head.from, message: piece.to_vec() }));
+            return Ok(Some(PlainMessage { from: head.from, message: piece.to_vec() }));
         }
         let is_new = !boot.partial.contains_key(&head.message);
         let more = piece.len() + if is_new { usize::from(head.pieces) * SLOT } else { 0 };
@@ -417,7 +417,7 @@ impl Opener {
             return Err(Dropped::TooMany);
         }
         let pieces = usize::from(head.pieces);
-        let empty = || Partial { since: now, bytes: pieces * SLOT, pieces: vec![None; pieces] };
+        let empty = || PartialMessage { since: now, bytes: pieces * SLOT, pieces: vec![None; pieces] };
         let partial = boot.partial.entry(head.message).or_insert_with(empty);
         let slot = partial.pieces.get_mut(usize::from(head.piece)).filter(|slot| slot.is_none());
         // The sender has sent this piece before, or contradicts itself about the number of pieces.
@@ -431,7 +431,7 @@ impl Opener {
         let whole = boot.partial.remove(&head.message).map(|partial| {
             self.waiting -= partial.bytes;
             let message = partial.pieces.into_iter().flatten().flatten().collect();
-            Opened { from: head.from, message }
+            PlainMessage { from: head.from, message }
         });
         Ok(whole)
     }

@@ -6,7 +6,7 @@ use outpost_identity::keyring::{self, GossipKey};
 
 use super::{
     error::TrustError,
-    files::{File, Follows, FromFiles, warn_if_open},
+    files::{File, FileValue, Follows, warn_if_open},
     gossip_crypto::{Datagrams, Ring},
 };
 use crate::config::{PlainGossip, TrustSettings};
@@ -14,7 +14,7 @@ use crate::config::{PlainGossip, TrustSettings};
 /// The keys that encrypt gossip. Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct GossipKeys {
-    keys: Arc<FromFiles<Keys>>,
+    keys: Arc<FileValue<Keys>>,
     pub(crate) plain: PlainGossip,
     pub(crate) datagrams: Arc<Datagrams>,
 }
@@ -40,7 +40,7 @@ impl GossipKeys {
         let Some(path) = &settings.gossip_keys else { return Ok(None) };
         let files = vec![File::new("trust.gossip_keys", path)];
         warn_if_open(&files[0]);
-        let keys = FromFiles::load(files, |files, contents| {
+        let keys = FileValue::load(files, |files, contents| {
             let text = String::from_utf8_lossy(&contents[0]);
             let keys = keyring::parse(&text).map_err(|error| files[0].unusable(error.to_string()))?;
             let ring = Arc::new(Ring::new(&keys));

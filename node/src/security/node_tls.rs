@@ -16,7 +16,7 @@ use super::{
     cert_expiry::Until,
     error::TrustError,
     expiring_stream::ExpiringStream,
-    files::{File, Follows, FromFiles, warn_if_open},
+    files::{File, FileValue, Follows, warn_if_open},
     tls,
 };
 use crate::{
@@ -31,7 +31,7 @@ pub(crate) type Stream = Either<TcpStream, ExpiringStream<TlsStream<TcpStream>>>
 /// to clone.
 #[derive(Clone, Default)]
 pub(crate) struct NodeTls {
-    pub(crate) credentials: Option<Arc<FromFiles<Credentials>>>,
+    pub(crate) credentials: Option<Arc<FileValue<Credentials>>>,
     /// The network of a node that the test kit runs.
     pub(crate) switch: Option<Arc<dyn Switch>>,
 }
@@ -62,7 +62,7 @@ impl NodeTls {
         warn_if_open(&files[1]);
         let (cluster, node) = (cluster.to_owned(), settings.node.name.clone());
         let build = move |files: &[File], contents: &[Vec<u8>]| tls::for_node(files, contents, &cluster, node.as_str());
-        let credentials = FromFiles::load(files, build)?.due(3, Credentials::lists_due);
+        let credentials = FileValue::load(files, build)?.due(3, Credentials::lists_due);
         Ok(Self { credentials: Some(Arc::new(credentials)), switch: None })
     }
 
@@ -98,7 +98,7 @@ impl NodeTls {
             return Err(refused(format!("{peer} is there, and not node `{node}`")));
         }
         if peer.node().is_none() {
-            return Err(refused(format!("{peer} is there, which is no node")));
+            return Err(refused(format!("the peer's certificate names {peer}, which is no node")));
         }
         let until = Until::between(files, changes, &credentials, shown);
         Ok((Either::Right(ExpiringStream::new(stream, until.clone())), until))

@@ -4,7 +4,7 @@ use std::{path::PathBuf, sync::Arc};
 
 use super::{
     error::TrustError,
-    files::{File, Follows, FromFiles},
+    files::{File, FileValue, Follows},
     node_tls::NodeTls,
     operators::{self, Forbidden, Operator, Operators},
 };
@@ -15,7 +15,7 @@ use crate::{config::AdminSettings, machine::clock};
 pub(crate) struct OperatorAdmission {
     /// Whether callers have to say who they are.
     named: bool,
-    known: Option<Arc<FromFiles<Operators>>>,
+    known: Option<Arc<FileValue<Operators>>>,
 }
 
 impl OperatorAdmission {
@@ -37,7 +37,7 @@ impl OperatorAdmission {
                 )),
             }
         };
-        let load = |path: &PathBuf| FromFiles::load(vec![File::new("admin.operators", path)], build);
+        let load = |path: &PathBuf| FileValue::load(vec![File::new("admin.operators", path)], build);
         let known = settings.operators.as_ref().map(load).transpose()?.map(Arc::new);
         Ok(Self { named: certificates || known.is_some(), known })
     }
@@ -46,7 +46,7 @@ impl OperatorAdmission {
     ///
     /// # Errors
     /// A caller who is unknown, or who shows an invalid token.
-    pub(crate) fn admit(&self, shown: operators::Shown<'_>) -> Result<Operator, Forbidden> {
+    pub(crate) fn admit(&self, shown: operators::ShownCredentials<'_>) -> Result<Operator, Forbidden> {
         match (self.named, shown.token) {
             (false, None) => Ok(Operator::anyone(shown.from)),
             _ => Operator::of(shown, self.known.as_ref().map(|known| known.current()).as_deref(), clock::wall()),

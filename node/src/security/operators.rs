@@ -73,7 +73,7 @@ pub(crate) struct Rights {
 /// An operator's entry in the file.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Raw {
+struct OperatorEntry {
     scope: Scope,
     modules: Option<BTreeSet<ModuleName>>,
     /// The hashes of the operator's tokens. There may be several, so that a new token replaces an old one without a gap.
@@ -86,12 +86,12 @@ struct Raw {
 pub(crate) struct Operators {
     rights: BTreeMap<String, Rights>,
     /// The known tokens. A token that is shown is compared with all of them, so that the duration reveals nothing.
-    tokens: Vec<Known>,
+    tokens: Vec<KnownToken>,
 }
 
 /// The hash of a token, with its owner and its expiry.
 #[derive(Debug, Clone, PartialEq, Eq)]
-struct Known {
+struct KnownToken {
     hash: TokenHash,
     /// The operator who owns the token.
     operator: String,
@@ -99,7 +99,7 @@ struct Known {
     until: Option<Timestamp>,
 }
 
-impl Known {
+impl KnownToken {
     /// Parses `HASH`, or `HASH until TIME`. Errors show nothing of the text: it may be part of a token.
     fn parse(text: &str, operator: &str) -> Result<Self, String> {
         let (hash, until) = text.split_once(" until ").map_or((text, None), |(hash, until)| (hash, Some(until)));
@@ -112,7 +112,7 @@ impl Known {
 }
 
 /// The credentials that a caller shows to a node. The type has no `Debug`, since it holds a token.
-pub(crate) struct Shown<'a> {
+pub(crate) struct ShownCredentials<'a> {
     /// The operator's name in the certificate of the connection.
     pub(crate) certificate: Option<&'a str>,
     /// The text that was sent as a token, valid or not.
@@ -188,10 +188,10 @@ impl Operators {
                 line + 1
             ));
         }
-        let raw: BTreeMap<String, Raw> =
+        let raw: BTreeMap<String, OperatorEntry> =
             toml::from_str(text).map_err(|error| error.to_string().trim_end().to_owned())?;
         let mut operators = Self::default();
-        for (name, Raw { scope, modules, token_sha256 }) in raw {
+        for (name, OperatorEntry { scope, modules, token_sha256 }) in raw {
             if !is_segment(&name) {
                 return Err(format!(
                     "`{name}` can't name an operator, in a certificate or in the audit log; use letters, digits, dashes, \
@@ -199,8 +199,9 @@ impl Operators {
                 ));
             }
             for text in token_sha256 {
-                let known = Known::parse(&text, &name).map_err(|error| format!("token_sha256 of `{name}`: {error}"))?;
-                if let Some(Known { hash, operator, .. }) = operators.known(known.hash) {
+                let known =
+                    KnownToken::parse(&text, &name).map_err(|error| format!("token_sha256 of `{name}`: {error}"))?;
+                if let Some(KnownToken { hash, operator, .. }) = operators.known(known.hash) {
                     return Err(format!(
                         "token_sha256 of `{name}`: {hash} is there twice, for `{operator}` too; each token is one operator's"
                     ));
@@ -218,14 +219,14 @@ impl Operators {
     }
 
     /// Returns the token with this hash. Compares all tokens, even after a match.
-    fn known(&self, hash: TokenHash) -> Option<&Known> {
+    fn known(&self, hash: TokenHash) -> Option<&KnownToken> {
         self.tokens.iter().fold(None, |found, known| if known.hash == hash { Some(known) } else { found })
     }
 
     /// Returns the owner of a token.
     fn owner(&self, hash: TokenHash, now: Timestamp) -> Result<&str, Stranger> {
         match self.known(hash).ok_or(Stranger::UnknownToken)? {
-            Known { operator, until: Some(until), .. } if *until <= now => {
+            KnownToken { operator, until: Some(until), .. } if *until <= now => {
                 Err(Stranger::ExpiredToken { operator: operator.clone(), until: *until })
             }
             known => Ok(&known.operator),
@@ -246,8 +247,12 @@ impl Operator {
     ///
     /// # Errors
     /// A caller who can't be identified, or who is not in the list.
-    pub(crate) fn of(shown: Shown<'_>, known: Option<&Operators>, now: Timestamp) -> Result<Self, Forbidden> {
-        let Shown { certificate, token, private, from } = shown;
+    pub(crate) fn of(
+        shown: ShownCredentials<'_>,
+        known: Option<&Operators>,
+        now: Timestamp,
+    ) -> Result<Self, Forbidden> {
+        let ShownCredentials { certificate, token, private, from } = shown;
         let name = match (token, certificate) {
             (Some(_), _) if !private => return Err(Stranger::Plain.into()),
             (Some(text), _) => {
@@ -328,8 +333,8 @@ mod tests {
         scope = \"read\"
     ";
 
-    fn certificate(name: &str) -> Shown<'_> {
-        Shown { certificate: Some(name), token: None, private: true, from: "127.0.0.1:1".to_owned() }
+    fn certificate(name: &str) -> ShownCredentials<'_> {
+        ShownCredentials { certificate: Some(name), token: None, private: true, from: "127.0.0.1:1".to_owned() }
     }
 
     fn operator(name: &str) -> Result<Operator, Forbidden> {
@@ -383,11 +388,14 @@ mod tests {
         let known = Operators::parse(&format!("{FILE}[ci]\nscope = \"operate\"\n{hashes}")).unwrap();
         assert!(known.take_tokens() && !Operators::parse(FILE).unwrap().take_tokens());
         let [ci, next, other] = [ci, next, token(3)].map(|token| token.secret());
-        let shown = |token| Shown { token, certificate: None, ..certificate("") };
+        let shown = |token| ShownCredentials { token, certificate: None, ..certificate("") };
         let asks = |shown, known| Operator::of(shown, known, NOW).map(|operator| operator.name());
         for token in [&ci, &next] {
             assert_eq!(asks(shown(Some(token)), Some(&known)).unwrap(), "ci");
-            assert_eq!(asks(Shown { token: Some(token), ..certificate("alice") }, Some(&known)).unwrap(), "ci");
+            assert_eq!(
+                asks(ShownCredentials { token: Some(token), ..certificate("alice") }, Some(&known)).unwrap(),
+                "ci"
+            );
         }
         let stranger = |shown, known| match Operator::of(shown, known, NOW) {
             Err(Forbidden::Stranger(stranger)) => stranger,
@@ -395,17 +403,17 @@ mod tests {
         };
         // The certificate alone would be valid.
         assert_eq!(
-            stranger(Shown { token: Some(&other), ..certificate("alice") }, Some(&known)),
+            stranger(ShownCredentials { token: Some(&other), ..certificate("alice") }, Some(&known)),
             Stranger::UnknownToken
         );
         assert_eq!(stranger(shown(Some(&other)), None), Stranger::UnknownToken);
         for text in ["", &ci[1..], &ci[..ci.len() - 1]] {
             assert_eq!(
-                stranger(Shown { token: Some(text), ..certificate("alice") }, Some(&known)),
+                stranger(ShownCredentials { token: Some(text), ..certificate("alice") }, Some(&known)),
                 Stranger::Malformed
             );
         }
-        assert_eq!(stranger(Shown { private: false, ..shown(Some(&ci)) }, Some(&known)), Stranger::Plain);
+        assert_eq!(stranger(ShownCredentials { private: false, ..shown(Some(&ci)) }, Some(&known)), Stranger::Plain);
         assert_eq!(stranger(shown(None), Some(&known)), Stranger::ShowsNothing);
         let read = Operator::of(shown(Some(&ci)), Some(&known), NOW).unwrap();
         assert_eq!((read.may_call("Cordon"), read.may_call("Forget").is_err()), (Ok(()), true));
@@ -422,7 +430,7 @@ mod tests {
         );
         let known = Operators::parse(&format!("[ci]\nscope = \"read\"\n{hashes}")).unwrap();
         let [old, new] = [old, new].map(|token| token.secret());
-        let shown = |token| Shown { token: Some(token), ..certificate("ci") };
+        let shown = |token| ShownCredentials { token: Some(token), ..certificate("ci") };
         assert_eq!(Operator::of(shown(&new), Some(&known), NOW).unwrap().name(), "ci");
         let refused = Operator::of(shown(&old), Some(&known), NOW).unwrap_err();
         assert_eq!(refused.to_string(), "the token of operator `ci` expired at 2027-01-15T08:00:00Z; use a new one");

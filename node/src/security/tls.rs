@@ -14,7 +14,7 @@ use super::{TrustError, files::File};
 use crate::machine::clock;
 
 /// The TLS configuration of a listener for clients.
-pub(crate) struct ForClients {
+pub(crate) struct ClientListenerTls {
     pub(crate) config: Arc<ServerConfig>,
     /// The check of clients' certificates, if clients are asked for them.
     pub(crate) clients: Option<Clients>,
@@ -27,7 +27,11 @@ pub(crate) struct ForClients {
 /// The files are a certificate and its key. The third file, if there is one, holds the authorities that sign clients'
 /// certificates. Clients are then asked for a certificate, and have to show one if it is `required`. The fourth file, if
 /// there is one, lists the certificates that were revoked.
-pub(crate) fn for_clients(files: &[File], contents: &[Vec<u8>], required: bool) -> Result<ForClients, TrustError> {
+pub(crate) fn for_clients(
+    files: &[File],
+    contents: &[Vec<u8>],
+    required: bool,
+) -> Result<ClientListenerTls, TrustError> {
     let chain: Result<Vec<CertificateDer<'static>>, _> = CertificateDer::pem_slice_iter(&contents[0]).collect();
     let chain = chain.map_err(|error| files[0].unusable(format!("{error}; a chain of certificates is needed")))?;
     if chain.is_empty() {
@@ -59,7 +63,7 @@ pub(crate) fn for_clients(files: &[File], contents: &[Vec<u8>], required: bool) 
         config.send_tls13_tickets = 0;
         config.session_storage = Arc::new(NoServerSessionStorage {});
     }
-    Ok(ForClients { config: Arc::new(config), clients, expires })
+    Ok(ClientListenerTls { config: Arc::new(config), clients, expires })
 }
 
 /// Builds the credentials that a node shows to the other nodes of its cluster. The files are its certificate, its key and
@@ -73,7 +77,7 @@ pub(crate) fn for_node(
     let now = Duration::from_millis(clock::wall().0);
     let [certificate, key, authorities] = [0, 1, 2].map(|part| contents[part].as_slice());
     let revocations = contents.get(3).map(Vec::as_slice);
-    let credentials = Credentials::with_revocations([certificate, key, authorities], revocations, now);
+    let credentials = Credentials::with_revocations(certificate, key, authorities, revocations, now);
     let credentials = credentials.map_err(|bad| {
         let file = match bad.part {
             Part::Certificate => &files[0],

@@ -42,11 +42,11 @@ pub(crate) struct Tokens {
     leeway: Duration,
     scopes_claim: String,
     /// The tokens that were checked, by their hashes.
-    seen: Mutex<LruCache<blake3::Hash, Checked>>,
+    seen: Mutex<LruCache<blake3::Hash, ValidToken>>,
 }
 
 /// The times at which a token is valid, and the client who shows it.
-type Checked = (Times, Arc<Client>);
+type ValidToken = (Times, Arc<Client>);
 
 struct Key {
     id: Option<String>,
@@ -200,7 +200,7 @@ impl Tokens {
     }
 
     /// Checks everything but the times.
-    fn verify(&self, token: &str) -> Result<Checked, BadToken> {
+    fn verify(&self, token: &str) -> Result<ValidToken, BadToken> {
         let (message, signature) = token.rsplit_once('.').ok_or(BadToken::NotAToken)?;
         let header = Header::of(message)?;
         if !self.algorithms.contains(&header.alg) {
@@ -217,7 +217,7 @@ impl Tokens {
     }
 
     /// Checks the claims of a token whose signature is right.
-    fn read(&self, Claims { iss, sub, aud, exp, nbf, others }: Claims) -> Result<Checked, BadToken> {
+    fn read(&self, Claims { iss, sub, aud, exp, nbf, others }: Claims) -> Result<ValidToken, BadToken> {
         if iss != self.issuer {
             return Err(BadToken::Issuer);
         }

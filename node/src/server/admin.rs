@@ -71,7 +71,7 @@ struct Operators {
     externals: Arc<Externals>,
 }
 
-type Streamed<T> = stream::BoxStream<'static, Result<T, Status>>;
+type ResponseStream<T> = stream::BoxStream<'static, Result<T, Status>>;
 
 impl Operators {
     fn state(&self) -> Arc<State> {
@@ -194,7 +194,9 @@ impl Operators {
     async fn change(
         &self,
         check_index: Option<u64>,
-        (asker, by, why): (&Operator, String, String),
+        asker: &Operator,
+        by: String,
+        why: String,
         edit: impl FnOnce(&State, Spec) -> Result<Document, AdminError>,
     ) -> Result<Response<Changed>, Status> {
         let state = self.state();
@@ -300,7 +302,7 @@ impl Admin for Operators {
         Ok(Response::new(self.facts.describe()))
     }
 
-    type WatchStream = Streamed<proto::Cluster>;
+    type WatchStream = ResponseStream<proto::Cluster>;
 
     async fn watch(&self, _: Request<WatchRequest>) -> Result<Response<Self::WatchStream>, Status> {
         let view = self.view.clone();
@@ -379,7 +381,7 @@ impl Admin for Operators {
         Ok(Response::new(self.split_and_wait(&asker(&request)?, request.into_inner()).await?))
     }
 
-    type EventsStream = Streamed<proto::Event>;
+    type EventsStream = ResponseStream<proto::Event>;
 
     async fn events(&self, request: Request<EventsRequest>) -> Result<Response<Self::EventsStream>, Status> {
         let EventsRequest { after, follow } = request.into_inner();
@@ -441,7 +443,7 @@ impl Admin for Operators {
         let asker = asker(&request)?;
         asker.may_change_all().map_err(AdminError::from)?;
         let ApplyRequest { document, check_index, by, why } = request.into_inner();
-        self.change(check_index, (&asker, by, why), |_, _| parse(document)).await
+        self.change(check_index, &asker, by, why, |_, _| parse(document)).await
     }
 
     async fn history(&self, _: Request<HistoryRequest>) -> Result<Response<HistoryResponse>, Status> {
@@ -454,7 +456,7 @@ impl Admin for Operators {
         asker.may_change_all().map_err(AdminError::from)?;
         let RollbackRequest { version, check_index, by, why } = request.into_inner();
         let why = if why.is_empty() { format!("back to version {version}") } else { why };
-        self.change(check_index, (&asker, by, why), |state, _| {
+        self.change(check_index, &asker, by, why, |state, _| {
             let spec = match version {
                 0 => Some(Spec::default()),
                 version => state.specs.iter().find(|known| known.version == version).map(|known| known.spec.clone()),
@@ -477,7 +479,7 @@ impl Admin for Operators {
             replicas => Count::Exactly(u16::try_from(replicas).unwrap_or(u16::MAX)),
         };
         let why = if why.is_empty() { format!("scale {module} to {count}") } else { why };
-        self.change(check_index, (&asker, by, why), |state, mut spec| {
+        self.change(check_index, &asker, by, why, |state, mut spec| {
             let (module, _) = self.module(state, &module)?;
             asker.may_change(&module)?;
             let rules = spec.modules.entry(module.clone()).or_default();
@@ -499,7 +501,7 @@ impl Admin for Operators {
         }
         let expires =
             (ttl_seconds > 0).then(|| Timestamp(self.now().0.saturating_add(ttl_seconds.saturating_mul(1000))));
-        self.change(check_index, (&asker, by, format!("pin {module} to {node}: {reason}")), |state, mut spec| {
+        self.change(check_index, &asker, by, format!("pin {module} to {node}: {reason}"), |state, mut spec| {
             let (module, _) = self.module(state, &module)?;
             asker.may_change(&module)?;
             let node = self.node(state, &node)?;
@@ -513,7 +515,7 @@ impl Admin for Operators {
         let asker = asker(&request)?;
         let UnpinRequest { module, check_index, by, why } = request.into_inner();
         let why = if why.is_empty() { format!("unpin {module}") } else { why };
-        self.change(check_index, (&asker, by, why), |state, mut spec| {
+        self.change(check_index, &asker, by, why, |state, mut spec| {
             let (module, _) = self.module(state, &module)?;
             asker.may_change(&module)?;
             if let Some(rules) = spec.modules.get_mut(&module) {

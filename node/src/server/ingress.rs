@@ -130,11 +130,11 @@ async fn ended(tasks: &mut JoinSet<()>) {
 
 /// A filter that lets one line a second into the log.
 #[derive(Debug, Default)]
-pub(crate) struct Seldom {
+pub(crate) struct LogThrottle {
     last: Option<Instant>,
 }
 
-impl Seldom {
+impl LogThrottle {
     pub(crate) fn may_log(&mut self) -> bool {
         let now = Instant::now();
         let may = self.last.is_none_or(|last| now - last >= Duration::from_secs(1));
@@ -151,7 +151,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_flood_is_logged_once_a_second() {
-        let mut seldom = Seldom::default();
+        let mut seldom = LogThrottle::default();
         assert!(seldom.may_log());
         assert!(!seldom.may_log());
         tokio::time::advance(Duration::from_secs(1)).await;

@@ -53,7 +53,7 @@ use crate::{
     observe::counters::{Codes, Durations, Endings},
     security::{Acceptor, CallPolicy, Datagrams, Follows, GossipKeys, NodeTls, Shown},
 };
-use page::{About, Page};
+use page::{Description, Page};
 
 /// The sources of a node's metrics.
 pub(crate) struct Telemetry {
@@ -173,19 +173,19 @@ impl Telemetry {
         let node = self.facts.describe().node.unwrap_or_default();
         let outpost = env!("CARGO_PKG_VERSION");
         page.info(
-            About("build", "The program of this node, and the version of Outpost in it."),
+            Description("build", "The program of this node, and the version of Outpost in it."),
             [[("application", &*node.application), ("version", &*node.version), ("outpost", outpost)]],
         )?;
         page.gauge_in(
             Unit::Seconds,
-            About("start_time", "When this node started, since 1970."),
+            Description("start_time", "When this node started, since 1970."),
             [([], seconds(self.facts.started_at))],
         )?;
-        let about = About("joined", "Whether this node has joined its cluster since it started.");
+        let about = Description("joined", "Whether this node has joined its cluster since it started.");
         page.gauge(about, [([], u64::from(self.joined.get().is_some()))])?;
-        let about = About("ingress_connections", "Open connections of clients.");
+        let about = Description("ingress_connections", "Open connections of clients.");
         page.gauge(about, [([], node.connections)])?;
-        let about = About("ingress_calls_in_flight", "Calls of clients that have not ended.");
+        let about = Description("ingress_calls_in_flight", "Calls of clients that have not ended.");
         page.gauge(about, [([], node.calls_in_flight)])
     }
 
@@ -194,36 +194,37 @@ impl Telemetry {
         let admitted: Vec<_> =
             modules.iter().map(|module| (module.name.as_str(), module.host.instances.admitted())).collect();
         page.counter(
-            About("module_calls", "Calls that instances on this node have admitted, and that have ended."),
+            Description("module_calls", "Calls that instances on this node have admitted, and that have ended."),
             admitted.iter().flat_map(|(module, (ended, _))| {
                 let origins = ["module", "client", "node"].into_iter().zip(*ended);
                 origins.map(|(origin, ended)| ([("module", *module), ("from", origin)], ended))
             }),
         )?;
         page.counter(
-            About("module_call_errors", "Of those calls, the ones that did not end with OK."),
+            Description("module_call_errors", "Of those calls, the ones that did not end with OK."),
             modules.iter().flat_map(|module| errors(module)),
         )?;
         page.gauge(
-            About("module_calls_in_flight", "Calls that are inside an instance on this node."),
+            Description("module_calls_in_flight", "Calls that are inside an instance on this node."),
             admitted.iter().map(|(module, (_, inside))| ([("module", *module)], *inside)),
         )?;
         page.counter(
-            About("module_panics", "Calls that panicked in an instance on this node."),
+            Description("module_panics", "Calls that panicked in an instance on this node."),
             modules.iter().map(|module| (of(&module.name), module.observer.metrics.panics.load(Ordering::Relaxed))),
         )?;
         page.gauge(
-            About("module_calls_waiting", "Calls that wait on this node for the module to be somewhere."),
+            Description("module_calls_waiting", "Calls that wait on this node for the module to be somewhere."),
             modules.iter().map(|module| (of(&module.name), module.waiting())),
         )?;
         page.counter(
-            About("module_calls_waited", "Calls that have waited on this node for the module to be somewhere."),
+            Description("module_calls_waited", "Calls that have waited on this node for the module to be somewhere."),
             modules.iter().map(|module| (of(&module.name), module.observer.metrics.waited.load(Ordering::Relaxed))),
         )?;
         fn endings<'a>(
             page: &mut Page<'_>,
             modules: &[&'a ModuleFacts],
-            (calls, durations): (About, About),
+            calls: Description,
+            durations: Description,
             of_module: fn(&ModuleFacts) -> &Endings,
         ) -> fmt::Result {
             page.counter(calls, modules.iter().flat_map(|module| by_code(&module.name, &of_module(module).codes)))?;
@@ -234,19 +235,15 @@ impl Telemetry {
         endings(
             page,
             &modules,
-            (
-                About("ingress_calls", "Calls of clients that have ended, wherever the module is."),
-                About("ingress_call_duration", "How long unary calls of clients took."),
-            ),
+            Description("ingress_calls", "Calls of clients that have ended, wherever the module is."),
+            Description("ingress_call_duration", "How long unary calls of clients took."),
             |module| &module.observer.metrics.ingress,
         )?;
         endings(
             page,
             &modules,
-            (
-                About("remote_calls", "Calls that this node made at, or passed on to, other nodes."),
-                About("remote_call_duration", "How long unary calls took that other nodes answered."),
-            ),
+            Description("remote_calls", "Calls that this node made at, or passed on to, other nodes."),
+            Description("remote_call_duration", "How long unary calls took that other nodes answered."),
             |module| &module.observer.metrics.remote,
         )
     }
@@ -259,24 +256,24 @@ impl Telemetry {
             })
         };
         page.gauge(
-            About("module_shards", "Shards of a module on this node; a module that is not split is one."),
+            Description("module_shards", "Shards of a module on this node; a module that is not split is one."),
             sum(|it| it.is_here().into()),
         )?;
-        page.gauge(About("module_entities", "Entities in the memory of this node."), sum(Usage::entities))?;
+        page.gauge(Description("module_entities", "Entities in the memory of this node."), sum(Usage::entities))?;
         page.gauge_in(
             Unit::Bytes,
-            About("module_state_size", "The size that the states on this node report."),
+            Description("module_state_size", "The size that the states on this node report."),
             sum(|it| it.bytes),
         )
     }
 
     fn policy(&self, page: &mut Page<'_>) -> fmt::Result {
         page.counter(
-            About("policy_refused_calls", "Calls that were refused for who made them."),
+            Description("policy_refused_calls", "Calls that were refused for who made them."),
             self.callers.counts().map(|(reason, refused, _)| ([("reason", reason)], refused)),
         )?;
         page.counter(
-            About("policy_audited_calls", "Calls that were served, and would be refused without audit mode."),
+            Description("policy_audited_calls", "Calls that were served, and would be refused without audit mode."),
             self.callers.counts().map(|(reason, _, audited)| ([("reason", reason)], audited)),
         )
     }
@@ -288,12 +285,12 @@ impl Telemetry {
             self.tls.as_ref().and_then(Acceptor::expires).map(|expires| ("ingress", expires.as_secs_f64()));
         page.gauge_in(
             Unit::Seconds,
-            About("certificate_expiry_timestamp", "When a certificate in force expires, since 1970."),
+            Description("certificate_expiry_timestamp", "When a certificate in force expires, since 1970."),
             of_node.into_iter().chain(of_ingress).map(|(whose, expires)| ([("certificate", whose)], expires)),
         )?;
         page.gauge_in(
             Unit::Seconds,
-            About(
+            Description(
                 "certificate_renewal_timestamp",
                 "From when on a certificate in force should be replaced, since 1970.",
             ),
@@ -301,22 +298,22 @@ impl Telemetry {
         )?;
         let unusable = self.followed.iter().filter(|files| files.fault().is_some()).count();
         page.gauge(
-            About("trust_files_unusable", "Files that have changed and can't be used: what was in force stays."),
+            Description("trust_files_unusable", "Files that have changed and can't be used: what was in force stays."),
             (!self.followed.is_empty()).then_some(([], unusable)),
         )?;
         let keys = shown.keys.iter().enumerate();
         let keys = keys.map(|(at, id)| [("id", id.as_str()), ("use", if at == 0 { "seal" } else { "open" })]);
-        page.info(About("gossip_key", "The keys of gossip; one of them seals, all of them open."), keys)?;
+        page.info(Description("gossip_key", "The keys of gossip; one of them seals, all of them open."), keys)?;
         let Some(Datagrams { sent, received, .. }) = self.seal.as_ref().map(|seal| &*seal.datagrams) else {
             return Ok(());
         };
-        let about = About("gossip_sent_datagrams", "Datagrams of gossip that were sent.");
+        let about = Description("gossip_sent_datagrams", "Datagrams of gossip that were sent.");
         page.counter(about, [([], sent.load(Ordering::Relaxed))])?;
-        let about = About("gossip_received_datagrams", "Datagrams that came to the address of gossip.");
+        let about = Description("gossip_received_datagrams", "Datagrams that came to the address of gossip.");
         page.counter(about, [([], received.load(Ordering::Relaxed))])?;
         let dropped = |why| self.seal.as_ref().map_or(0, |seal| seal.datagrams.dropped(why));
         page.counter(
-            About("gossip_dropped_datagrams", "Of those, the ones that were dropped."),
+            Description("gossip_dropped_datagrams", "Of those, the ones that were dropped."),
             Datagrams::REASONS.map(|(why, reason)| ([("reason", reason)], dropped(why))),
         )
     }
@@ -327,36 +324,47 @@ impl Joined {
         let cluster = seen(&self.view);
         let role = self.view.log.leadership().borrow().role;
         let flag = |page: &mut Page<'_>, about, is: bool| page.gauge(about, [([], u64::from(is))]);
-        flag(page, About("placement_leader", "Whether this node leads the placement log."), role == Role::Leader)?;
+        flag(
+            page,
+            Description("placement_leader", "Whether this node leads the placement log."),
+            role == Role::Leader,
+        )?;
         let votes = matches!(role, Role::Leader | Role::Voter);
-        flag(page, About("placement_voter", "Whether this node votes on the placement log."), votes)?;
-        let about = About("placement_has_leader", "Whether this node knows who leads the placement log.");
+        flag(page, Description("placement_voter", "Whether this node votes on the placement log."), votes)?;
+        let about = Description("placement_has_leader", "Whether this node knows who leads the placement log.");
         flag(page, about, !cluster.leader.is_empty())?;
         let voters: BTreeMap<&str, usize> = count(cluster.voters.iter().map(|voter| &*voter.state));
         page.gauge(
-            About("placement_voters", "Nodes that vote on the placement log, as this node sees them."),
+            Description("placement_voters", "Nodes that vote on the placement log, as this node sees them."),
             ["leader", "follower", "unreachable"]
                 .map(|state| ([("state", state)], voters.get(state).copied().unwrap_or(0))),
         )?;
-        page.gauge(About("placement_term", "The term of the placement log."), [([], cluster.term)])?;
-        let about = About("placement_applied_index", "The last entry of the placement log that this node has applied.");
+        page.gauge(Description("placement_term", "The term of the placement log."), [([], cluster.term)])?;
+        let about =
+            Description("placement_applied_index", "The last entry of the placement log that this node has applied.");
         page.gauge(about, [([], cluster.index)])?;
-        page.gauge(About("placement_version", "The version of the placement in force."), [([], cluster.placement)])?;
+        page.gauge(
+            Description("placement_version", "The version of the placement in force."),
+            [([], cluster.placement)],
+        )?;
         page.counter(
-            About("placement_changes", "Changes of a module's record that this node proposed, and that were made."),
+            Description(
+                "placement_changes",
+                "Changes of a module's record that this node proposed, and that were made.",
+            ),
             self.view.log.changes().map(|(change, count)| ([("change", change)], count)),
         )?;
-        let about = About("lease_held", "Whether this node may serve modules that one node hosts at a time.");
+        let about = Description("lease_held", "Whether this node may serve modules that one node hosts at a time.");
         flag(page, about, self.lease.holds_now())?;
         let modules: BTreeMap<&str, usize> = count(cluster.modules.iter().map(|module| &*module.state));
         page.gauge(
-            About("cluster_modules", "Modules of the cluster, as this node sees them."),
+            Description("cluster_modules", "Modules of the cluster, as this node sees them."),
             ["serving", "impaired", "starting", "moving", "degraded", "unplaced"]
                 .map(|state| ([("state", state)], modules.get(state).copied().unwrap_or(0))),
         )?;
         let nodes: BTreeMap<&str, usize> = count(listed(&cluster).map(|node| &*node.state));
         page.gauge(
-            About("cluster_nodes", "Nodes of the cluster, as this node sees them."),
+            Description("cluster_nodes", "Nodes of the cluster, as this node sees them."),
             ["joining", "ready", "draining", "leaving", "left", "dead"]
                 .map(|state| ([("state", state)], nodes.get(state).copied().unwrap_or(0))),
         )?;
@@ -367,12 +375,12 @@ impl Joined {
         let phases: BTreeMap<&str, usize> =
             count(cluster.placed().filter_map(|module| module.movement.as_ref()).map(|moving| &*moving.phase));
         page.gauge(
-            About("cluster_moves", "Moves of modules that are under way, as this node sees them."),
+            Description("cluster_moves", "Moves of modules that are under way, as this node sees them."),
             ["starting", "copying", "draining", "sealed", "activating", "splitting"]
                 .map(|phase| ([("phase", phase)], phases.get(phase).copied().unwrap_or(0))),
         )?;
         page.durations(
-            About(
+            Description(
                 "move_pause_duration",
                 "For how long the gates of modules were closed that moved away from this node.",
             ),
@@ -386,7 +394,7 @@ impl Joined {
         let names: Vec<String> = links.iter().map(node).collect();
         let peers = || names.iter().map(String::as_str).zip(&links);
         page.gauge(
-            About("link_calls_in_flight", "Calls that are under way to another node."),
+            Description("link_calls_in_flight", "Calls that are under way to another node."),
             peers().map(|(peer, link)| ([("peer", peer)], link.in_flight())),
         )?;
         let connections = || {
@@ -395,13 +403,13 @@ impl Joined {
             })
         };
         page.gauge(
-            About("link_up", "Whether a connection to another node is there."),
+            Description("link_up", "Whether a connection to another node is there."),
             connections().map(|(labels, connection)| (labels, u64::from(connection.up))),
         )?;
         let counted = |count: fn(&Connections) -> u64| connections().map(move |(labels, of)| (labels, count(&of)));
-        let about = About("link_connects", "How often a connection to another node was made.");
+        let about = Description("link_connects", "How often a connection to another node was made.");
         page.counter(about, counted(|connection| connection.made))?;
-        let about = About("link_connect_failures", "How often a connection to another node could not be made.");
+        let about = Description("link_connect_failures", "How often a connection to another node could not be made.");
         page.counter(about, counted(|connection| connection.failed))
     }
 }
@@ -414,16 +422,16 @@ fn listed(cluster: &admin::Cluster) -> impl Iterator<Item = &admin::ClusterNode>
 /// Writes the metrics of the instances on this node.
 fn hosted(page: &mut Page<'_>, hosting: &BTreeMap<ModuleName, Hosted>) -> fmt::Result {
     page.gauge(
-        About("module_instance", "1 for an instance that this node has, by its state."),
+        Description("module_instance", "1 for an instance that this node has, by its state."),
         hosting.iter().map(|(module, hosted)| ([("module", module.as_str()), ("state", hosted.state.as_str())], 1_u64)),
     )?;
     page.gauge(
-        About("module_epoch", "The epoch that an instance on this node serves at."),
+        Description("module_epoch", "The epoch that an instance on this node serves at."),
         hosting.iter().filter(|(_, hosted)| hosted.epoch.0 > 0).map(|(module, hosted)| (of(module), hosted.epoch.0)),
     )?;
     page.gauge_in(
         Unit::Bytes,
-        About(
+        Description(
             "module_state_taken",
             "How much state an instance on this node has taken over, in the move that made it.",
         ),

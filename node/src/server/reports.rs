@@ -252,7 +252,9 @@ fn own_reminders(facts: &Facts, request: &RemindersRequest) -> RemindersResponse
         facts.module(&request.module).into_iter().flat_map(|module| module.whole.leaves()).filter_map(|shard| {
             let census = shard.usage().census.clone()?;
             let (mut next, total) = census.reminders(&selection, MAX_LISTED.min(request.limit as usize));
-            next.iter_mut().for_each(|reminder| reminder.shard = shard.name.to_string());
+            for reminder in &mut next {
+                reminder.shard = shard.name.to_string();
+            }
             Some((next, total))
         });
     next_of(request, lists)

@@ -110,7 +110,7 @@ impl Task {
 
 /// The stalls of one method or task.
 #[derive(Debug, Default)]
-struct Stalled {
+struct StallStats {
     count: u64,
     longest: Duration,
     total: Duration,
@@ -125,7 +125,7 @@ pub(super) struct History {
     pub(super) last_failure: String,
     /// The last failure that no restart has followed. Its reporter repeats it while it lasts.
     pub(super) unmended: Option<(Tick, String)>,
-    stalls: BTreeMap<String, Stalled>,
+    stalls: BTreeMap<String, StallStats>,
     incidents: VecDeque<(Timestamp, Incident, String)>,
     announced: BTreeMap<(Incident, String), Tick>,
 }

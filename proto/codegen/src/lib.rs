@@ -133,7 +133,7 @@ impl Builder {
     /// name of a handle; [`Error::Output`] when the code can't be written.
     pub fn compile(mut self, files: &[impl AsRef<Path>]) -> Result<(), Error> {
         let includes = if self.includes.is_empty() { default_includes(files) } else { self.includes };
-        let Parsed { mut descriptors, embedded, options, sources } = parse(files, &includes)?;
+        let ParsedFiles { mut descriptors, embedded, options, sources } = parse(files, &includes)?;
         #[expect(clippy::print_stdout, reason = "how a build script speaks to cargo")]
         for source in &sources {
             println!("cargo:rerun-if-changed={}", source.display());
@@ -222,7 +222,7 @@ fn default_includes(files: &[impl AsRef<Path>]) -> Vec<PathBuf> {
 }
 
 /// The parsed files and their imports.
-struct Parsed {
+struct ParsedFiles {
     /// The descriptors with comments, and without options that are not protobuf's own.
     descriptors: FileDescriptorSet,
     /// The descriptors that nodes get. They have no comments, which are most of a descriptor's size and which neither
@@ -233,7 +233,7 @@ struct Parsed {
     sources: Vec<PathBuf>,
 }
 
-fn parse(files: &[impl AsRef<Path>], includes: &[PathBuf]) -> Result<Parsed, Error> {
+fn parse(files: &[impl AsRef<Path>], includes: &[PathBuf]) -> Result<ParsedFiles, Error> {
     let mut resolver = ChainFileResolver::new();
     // These resolvers come first, so that copies of these files are ignored. A copy of the options file may be older, and
     // the compiler can't read protobuf's newest `descriptor.proto`.
@@ -247,7 +247,7 @@ fn parse(files: &[impl AsRef<Path>], includes: &[PathBuf]) -> Result<Parsed, Err
         let lines: Vec<String> = faults.iter().map(|fault| told(fault, includes)).collect();
         Error::Proto(lines.join("\n"))
     })?;
-    Ok(Parsed {
+    Ok(ParsedFiles {
         descriptors: compiler.file_descriptor_set(),
         sources: compiler.files().filter_map(|file| file.path().map(Path::to_owned)).collect(),
         embedded: compiler.include_source_info(false).encode_file_descriptor_set(),

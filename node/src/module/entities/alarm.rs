@@ -22,7 +22,7 @@ use tokio::time::{Instant, sleep_until, timeout};
 use tonic::{Status, body::Body};
 use tower::ServiceExt as _;
 
-use super::{Entities, EntityState, reminder::Kept, schedule::Alarm};
+use super::{Entities, EntityState, reminder::SavedReminder, schedule::Alarm};
 use crate::{
     BoxError,
     context::message,
@@ -104,12 +104,12 @@ impl<T: EntityState> Entities<T> {
     }
 
     /// Returns whether a reminder may have caused a crash.
-    fn is_suspect(&self, reminder: &Kept) -> bool {
+    fn is_suspect(&self, reminder: &SavedReminder) -> bool {
         reminder.was_interrupted() || self.was_due_at_crash(reminder)
     }
 
     /// Returns whether a reminder of a checkpoint may have been under way when the checkpoint's writer crashed.
-    fn was_due_at_crash(&self, reminder: &Kept) -> bool {
+    fn was_due_at_crash(&self, reminder: &SavedReminder) -> bool {
         self.context.ownership.checkpoints().follows_crash() && reminder.due_ms <= self.began.0
     }
 
@@ -117,7 +117,7 @@ impl<T: EntityState> Entities<T> {
     pub(super) async fn edit_reminders<R>(
         self: &Arc<Self>,
         key: &Key,
-        edit: impl FnOnce(&mut Vec<Kept>) -> R,
+        edit: impl FnOnce(&mut Vec<SavedReminder>) -> R,
     ) -> Result<R, CallError> {
         let cell = self.open_cell(key.clone()).await?;
         let busy = |_| CallError::EntityBusy(format!("the entity is busy for {:?}", self.max_wait));
@@ -213,13 +213,13 @@ impl<T: EntityState> Drop for Attempt<T> {
     }
 }
 
-fn find<'a>(reminders: &'a mut [Kept], wanted: &Kept) -> Option<&'a mut Kept> {
+fn find<'a>(reminders: &'a mut [SavedReminder], wanted: &SavedReminder) -> Option<&'a mut SavedReminder> {
     reminders.iter_mut().find(|reminder| reminder.is_same_firing(wanted))
 }
 
 /// Calls the method of a reminder, and returns the status of its answer.
 async fn call(context: &Context, alarm: &Alarm) -> Result<Status, BoxError> {
-    let Kept { method, request, .. } = &alarm.reminder;
+    let SavedReminder { method, request, .. } = &alarm.reminder;
     let mut body = BytesMut::new();
     message::put_prefix(request.len(), &mut body);
     body.extend_from_slice(request);

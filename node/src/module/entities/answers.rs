@@ -29,11 +29,11 @@ pub(super) fn digest(method: &str, call_id: &[u8], client: &str) -> CallDigest {
 #[derive(Clone, PartialEq, Message)]
 pub(super) struct Answers {
     #[prost(message, repeated, tag = "1")]
-    answers: Vec<Answer>,
+    answers: Vec<KeptAnswer>,
 }
 
 #[derive(Clone, PartialEq, Message)]
-pub(super) struct Answer {
+pub(super) struct KeptAnswer {
     #[prost(bytes, tag = "1")]
     call: Vec<u8>,
     /// The time of the call in milliseconds since 1970.
@@ -51,10 +51,10 @@ impl Answers {
 
     /// Returns about how many bytes the answers take.
     pub(super) fn size(&self) -> usize {
-        self.answers.len() * size_of::<Answer>() + self.encoded_len()
+        self.answers.len() * size_of::<KeptAnswer>() + self.encoded_len()
     }
 
-    pub(super) fn find(&self, call: CallDigest) -> Option<&Answer> {
+    pub(super) fn find(&self, call: CallDigest) -> Option<&KeptAnswer> {
         self.answers.iter().find(|answer| answer.call == call)
     }
 
@@ -65,7 +65,7 @@ impl Answers {
             self.answers.remove(0);
         }
         let response = response.filter(|response| response.encoded_len() <= MAX_RESPONSE).map(Message::encode_to_vec);
-        self.answers.push(Answer { call: call.to_vec(), at_ms: now_ms, response });
+        self.answers.push(KeptAnswer { call: call.to_vec(), at_ms: now_ms, response });
     }
 }
 

@@ -46,24 +46,24 @@ impl Doubts {
         self.keys().clear();
     }
 
-    pub(super) fn save_begins<'a>(&'a self, key: &'a Key) -> SaveUnderWay<'a> {
-        SaveUnderWay { doubts: self, key: Some(key) }
+    pub(super) fn save_begins<'a>(&'a self, key: &'a Key) -> PendingSave<'a> {
+        PendingSave { doubts: self, key: Some(key) }
     }
 }
 
 /// A save that may still reach the database. Dropping it before its end puts its key in doubt.
-pub(super) struct SaveUnderWay<'a> {
+pub(super) struct PendingSave<'a> {
     doubts: &'a Doubts,
     key: Option<&'a Key>,
 }
 
-impl SaveUnderWay<'_> {
+impl PendingSave<'_> {
     pub(super) fn end(mut self) {
         self.key = None;
     }
 }
 
-impl Drop for SaveUnderWay<'_> {
+impl Drop for PendingSave<'_> {
     fn drop(&mut self) {
         if let Some(key) = self.key {
             self.doubts.keys().insert(key.clone());

@@ -8,7 +8,7 @@ use tonic::Status;
 
 use super::{
     answers::Answers,
-    reminder::{Kept, Reminder},
+    reminder::{Reminder, SavedReminder},
 };
 
 /// The most reminders of an entity. Each change of the entity compares them all with the schedule.
@@ -28,7 +28,7 @@ impl<T: Default + Serialize + DeserializeOwned + Send + Sync + 'static> EntitySt
 pub struct Entity<T> {
     pub(super) key: Key,
     pub(super) state: T,
-    pub(super) rare: Option<Box<Rare>>,
+    pub(super) rare: Option<Box<RareParts>>,
     /// Whether the state is known. If not, the store has it.
     pub(super) is_loaded: bool,
     /// Whether a call has ever changed the entity, and none has deleted it since.
@@ -41,8 +41,8 @@ pub struct Entity<T> {
 
 /// The parts that most entities lack.
 #[derive(Debug, Default)]
-pub(super) struct Rare {
-    pub(super) reminders: Vec<Kept>,
+pub(super) struct RareParts {
+    pub(super) reminders: Vec<SavedReminder>,
     /// The id of the firing that the current call is.
     pub(super) firing: Option<String>,
     /// The last answers of `DEDUPE` methods, if the entities have a store.
@@ -67,7 +67,9 @@ impl<T: Default> Entity<T> {
 
     /// Deletes the state and the reminders, from the store too.
     pub fn delete(&mut self) {
-        self.rare.iter_mut().for_each(|rare| rare.reminders.clear());
+        if let Some(rare) = &mut self.rare {
+            rare.reminders.clear();
+        }
         (self.state, self.exists, self.is_touched) = (T::default(), false, true);
     }
 }
@@ -113,12 +115,12 @@ impl<T> Entity<T> {
         self.rare.as_ref()?.firing.as_deref()
     }
 
-    pub(super) fn reminders(&self) -> &[Kept] {
+    pub(super) fn reminders(&self) -> &[SavedReminder] {
         self.rare.as_ref().map_or(&[], |rare| &rare.reminders)
     }
 
     /// Returns the reminder whose next firing has this id.
-    pub(super) fn reminder_mut(&mut self, firing: &str) -> Option<&mut Kept> {
+    pub(super) fn reminder_mut(&mut self, firing: &str) -> Option<&mut SavedReminder> {
         self.rare.as_mut()?.reminders.iter_mut().find(|reminder| reminder.firing() == firing)
     }
 
@@ -126,8 +128,8 @@ impl<T> Entity<T> {
         self.rare.as_ref().map(|rare| &rare.answers)
     }
 
-    pub(super) fn set_rare(&mut self, reminders: Vec<Kept>, answers: Answers) {
-        self.rare = Some(Box::new(Rare { reminders, firing: None, answers }));
+    pub(super) fn set_rare(&mut self, reminders: Vec<SavedReminder>, answers: Answers) {
+        self.rare = Some(Box::new(RareParts { reminders, firing: None, answers }));
         self.shrink();
     }
 
@@ -138,7 +140,7 @@ impl<T> Entity<T> {
 
     /// Returns about how many bytes the rare parts take.
     pub(super) fn rare_size(&self) -> usize {
-        self.reminders().iter().map(Kept::size).sum::<usize>() + self.answers().map_or(0, Answers::size)
+        self.reminders().iter().map(SavedReminder::size).sum::<usize>() + self.answers().map_or(0, Answers::size)
     }
 }
 

@@ -6,7 +6,7 @@ use futures_util::{FutureExt as _, StreamExt as _, TryStreamExt as _, stream};
 use outpost_proto::shard::Key;
 use tokio::time::timeout;
 
-use super::{Entities, EntityState, eviction::AT_ONCE, reminder::Kept};
+use super::{Entities, EntityState, eviction::AT_ONCE, reminder::SavedReminder};
 use crate::{
     host::census::{Selection, Unpark, UnparkOrder},
     supervision::Problem,
@@ -68,11 +68,11 @@ impl<T: EntityState> Entities<T> {
 }
 
 /// Retries or cancels the selected reminders of a key. Returns their number.
-fn apply(action: Unpark, reminders: &mut Vec<Kept>, key: &Key, selection: &Selection) -> u64 {
-    let selected: Vec<Kept> = reminders.extract_if(.., |reminder| reminder.matches(key, selection)).collect();
+fn apply(action: Unpark, reminders: &mut Vec<SavedReminder>, key: &Key, selection: &Selection) -> u64 {
+    let selected: Vec<SavedReminder> = reminders.extract_if(.., |reminder| reminder.matches(key, selection)).collect();
     let count = selected.len() as u64;
     if action == Unpark::Retry {
-        reminders.extend(selected.into_iter().map(|reminder| Kept { progress: None, ..reminder }));
+        reminders.extend(selected.into_iter().map(|reminder| SavedReminder { progress: None, ..reminder }));
     }
     count
 }

@@ -31,13 +31,13 @@ pub struct Reminder {
     method: &'static str,
     key: Option<Key>,
     request: Vec<u8>,
-    due: Option<Due>,
+    due: Option<FirstTime>,
     period: Option<Duration>,
 }
 
 /// The first time of a reminder, in milliseconds.
 #[derive(Debug, Clone, Copy)]
-enum Due {
+enum FirstTime {
     After(u64),
     At(u64),
 }
@@ -50,12 +50,12 @@ impl Reminder {
 
     /// Makes the reminder due after a delay, which begins when the method returns.
     pub fn after(self, delay: Duration) -> Self {
-        Self { due: Some(Due::After(millis(delay))), ..self }
+        Self { due: Some(FirstTime::After(millis(delay))), ..self }
     }
 
     /// Makes the reminder due at a time.
     pub fn at(self, time: SystemTime) -> Self {
-        Self { due: Some(Due::At(time.duration_since(UNIX_EPOCH).map_or(0, millis))), ..self }
+        Self { due: Some(FirstTime::At(time.duration_since(UNIX_EPOCH).map_or(0, millis))), ..self }
     }
 
     /// Repeats the reminder. It is first due after one period, unless it has a time. Periods that were missed in an outage
@@ -64,7 +64,7 @@ impl Reminder {
         Self { period: Some(period), ..self }
     }
 
-    pub(super) fn keep(self, name: &str, entity: &Key) -> Result<Kept, Status> {
+    pub(super) fn keep(self, name: &str, entity: &Key) -> Result<SavedReminder, Status> {
         let every_ms = self.period.map_or(0, millis);
         if self.key.as_ref() != Some(entity) {
             return Err(Status::internal(format!(
@@ -74,9 +74,9 @@ impl Reminder {
         if self.period.is_some() && every_ms == 0 {
             return Err(Status::internal(format!("the period of reminder `{name}` must be a millisecond or more")));
         }
-        let due = self.due.unwrap_or(Due::After(every_ms));
-        let (Due::After(due_ms) | Due::At(due_ms)) = due;
-        Ok(Kept {
+        let due = self.due.unwrap_or(FirstTime::After(every_ms));
+        let (FirstTime::After(due_ms) | FirstTime::At(due_ms)) = due;
+        Ok(SavedReminder {
             name: name.to_owned(),
             id: rand::random(),
             method: self.method.to_owned(),
@@ -84,7 +84,7 @@ impl Reminder {
             due_ms,
             every_ms,
             progress: None,
-            is_delay: matches!(due, Due::After(_)),
+            is_delay: matches!(due, FirstTime::After(_)),
         })
     }
 }
@@ -95,7 +95,7 @@ fn millis(duration: Duration) -> u64 {
 
 /// A reminder of an entity. Snapshots and stores have this encoding, so its tags never change.
 #[derive(Clone, PartialEq, Message)]
-pub(super) struct Kept {
+pub(super) struct SavedReminder {
     #[prost(string, tag = "1")]
     pub(super) name: String,
     #[prost(fixed64, tag = "2")]
@@ -138,12 +138,12 @@ pub(super) struct Progress {
 
 /// The reminders of an entity, as a store gets them.
 #[derive(Message)]
-pub(super) struct KeptList {
+pub(super) struct SavedReminders {
     #[prost(message, repeated, tag = "1")]
-    pub(super) reminders: Vec<Kept>,
+    pub(super) reminders: Vec<SavedReminder>,
 }
 
-impl Kept {
+impl SavedReminder {
     /// Returns about how many bytes the reminder takes, in its entity and in the schedule.
     pub(super) fn size(&self) -> usize {
         2 * (size_of::<Self>() + self.encoded_len())
@@ -258,15 +258,15 @@ mod tests {
 
     #[test]
     fn missed_periods_lead_to_one_firing_and_keep_the_beat() {
-        let mut hourly = Kept { due_ms: 100, every_ms: 60, ..Kept::default() };
+        let mut hourly = SavedReminder { due_ms: 100, every_ms: 60, ..SavedReminder::default() };
         assert!(hourly.advance(400));
         assert_eq!(hourly.due_ms, 460);
-        assert!(!Kept { due_ms: 100, ..Kept::default() }.advance(400));
+        assert!(!SavedReminder { due_ms: 100, ..SavedReminder::default() }.advance(400));
     }
 
     #[test]
     fn second_interruption_parks_and_a_withdrawn_attempt_is_none() {
-        let mut reminder = Kept::default();
+        let mut reminder = SavedReminder::default();
         for _ in 0..5 {
             assert!(reminder.begin_attempt(3));
             reminder.withdraw_attempt();
@@ -283,7 +283,7 @@ mod tests {
 
     #[test]
     fn longest_attempt_id_is_a_valid_call_id() {
-        let reminder = Kept { id: u64::MAX, due_ms: 1 << 52, ..Kept::default() };
+        let reminder = SavedReminder { id: u64::MAX, due_ms: 1 << 52, ..SavedReminder::default() };
         let id = reminder.attempt_id(u64::MAX >> 4);
         assert!(id.len() <= 64, "{id}");
         assert_eq!(firing_of(&id), Some(&*reminder.firing()));

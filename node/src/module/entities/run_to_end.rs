@@ -48,12 +48,12 @@ pub struct RunToEnd<'a, F: Future + Send + 'static> {
     /// `None` after its end, and after a panic.
     call: Option<Pin<Box<F>>>,
     /// Set once the call has had to wait during its turn.
-    inside: Option<Box<Inside>>,
+    inside: Option<Box<DetachedCall>>,
 }
 
 /// All that a call needs to outlive its caller.
 #[derive(Debug)]
-struct Inside {
+struct DetachedCall {
     pass: Pass,
     context: CallContext,
     baggage: Option<BaggageGuard>,
@@ -79,7 +79,7 @@ impl<F: Future + Send + 'static> Future for RunToEnd<'_, F> {
             HAS_TURN.sync_scope(Cell::new(false), || {
                 let polled = call.as_mut().poll(cx);
                 if polled.is_pending() && HAS_TURN.with(Cell::get) {
-                    this.inside = Some(Inside::current(this.tasks));
+                    this.inside = Some(DetachedCall::current(this.tasks));
                 }
                 polled
             })
@@ -91,7 +91,7 @@ impl<F: Future + Send + 'static> Future for RunToEnd<'_, F> {
     }
 }
 
-impl Inside {
+impl DetachedCall {
     #[cold]
     fn current(tasks: &Tasks) -> Box<Self> {
         let context = CallContext::current();
@@ -107,7 +107,7 @@ impl<F: Future + Send + 'static> Drop for RunToEnd<'_, F> {
         let Some(call) = self.call.take() else { return };
         match self.inside.take() {
             Some(inside) if !inside.pass.is_cut() && Handle::try_current().is_ok() => {
-                let Inside { pass, context, baggage } = *inside;
+                let DetachedCall { pass, context, baggage } = *inside;
                 let rest = async move {
                     let _baggage = baggage;
                     // Nobody waits for the answer. The turn itself reports a cut.

@@ -11,7 +11,7 @@ use std::{
 use outpost_proto::{admin::v1 as admin, shard::Key};
 use tokio::sync::Notify;
 
-use super::reminder::Kept;
+use super::reminder::SavedReminder;
 use crate::host::census::Selection;
 
 /// The pause after the first try of an alarm, in milliseconds. It doubles up to seven minutes.
@@ -35,7 +35,7 @@ struct Alarms {
 /// A firing, as this instance knows it.
 #[derive(Debug, Clone)]
 pub(super) struct Alarm {
-    pub(super) reminder: Kept,
+    pub(super) reminder: SavedReminder,
     /// The call id of the attempt that is under way.
     pub(super) ringing: Option<String>,
     /// Whether this instance has begun an attempt. A mark that it finds after that is its own.
@@ -49,7 +49,7 @@ pub(super) struct Alarm {
 }
 
 impl Alarm {
-    fn new(reminder: Kept) -> Self {
+    fn new(reminder: SavedReminder) -> Self {
         Self { reminder, ringing: None, has_begun: false, stumbles: 0, not_before_ms: 0, obstacle: None }
     }
 
@@ -68,7 +68,7 @@ impl Alarm {
     }
 
     fn describe(&self, key: &Key) -> admin::Reminder {
-        let Kept { name, method, due_ms, every_ms, progress, .. } = self.reminder.clone();
+        let SavedReminder { name, method, due_ms, every_ms, progress, .. } = self.reminder.clone();
         admin::Reminder {
             shard: String::new(),
             key: key.to_string(),
@@ -119,7 +119,7 @@ impl Schedule {
     }
 
     /// Replaces the reminders of a key.
-    pub(super) fn set(&self, key: &Key, reminders: &[Kept]) {
+    pub(super) fn set(&self, key: &Key, reminders: &[SavedReminder]) {
         self.alarms().change(key, |alarms| {
             alarms.retain_mut(|alarm| {
                 let kept = reminders.iter().find(|reminder| reminder.is_same_firing(&alarm.reminder));
@@ -130,7 +130,7 @@ impl Schedule {
     }
 
     /// Adds the reminders that a key lacks. The others stay as they are, parked or not.
-    pub(super) fn add(&self, key: &Key, reminders: &[Kept]) {
+    pub(super) fn add(&self, key: &Key, reminders: &[SavedReminder]) {
         if reminders.is_empty() {
             return;
         }
@@ -144,7 +144,7 @@ impl Schedule {
         self.changed.notify_one();
     }
 
-    pub(super) fn of(&self, key: &Key) -> Vec<Kept> {
+    pub(super) fn of(&self, key: &Key) -> Vec<SavedReminder> {
         self.alarms().by_key.get(key).into_iter().flatten().map(|alarm| alarm.reminder.clone()).collect()
     }
 
@@ -224,12 +224,12 @@ mod tests {
     fn reminder_stays_parked_until_the_store_has_its_retry() {
         let schedule = Schedule::default();
         let key = Key::new("ada");
-        let mut parked = Kept::default();
+        let mut parked = SavedReminder::default();
         parked.park("no");
         schedule.set(&key, &[parked]);
-        schedule.add(&key, &[Kept::default()]);
+        schedule.add(&key, &[SavedReminder::default()]);
         assert_eq!(schedule.parked(), 1);
-        schedule.set(&key, &[Kept::default()]);
+        schedule.set(&key, &[SavedReminder::default()]);
         assert_eq!(schedule.parked(), 0);
     }
 
@@ -237,7 +237,7 @@ mod tests {
     fn twenty_attempts_take_about_an_hour_and_end_parked() {
         let schedule = Schedule::default();
         let key = Key::new("ada");
-        let mut reminder = Kept::default();
+        let mut reminder = SavedReminder::default();
         schedule.set(&key, &[reminder.clone()]);
         let mut last_ms = 0;
         while let Some(now_ms) = schedule.next() {

@@ -18,7 +18,7 @@ use tokio::{task::coop::consume_budget, time::timeout};
 use super::{
     Entity, EntityState,
     answers::Answers,
-    reminder::Kept,
+    reminder::SavedReminder,
     table::{Cells, Table},
 };
 use crate::{
@@ -46,7 +46,7 @@ struct Record {
     #[prost(bool, tag = "3")]
     is_unsaved: bool,
     #[prost(message, repeated, tag = "4")]
-    reminders: Vec<Kept>,
+    reminders: Vec<SavedReminder>,
     #[prost(message, optional, tag = "5")]
     answers: Option<Answers>,
 }

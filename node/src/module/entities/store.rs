@@ -17,7 +17,7 @@ use prost::Message as _;
 use tokio::time::timeout;
 
 use super::{
-    Entities, Entity, EntityState, answers::Answers, eviction::AT_ONCE, reminder::KeptList, store_health::Access,
+    Entities, Entity, EntityState, answers::Answers, eviction::AT_ONCE, reminder::SavedReminders, store_health::Access,
     table::Cell,
 };
 use crate::{
@@ -65,23 +65,23 @@ pub trait Store<T>: Send + Sync + 'static {
     fn reminders(&self, range: HashRange) -> impl Future<Output = Result<Vec<(Key, Vec<u8>)>, BoxError>> + Send;
 }
 
-type Answer<'a, T> = BoxFuture<'a, Result<T, BoxError>>;
+type StoreFuture<'a, T> = BoxFuture<'a, Result<T, BoxError>>;
 
 /// A [`Store`] without its type.
 pub(super) trait ErasedStore<T>: Send + Sync {
-    fn load<'a>(&'a self, key: &'a Key) -> Answer<'a, Option<Stored<T>>>;
-    fn save<'a>(&'a self, entity: &'a Entity<T>) -> Answer<'a, ()>;
+    fn load<'a>(&'a self, key: &'a Key) -> StoreFuture<'a, Option<Stored<T>>>;
+    fn save<'a>(&'a self, entity: &'a Entity<T>) -> StoreFuture<'a, ()>;
     fn may_arrive_late(&self, error: &BoxError) -> bool;
-    fn reminders(&self, range: HashRange) -> Answer<'_, Vec<(Key, Vec<u8>)>>;
+    fn reminders(&self, range: HashRange) -> StoreFuture<'_, Vec<(Key, Vec<u8>)>>;
 }
 
 impl<T: EntityState, S: Store<T>> ErasedStore<T> for S {
-    fn load<'a>(&'a self, key: &'a Key) -> Answer<'a, Option<Stored<T>>> {
+    fn load<'a>(&'a self, key: &'a Key) -> StoreFuture<'a, Option<Stored<T>>> {
         caught(async move { Store::load(self, key).await })
     }
 
-    fn save<'a>(&'a self, entity: &'a Entity<T>) -> Answer<'a, ()> {
-        let reminders = KeptList { reminders: entity.reminders().to_vec() }.encode_to_vec();
+    fn save<'a>(&'a self, entity: &'a Entity<T>) -> StoreFuture<'a, ()> {
+        let reminders = SavedReminders { reminders: entity.reminders().to_vec() }.encode_to_vec();
         let answers = entity.answers().map(Answers::encode_to_vec).unwrap_or_default();
         let stored = entity.exists.then_some(Stored { state: &entity.state, reminders, answers });
         caught(async move { Store::save(self, entity.key(), stored).await })
@@ -91,13 +91,13 @@ impl<T: EntityState, S: Store<T>> ErasedStore<T> for S {
         Store::may_arrive_late(self, error)
     }
 
-    fn reminders(&self, range: HashRange) -> Answer<'_, Vec<(Key, Vec<u8>)>> {
+    fn reminders(&self, range: HashRange) -> StoreFuture<'_, Vec<(Key, Vec<u8>)>> {
         Store::reminders(self, range).boxed()
     }
 }
 
 /// Turns a panic of the store into its error.
-fn caught<'a, T>(access: impl Future<Output = Result<T, BoxError>> + Send + 'a) -> Answer<'a, T> {
+fn caught<'a, T>(access: impl Future<Output = Result<T, BoxError>> + Send + 'a) -> StoreFuture<'a, T> {
     let error = |panic: Box<dyn std::any::Any + Send>| Err(format!("it panicked: {}", panic_text(&*panic)).into());
     AssertUnwindSafe(access).catch_unwind().map(move |ended| ended.unwrap_or_else(error)).boxed()
 }
@@ -120,7 +120,7 @@ impl<T: EntityState> Entities<T> {
                 if !range.contains(&key) || self.table.cells().get(&key).is_some() {
                     continue;
                 }
-                match KeptList::decode(&*encoded) {
+                match SavedReminders::decode(&*encoded) {
                     Ok(list) => self.table.schedule.set(&key, &list.reminders),
                     Err(error) => self.health.failed(&key, Access::Decode, &error.to_string()),
                 }
@@ -182,7 +182,7 @@ impl<T: EntityState> Entities<T> {
         let stored = self.bounded(store.load(key)).await;
         if let Some(stored) = stored.map_err(|error| failed(Access::Load, error))? {
             let damaged = |error: prost::DecodeError| failed(Access::Decode, error.to_string());
-            let reminders = KeptList::decode(&*stored.reminders).map_err(damaged)?.reminders;
+            let reminders = SavedReminders::decode(&*stored.reminders).map_err(damaged)?.reminders;
             let answers = Answers::decode(&*stored.answers).map_err(damaged)?;
             entity.set_rare(reminders, answers);
             entity.state = stored.state;
@@ -243,7 +243,7 @@ impl<T: EntityState> Entities<T> {
     }
 
     /// Waits for the store's answer. The error is a text for operators.
-    async fn bounded<R>(&self, access: Answer<'_, R>) -> Result<R, String> {
+    async fn bounded<R>(&self, access: StoreFuture<'_, R>) -> Result<R, String> {
         let limit = self.store_timeout;
         let answer = timeout(limit, access).await;
         let answer = answer.map_err(|_| format!("it has not answered within {limit:?} (`Entities::store_timeout`)"))?;

@@ -38,7 +38,7 @@ pub(super) struct Table<T> {
 }
 
 pub(super) struct Cells<T> {
-    all: HashSet<ByKey<T>, FixedState>,
+    all: HashSet<CellByKey<T>, FixedState>,
     /// The number of uses so far. It orders the cells without a look at the clock.
     pub(super) uses: u64,
     pub(super) memory: ShardMemory,
@@ -66,28 +66,28 @@ pub(super) struct Cell<T> {
     pub(super) baggage: AtomicU64,
 }
 
-struct ByKey<T>(Arc<Cell<T>>);
+struct CellByKey<T>(Arc<Cell<T>>);
 
-impl<T> Borrow<[u8]> for ByKey<T> {
+impl<T> Borrow<[u8]> for CellByKey<T> {
     #[inline]
     fn borrow(&self) -> &[u8] {
         self.0.key.as_bytes()
     }
 }
 
-impl<T> Hash for ByKey<T> {
+impl<T> Hash for CellByKey<T> {
     fn hash<H: Hasher>(&self, hasher: &mut H) {
         self.0.key.as_bytes().hash(hasher);
     }
 }
 
-impl<T> PartialEq for ByKey<T> {
+impl<T> PartialEq for CellByKey<T> {
     fn eq(&self, other: &Self) -> bool {
         self.0.key == other.0.key
     }
 }
 
-impl<T> Eq for ByKey<T> {}
+impl<T> Eq for CellByKey<T> {}
 
 impl<T> Default for Table<T> {
     fn default() -> Self {
@@ -121,7 +121,7 @@ impl<T: EntityState> Table<T> {
     ) -> Option<Arc<Cell<T>>> {
         let mut cells = self.cells();
         cells.uses += 1;
-        if let Some(ByKey(cell)) = cells.all.get(key) {
+        if let Some(CellByKey(cell)) = cells.all.get(key) {
             cell.used.store(cells.uses, Relaxed);
             return Some(Arc::clone(cell));
         }
@@ -147,11 +147,11 @@ impl<T> Cells<T> {
     const FIXED: usize = size_of::<Cell<T>>() + 40;
 
     pub(super) fn get(&self, key: &Key) -> Option<Arc<Cell<T>>> {
-        self.all.get(key.as_bytes()).map(|ByKey(cell)| Arc::clone(cell))
+        self.all.get(key.as_bytes()).map(|CellByKey(cell)| Arc::clone(cell))
     }
 
     pub(super) fn iter(&self) -> impl Iterator<Item = &Cell<T>> {
-        self.all.iter().map(|ByKey(cell)| &**cell)
+        self.all.iter().map(|CellByKey(cell)| &**cell)
     }
 
     /// Adds an entity whose key has no cell. `size` is the length of its encoding.
@@ -161,7 +161,7 @@ impl<T> Cells<T> {
         let (key, used) = (entity.key().clone(), self.uses.into());
         let cell = Arc::new(Cell { key, entity: entity.into(), used, bytes, is_changed, is_listed, method, baggage });
         self.measured(&cell, size);
-        self.all.insert(ByKey(Arc::clone(&cell)));
+        self.all.insert(CellByKey(Arc::clone(&cell)));
         cell
     }
 
@@ -183,7 +183,9 @@ impl<T> Cells<T> {
     pub(super) fn evict(&mut self, cell: &Arc<Cell<T>>) -> bool {
         let is_unused = Arc::strong_count(cell) == 2 || probes::is_broken(Rule::EntityStaysWhileUsed);
         if is_unused {
-            self.removed.iter_mut().for_each(|removed| removed.push(cell.key.clone()));
+            if let Some(removed) = &mut self.removed {
+                removed.push(cell.key.clone());
+            }
             self.remove(&cell.key);
         }
         is_unused
@@ -191,13 +193,13 @@ impl<T> Cells<T> {
 
     /// Removes a cell while no call runs.
     pub(super) fn remove(&mut self, key: &Key) {
-        let bytes = self.all.take(key.as_bytes()).map_or(0, |ByKey(cell)| cell.bytes.load(Relaxed));
+        let bytes = self.all.take(key.as_bytes()).map_or(0, |CellByKey(cell)| cell.bytes.load(Relaxed));
         self.memory.set_bytes(self.memory.bytes().saturating_sub(bytes.into()));
     }
 
     /// Removes cells while no call runs.
     pub(super) fn retain(&mut self, keep: impl Fn(&Cell<T>) -> bool) {
-        self.all.retain(|ByKey(cell)| keep(cell));
+        self.all.retain(|CellByKey(cell)| keep(cell));
         self.all.shrink_to_fit();
         self.memory.set_bytes(self.iter().map(|cell| u64::from(cell.bytes.load(Relaxed))).sum());
     }

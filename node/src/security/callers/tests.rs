@@ -77,7 +77,7 @@ fn module_exposure_decides_where_the_policy_is_silent() {
     assert_eq!(admits("orders", Exposed::Unmarked, alice.as_ref()), Ok(()), "the policy says that it may be called");
     assert_eq!(admits("cart", Exposed::Public, None), Ok(()));
     assert!(admits("cart", Exposed::Unmarked, alice.as_ref()).is_err(), "as `ingress.unmarked_modules` has it");
-    let internal = policy.admit((&module("payment"), Exposed::Internal), "/shop.v1.X/Y", &HeaderMap::new(), None);
+    let internal = policy.admit(&module("payment"), Exposed::Internal, "/shop.v1.X/Y", &HeaderMap::new(), None);
     assert!(matches!(internal, Err(CallDenied::Client { .. })), "no policy opens what is internal: {internal:?}");
     let exposes = |name, exposed| policy.exposes(&module(name), exposed);
     assert!(exposes("orders", Exposed::Unmarked) && exposes("cart", Exposed::Public));
@@ -95,7 +95,7 @@ fn audit_mode_refuses_only_what_modules_refuse_anyway() {
     assert_eq!(policy.undeclared(&module("cart"), &module("orders"), "/shop.v1.Orders/Get"), Ok(()));
     // Without a policy, the module itself would refuse these calls.
     assert!(policy.admits(&module("orders"), Exposed::Unmarked, "/shop.v1.Orders/Get", None).is_err());
-    let internal = policy.admit((&module("orders"), Exposed::Internal), "/shop.v1.Orders/Get", &HeaderMap::new(), None);
+    let internal = policy.admit(&module("orders"), Exposed::Internal, "/shop.v1.Orders/Get", &HeaderMap::new(), None);
     assert!(internal.is_err());
     assert!(policy.is_first("something else") && !policy.is_first("something else"));
 }
@@ -109,7 +109,10 @@ fn changed_policy_applies_to_existing_handles() {
     let admits = |method: &str| policy.admits_caller(&cart, &to, &format!("/shop.v1.Orders/{method}")).is_ok();
     let change = |text: &str| {
         fs::write(folder.path().join("policy.toml"), text).unwrap();
-        policy.follows().for_each(|follows| (0..2).for_each(|_look| follows.follow()));
+        for files in policy.follows() {
+            files.follow();
+            files.follow();
+        }
     };
     assert!(admits("Get") && admits("Get"));
     change("[orders]\nmodules = []");

@@ -23,8 +23,8 @@ fn from() -> SocketAddr {
 }
 
 /// Returns a message as [`Opener::open`] does.
-fn said(message: &[u8]) -> Result<Option<Opened>, Dropped> {
-    Ok(Some(Opened { from: from(), message: message.to_vec() }))
+fn said(message: &[u8]) -> Result<Option<PlainMessage>, Dropped> {
+    Ok(Some(PlainMessage { from: from(), message: message.to_vec() }))
 }
 
 fn sealer() -> Sealer {

@@ -66,7 +66,7 @@ impl Operators {
         }
         let why =
             format!("move {module} to {address}{}{}", if request.why.is_empty() { "" } else { ": " }, request.why);
-        self.change(Some(version), (asker, request.by, why), |_, _| Ok(document)).await
+        self.change(Some(version), asker, request.by, why, |_, _| Ok(document)).await
     }
 
     /// Takes an external module back into the program. The placement keeps its address, for the next move out.
@@ -120,7 +120,7 @@ impl Operators {
             }
             _ => {}
         }
-        self.change(Some(version), (asker, request.by, format!("move {module} back to {node}")), |_, _| Ok(document))
+        self.change(Some(version), asker, request.by, format!("move {module} back to {node}"), |_, _| Ok(document))
             .await
     }
 }

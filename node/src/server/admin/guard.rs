@@ -31,9 +31,9 @@ use crate::{
     security::{
         Forbidden, Operator, OperatorAdmission, Peer,
         callers::bearer,
-        operators::{Scope, Shown},
+        operators::{Scope, ShownCredentials},
     },
-    server::ingress::Seldom,
+    server::ingress::LogThrottle,
 };
 
 /// The name of the admin API.
@@ -59,12 +59,12 @@ impl Right {
 }
 
 /// A service for operators.
-struct Guarded {
+struct GuardedService {
     service: Box<dyn GrpcService>,
     right: Right,
     admission: OperatorAdmission,
     /// Limits the log lines about strangers, who must not fill the log.
-    strangers: Arc<Mutex<Seldom>>,
+    strangers: Arc<Mutex<LogThrottle>>,
 }
 
 /// A service of the program, wherever its module is. A call counts as one of this node's main program, so it reaches
@@ -99,7 +99,7 @@ pub(crate) fn table(
     let strangers = Arc::default();
     let guarded = |service: &str, right, served: Box<dyn GrpcService>| {
         let (admission, strangers) = (admission.clone(), Arc::clone(&strangers));
-        Arc::new(Slot::built_in(service, Box::new(Guarded { service: served, right, admission, strangers })))
+        Arc::new(Slot::built_in(service, Box::new(GuardedService { service: served, right, admission, strangers })))
     };
     let of_program = |slot: &Arc<Slot>, right| {
         let program = Program { slot: Arc::clone(slot), in_flight: in_flight.clone(), workers: workers.clone() };
@@ -112,7 +112,7 @@ pub(crate) fn table(
     Table::new(std::iter::once(api).chain(reflection).chain(modules))
 }
 
-impl GrpcService for Guarded {
+impl GrpcService for GuardedService {
     fn call(&self, mut request: Request) -> BoxFuture<'static, Result<Response, BoxError>> {
         let path = request.uri().path().to_owned();
         let method = path.rsplit('/').next().unwrap_or_default();
@@ -140,12 +140,12 @@ impl GrpcService for Guarded {
     }
 }
 
-fn shown(request: &Request) -> Shown<'_> {
+fn shown(request: &Request) -> ShownCredentials<'_> {
     let (headers, extensions) = (request.headers(), request.extensions());
     let tls = extensions.get::<TlsConnectInfo<TcpConnectInfo>>().map(TlsConnectInfo::get_ref);
     let info = extensions.get::<TcpConnectInfo>().or(tls);
     let address = info.and_then(TcpConnectInfo::remote_addr);
-    Shown {
+    ShownCredentials {
         certificate: extensions.get::<Peer>().and_then(|Peer(identity)| match &identity.role {
             Role::Operator(name) => Some(name.as_str()),
             Role::Node(_) => None,

@@ -46,12 +46,12 @@ pub(super) struct Calls {
 }
 
 /// A call that the policy allows.
-pub(super) struct Admitted {
+pub(super) struct AdmittedCall {
     slot: Arc<Slot>,
     client: Option<Arc<Client>>,
 }
 
-impl Admitted {
+impl AdmittedCall {
     /// Counts a client's call that does not begin after all.
     pub(super) fn refuse(&self, request: &Request<Body>, status: Status) -> Status {
         self.slot.service.refused_client(request.uri().path(), status.code());
@@ -101,8 +101,13 @@ impl Calls {
             return Ok(None);
         }
         let (extensions, path) = (request.extensions(), request.uri().path());
-        let module = (slot.module(), slot.facts().exposed);
-        Ok(self.policy.admit(module, path, request.headers(), extensions.get::<Certified>())?)
+        Ok(self.policy.admit(
+            slot.module(),
+            slot.facts().exposed,
+            path,
+            request.headers(),
+            extensions.get::<Certified>(),
+        )?)
     }
 
     /// Serves a call. `streams` is the executor of the connection, if the call has a stream there.
@@ -126,11 +131,13 @@ impl Calls {
     }
 
     /// Finds the service of a call, and checks that the caller may call it now.
-    pub(super) fn admit(&self, request: &Request<Body>) -> Result<Admitted, Status> {
-        let call = Admitted { slot: Arc::clone(self.table.find(request.uri().path())?), client: None };
+    pub(super) fn admit(&self, request: &Request<Body>) -> Result<AdmittedCall, Status> {
+        let call = AdmittedCall { slot: Arc::clone(self.table.find(request.uri().path())?), client: None };
         let (slot, is_client) = (&call.slot, self.callers == Callers::Clients);
         let refused = match if is_client { self.client(slot, request) } else { Ok(None) } {
-            Ok(client) if slot.is_built_in() || !self.refusing.is_given() => return Ok(Admitted { client, ..call }),
+            Ok(client) if slot.is_built_in() || !self.refusing.is_given() => {
+                return Ok(AdmittedCall { client, ..call });
+            }
             Ok(_) => CallError::Stopped { module: slot.module().clone(), epoch: slot.epoch() },
             Err(refused) => refused,
         };
@@ -140,7 +147,7 @@ impl Calls {
     /// Serves a call that was admitted.
     pub(super) fn serve(
         &self,
-        Admitted { slot, client }: Admitted,
+        AdmittedCall { slot, client }: AdmittedCall,
         mut request: Request<Body>,
         streams: Option<&StreamExecutor>,
         cut: CutOff,
@@ -153,7 +160,9 @@ impl Calls {
                 headers::strip_request(request.headers_mut());
                 // A call that is only forwarded costs less in the connection's task.
                 stays = streams.filter(|_| fast_path::passes_on(&slot, request.uri().path())).cloned();
-                stays.iter().for_each(StreamExecutor::next_stays);
+                if let Some(streams) = &stays {
+                    streams.next_stays();
+                }
                 let held = client.map(BaggageGuard::of);
                 (Origin::Client, (Arrival { baggage: held.as_ref().map(BaggageGuard::id), ..Arrival::default() }, held))
             }

@@ -16,7 +16,7 @@ use futures_util::FutureExt as _;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
-use super::{Connection, Seldom};
+use super::{Connection, LogThrottle};
 use crate::machine::{TcpListener, TcpStream, net};
 
 /// Serves at most `most` connections at a time. After `stopping`, returns once the last connection has ended.
@@ -28,7 +28,7 @@ pub(super) async fn accept(
     stopping: CancellationToken,
 ) {
     let mut open = JoinSet::new();
-    let mut refusals = Seldom::default();
+    let mut refusals = LogThrottle::default();
     let mut admit = |open: &mut JoinSet<()>, stream: TcpStream| {
         if open.len() < most {
             open.spawn(connection.clone().serve(stream).boxed());

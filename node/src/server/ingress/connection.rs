@@ -23,10 +23,10 @@ use tokio_util::sync::CancellationToken;
 use tonic::transport::server::Connected;
 
 use super::{
-    Seldom,
+    LogThrottle,
     calls::Callers,
     front::{Ending, Front},
-    idle_stream::Watched,
+    idle_stream::WatchedStream,
 };
 use crate::{
     call::ending::CutOff,
@@ -82,7 +82,7 @@ pub(super) struct Connection {
     /// before, the new connections would be reset.
     pub(super) port_closed: CancellationToken,
     pub(super) cut: CancellationToken,
-    pub(super) refusals: Arc<Mutex<Seldom>>,
+    pub(super) refusals: Arc<Mutex<LogThrottle>>,
     /// The runtimes, if connections begin on the control threads.
     pub(super) runtimes: Option<Runtimes>,
 }
@@ -129,12 +129,14 @@ impl Connection {
         let service = self.front.for_connection(
             stream.connect_info(),
             accepted,
-            (ending.clone(), calls.clone()),
-            (streams.clone(), turn.clone()),
+            ending.clone(),
+            calls.clone(),
+            streams.clone(),
+            turn.clone(),
         );
         let idle = calls.holders();
         let spoke = CancellationToken::new();
-        let stream = Watched::new(stream, &self.settings, self.moved, spoke.clone());
+        let stream = WatchedStream::new(stream, &self.settings, self.moved, spoke.clone());
         let stream = TokioIo::new(CoalescedWrites::new(stream, Some(turn.clone())));
         let http = http(&self.settings, self.front.callers(), streams.clone());
         let inward = PollLoop::with(turn);
@@ -184,7 +186,7 @@ impl Connection {
                 () = self.port_closed.cancelled(), if !ends => ends = true,
                 () = spoke.cancelled(), if ends && !told => {
                     told = true;
-                    connection.connection().into_iter().for_each(auto::Connection::graceful_shutdown);
+                    if let Some(connection) = connection.connection() { connection.graceful_shutdown(); }
                 }
             }
         }

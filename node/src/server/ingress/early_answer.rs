@@ -32,20 +32,20 @@ const DISCARD_TIME: Duration = Duration::from_millis(200);
 /// The progress of a request, which its answer depends on.
 pub(super) struct Progress {
     version: Version,
-    answered: Answered,
+    answered: AnswerGuard,
 }
 
 /// Notifies the request when the answer has been sent, or will never be.
-struct Answered(Arc<Shared>);
+struct AnswerGuard(Arc<Exchange>);
 
-impl Drop for Answered {
+impl Drop for AnswerGuard {
     fn drop(&mut self) {
         self.0.answered.notify_one();
     }
 }
 
 #[derive(Default)]
-struct Shared {
+struct Exchange {
     /// The request has come to its end.
     read: AtomicBool,
     /// Notified when the answer has been sent, or will never be.
@@ -54,11 +54,11 @@ struct Shared {
 
 /// Returns a request that outlasts its answer.
 pub(super) fn watch(request: Request<ReceivedBody>) -> (Request<Body>, Progress) {
-    let shared = Arc::new(Shared::default());
-    let progress = Progress { version: request.version(), answered: Answered(Arc::clone(&shared)) };
+    let shared = Arc::new(Exchange::default());
+    let progress = Progress { version: request.version(), answered: AnswerGuard(Arc::clone(&shared)) };
     let request = request.map(|body| {
         shared.read.store(body.is_end_stream(), Ordering::Relaxed);
-        Body::new(Watched { body: Some(body), shared })
+        Body::new(WatchedBody { body: Some(body), shared })
     });
     (request, progress)
 }
@@ -72,17 +72,17 @@ impl Progress {
         if self.version < Version::HTTP_2 {
             response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
         }
-        response.map(|body| Body::new(Answer { body, _answered: self.answered }))
+        response.map(|body| Body::new(AnswerBody { body, _answered: self.answered }))
     }
 }
 
-struct Watched {
+struct WatchedBody {
     /// `None` once the rest is being discarded.
     body: Option<ReceivedBody>,
-    shared: Arc<Shared>,
+    shared: Arc<Exchange>,
 }
 
-impl http_body::Body for Watched {
+impl http_body::Body for WatchedBody {
     type Data = Bytes;
     type Error = Status;
 
@@ -104,7 +104,7 @@ impl http_body::Body for Watched {
     }
 }
 
-impl Drop for Watched {
+impl Drop for WatchedBody {
     fn drop(&mut self) {
         if let (false, Some(body), Ok(runtime)) =
             (self.shared.read.load(Ordering::Relaxed), self.body.take(), Handle::try_current())
@@ -114,7 +114,7 @@ impl Drop for Watched {
     }
 }
 
-async fn discard(mut body: ReceivedBody, shared: Arc<Shared>) {
+async fn discard(mut body: ReceivedBody, shared: Arc<Exchange>) {
     let rest = async { while let Some(Ok(_)) = body.frame().await {} };
     let answered = async {
         shared.answered.notified().await;
@@ -127,12 +127,12 @@ async fn discard(mut body: ReceivedBody, shared: Arc<Shared>) {
 }
 
 /// The body of an early answer.
-struct Answer {
+struct AnswerBody {
     body: Body,
-    _answered: Answered,
+    _answered: AnswerGuard,
 }
 
-impl http_body::Body for Answer {
+impl http_body::Body for AnswerBody {
     type Data = Bytes;
     type Error = Status;
 

@@ -47,17 +47,17 @@ const CONTROL: [&str; 3] =
 pub(crate) struct Front {
     calls: Calls,
     web: Option<Web>,
-    json: Option<Arc<Json>>,
+    json: Option<Arc<JsonService>>,
 }
 
 /// The service for all requests that are neither gRPC nor gRPC-Web.
-struct Json {
+struct JsonService {
     door: JsonIngress,
     calls: Calls,
     cors: CorsLayer,
 }
 
-impl Json {
+impl JsonService {
     async fn serve(self: Arc<Self>, request: Request<Body>, cut: CutOff) -> Result<Response<Body>, Infallible> {
         Ok(self.door.serve(&self.calls, request, cut).await)
     }
@@ -91,7 +91,7 @@ impl Front {
     /// Serves the Connect protocol and HTTP rules too, if the settings allow it. Each service comes with its descriptors.
     pub(crate) fn with_json(self, descriptors: BTreeMap<String, &'static [u8]>, settings: &IngressSettings) -> Self {
         let door = JsonIngress::new(descriptors, settings);
-        let json = Json { door, calls: self.calls.clone(), cors: cors(&settings.grpc_web_origins) };
+        let json = JsonService { door, calls: self.calls.clone(), cors: cors(&settings.grpc_web_origins) };
         Self { json: settings.json.then(|| Arc::new(json)), ..self }
     }
 
@@ -183,13 +183,15 @@ impl Front {
         &self,
         info: I,
         accepted: Option<Accepted>,
-        (ending, cut): (Ending, CutOff),
-        (streams, turn): (StreamExecutor, YieldOnce),
-    ) -> Connected<I>
+        ending: Ending,
+        cut: CutOff,
+        streams: StreamExecutor,
+        turn: YieldOnce,
+    ) -> ConnectionService<I>
     where
         I: Clone + Send + Sync + 'static,
     {
-        Connected { front: self.clone(), info, accepted, ending, cut, streams, turn }
+        ConnectionService { front: self.clone(), info, accepted, ending, cut, streams, turn }
     }
 }
 
@@ -197,7 +199,7 @@ impl Front {
 pub(crate) type Ending = Arc<Signal>;
 
 #[derive(Clone)]
-pub(crate) struct Connected<I> {
+pub(crate) struct ConnectionService<I> {
     front: Front,
     info: I,
     accepted: Option<Accepted>,
@@ -207,7 +209,7 @@ pub(crate) struct Connected<I> {
     turn: YieldOnce,
 }
 
-impl<I: Clone + Send + Sync + 'static> hyper::service::Service<Request<Incoming>> for Connected<I> {
+impl<I: Clone + Send + Sync + 'static> hyper::service::Service<Request<Incoming>> for ConnectionService<I> {
     type Response = Response<Body>;
     type Error = Infallible;
     type Future = BoxFuture<'static, Result<Response<Body>, Infallible>>;
@@ -237,7 +239,7 @@ impl<I: Clone + Send + Sync + 'static> hyper::service::Service<Request<Incoming>
     }
 }
 
-impl<I> Connected<I> {
+impl<I> ConnectionService<I> {
     fn answer(&self, mut request: Request<Body>) -> BoxFuture<'static, Result<Response<Body>, Infallible>> {
         match &self.accepted {
             Some(Accepted::Peer(peer)) => drop(request.extensions_mut().insert(peer.clone())),

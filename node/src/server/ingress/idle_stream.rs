@@ -37,7 +37,7 @@ pin_project! {
     /// A shutdown does not close the socket at once. If a socket is closed while the peer still sends, even if only to
     /// acknowledge data, the system resets the connection, and loses what has yet to leave. So a shutdown reads until
     /// the peer has closed.
-    pub(crate) struct Watched<S> {
+    pub(crate) struct WatchedStream<S> {
         #[pin]
         stream: S,
         missing: usize,
@@ -71,7 +71,7 @@ impl Stall {
     }
 }
 
-impl<S> Watched<S> {
+impl<S> WatchedStream<S> {
     /// `moved` counts the reads and writes of all connections together. `spoke` is cancelled when the first 24 bytes
     /// have arrived.
     pub(crate) fn new(
@@ -99,7 +99,7 @@ fn counted(
     stall.watch(wrote, cx)
 }
 
-impl<S: AsyncRead> AsyncRead for Watched<S> {
+impl<S: AsyncRead> AsyncRead for WatchedStream<S> {
     fn poll_read(self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         let this = self.project();
         let before = buf.filled().len();
@@ -120,7 +120,7 @@ impl<S: AsyncRead> AsyncRead for Watched<S> {
     }
 }
 
-impl<S: AsyncRead + AsyncWrite> AsyncWrite for Watched<S> {
+impl<S: AsyncRead + AsyncWrite> AsyncWrite for WatchedStream<S> {
     fn poll_write(self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
         let this = self.project();
         counted(this.stream.poll_write(cx, buf), this.moved, this.stall, cx)
@@ -176,7 +176,8 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn write_fails_only_if_the_client_takes_nothing_for_a_ping_and_its_timeout() {
         let (mut client, server) = duplex(1);
-        let mut server = Watched::new(server, &IngressSettings::default(), Arc::default(), CancellationToken::new());
+        let mut server =
+            WatchedStream::new(server, &IngressSettings::default(), Arc::default(), CancellationToken::new());
         let began = Instant::now();
         let reads_slowly = async {
             for _ in 0..2 {

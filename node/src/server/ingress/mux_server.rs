@@ -65,10 +65,10 @@ const PARCEL_TTL: Duration = Duration::from_secs(10);
 
 /// Answers that wait to be fetched. Cheap to clone.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct LargeResponses(Arc<Mutex<HashMap<u64, Kept>>>);
+pub(crate) struct LargeResponses(Arc<Mutex<HashMap<u64, LargeResponse>>>);
 
 /// An answer, and the signal to its keeper that the answer was fetched.
-type Kept = (http::Response<Body>, oneshot::Sender<()>);
+type LargeResponse = (http::Response<Body>, oneshot::Sender<()>);
 
 impl LargeResponses {
     /// Returns the answer to a request for this path, if the path is that of a parcel.
@@ -92,24 +92,24 @@ impl LargeResponses {
     /// Keeps an answer until it is fetched, or for [`PARCEL_TTL`]. `tell` gets the parcel's token.
     async fn keep(&self, response: http::Response<Body>, tell: impl FnOnce(u64)) {
         let (sender, fetched) = oneshot::channel();
-        let parcel = Parcel { parcels: self, token: rand::random() };
+        let parcel = LargeResponseGuard { parcels: self, token: rand::random() };
         self.lock().insert(parcel.token, (response, sender));
         tell(parcel.token);
         let _ = timeout(PARCEL_TTL, fetched).await;
     }
 
-    fn lock(&self) -> MutexGuard<'_, HashMap<u64, Kept>> {
+    fn lock(&self) -> MutexGuard<'_, HashMap<u64, LargeResponse>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 /// A guard that removes its parcel when it is dropped.
-struct Parcel<'a> {
+struct LargeResponseGuard<'a> {
     parcels: &'a LargeResponses,
     token: u64,
 }
 
-impl Drop for Parcel<'_> {
+impl Drop for LargeResponseGuard<'_> {
     fn drop(&mut self) {
         let parcel = self.parcels.lock().remove(&self.token);
         drop(parcel);
@@ -120,12 +120,12 @@ impl Drop for Parcel<'_> {
 #[derive(Debug)]
 pub(crate) struct MuxServer {
     front: Arc<Front>,
-    slow: Slow,
+    slow: SlowMethods,
 }
 
 impl MuxServer {
     pub(crate) fn new(front: Front) -> Self {
-        Self { front: Arc::new(front), slow: Slow::default() }
+        Self { front: Arc::new(front), slow: SlowMethods::default() }
     }
 
     /// Returns the slot by which other nodes call the service.
@@ -140,9 +140,9 @@ impl GrpcService for MuxServer {
             let status = Status::unimplemented(format!("there is no method `{}` here", request.uri().path()));
             return ready(Ok(status.into_http())).boxed();
         }
-        let outgoing = Outgoing::default();
+        let outgoing = AnswerQueue::default();
         let ending = request.extensions().get::<Ending>().cloned().unwrap_or_default();
-        let quick = Quick { slow: self.slow.clone(), ..Quick::default() };
+        let quick = InlineStarter { slow: self.slow.clone(), ..InlineStarter::default() };
         let calls = Streaming::new_request(ProstDecoder::default(), request.into_body(), None, None);
         let serving = serve(calls, Arc::clone(&self.front), quick, ending, outgoing.clone()).boxed();
         let mut response = http::Response::new(Body::new(Answers::new(outgoing, serving)));
@@ -155,7 +155,7 @@ impl GrpcService for MuxServer {
 ///
 /// This is not a channel of tokio: each answer would then use up some of the module's cooperative budget.
 #[derive(Debug, Clone, Default)]
-struct Outgoing(Arc<Mutex<Queue>>);
+struct AnswerQueue(Arc<Mutex<Queue>>);
 
 #[derive(Debug, Default)]
 struct Queue {
@@ -166,7 +166,7 @@ struct Queue {
     reader: Option<Waker>,
 }
 
-impl Outgoing {
+impl AnswerQueue {
     /// Queues an answer. The queue is bounded: each call has one answer, and no call is read while too many answers
     /// wait.
     fn put(&self, answer: carry_response::Frame) {
@@ -175,7 +175,9 @@ impl Outgoing {
             queue.answers.put(|to| frame::put_response(answer, to));
             queue.stream.take()
         };
-        stream.into_iter().for_each(Waker::wake);
+        if let Some(stream) = stream {
+            stream.wake();
+        }
     }
 
     /// Waits until the connection has taken enough of the answers.
@@ -198,7 +200,9 @@ impl Outgoing {
             let answers = queue.answers.take()?;
             (answers, if queue.answers.size() < MAX_UNSENT { queue.reader.take() } else { None })
         };
-        reader.into_iter().for_each(Waker::wake);
+        if let Some(reader) = reader {
+            reader.wake();
+        }
         Some(answers)
     }
 
@@ -220,7 +224,7 @@ impl Outgoing {
 
 /// The body of the response: answers, and finally the status OK. Dropping it ends the calls.
 struct Answers {
-    answers: Outgoing,
+    answers: AnswerQueue,
     /// Reads calls, and runs those that do not wait. They run here, so that their answers are where they are sent from.
     serving: Option<BoxFuture<'static, ()>>,
     /// Whether the connection is to send its data before more is read. It sends when nothing is ready.
@@ -232,7 +236,7 @@ struct Answers {
 }
 
 impl Answers {
-    fn new(answers: Outgoing, serving: BoxFuture<'static, ()>) -> Self {
+    fn new(answers: AnswerQueue, serving: BoxFuture<'static, ()>) -> Self {
         Self { answers, serving: Some(serving), sends: false, ended: false, inward: PollLoop::new() }
     }
 }
@@ -273,7 +277,13 @@ impl http_body::Body for Answers {
 
 /// Serves a stream until the other node ends it. It also ends when this node takes no more calls, or no more on this
 /// connection, and the running calls are over.
-async fn serve(mut calls: Streaming<CarryRequest>, front: Arc<Front>, mut quick: Quick, ending: Ending, to: Outgoing) {
+async fn serve(
+    mut calls: Streaming<CarryRequest>,
+    front: Arc<Front>,
+    mut quick: InlineStarter,
+    ending: Ending,
+    to: AnswerQueue,
+) {
     let mut running: JoinMap<u64, ()> = JoinMap::new();
     let mut last = 0;
     let (mut open, mut told) = (true, false);
@@ -346,7 +356,7 @@ fn panicked(call: u64) {
 
 /// The slow methods, and how many of their next calls get tasks. All connections share them. Cheap to clone.
 #[derive(Debug, Clone, Default)]
-struct Slow(Arc<Methods>);
+struct SlowMethods(Arc<Methods>);
 
 #[derive(Debug, Default)]
 struct Methods {
@@ -354,7 +364,7 @@ struct Methods {
     spared: Mutex<HashMap<Box<[u8]>, u64>>,
 }
 
-impl Slow {
+impl SlowMethods {
     /// Counts a call, and returns whether it gets a task because its method is slow.
     fn spares<'a>(&self, method: impl FnOnce() -> &'a [u8]) -> bool {
         // Nearly always, no method is slow.
@@ -386,8 +396,8 @@ impl Slow {
 
 /// Starts calls in the task that reads their stream, unless they are slow: while a call computes, nothing is read.
 #[derive(Debug, Default)]
-struct Quick {
-    slow: Slow,
+struct InlineStarter {
+    slow: SlowMethods,
     /// The methods whose last call was slow. The thread may only have waited for a core.
     suspects: Vec<Box<[u8]>>,
     /// The time that calls have taken since answers could last go out.
@@ -396,7 +406,7 @@ struct Quick {
     frames: usize,
 }
 
-impl Quick {
+impl InlineStarter {
     fn is_slow(&mut self, path: &[u8]) -> bool {
         self.slow.spares(|| method(path))
     }
@@ -449,7 +459,7 @@ fn method(path: &[u8]) -> &[u8] {
 }
 
 /// Runs a call.
-fn run(call: MuxCall, front: Arc<Front>, to: Outgoing) -> BoxFuture<'static, ()> {
+fn run(call: MuxCall, front: Arc<Front>, to: AnswerQueue) -> BoxFuture<'static, ()> {
     let id = call.id;
     match front.enter(call) {
         // The call counts as in flight until its answer is on its way.
@@ -467,7 +477,7 @@ fn run(call: MuxCall, front: Arc<Front>, to: Outgoing) -> BoxFuture<'static, ()>
 }
 
 /// Runs a call that can't take the fast path.
-fn run_long(call: MuxCall, front: Arc<Front>, to: Outgoing) -> BoxFuture<'static, ()> {
+fn run_long(call: MuxCall, front: Arc<Front>, to: AnswerQueue) -> BoxFuture<'static, ()> {
     Box::pin(async move {
         let id = call.id;
         let response = match frame::request(call) {
@@ -485,7 +495,7 @@ fn run_long(call: MuxCall, front: Arc<Front>, to: Outgoing) -> BoxFuture<'static
 }
 
 /// Keeps an answer that is too large for the shared stream, and sends the parcel's token.
-fn keep<'a>(id: u64, answer: Box<http::Response<Body>>, front: &'a Front, to: &'a Outgoing) -> BoxFuture<'a, ()> {
+fn keep<'a>(id: u64, answer: Box<http::Response<Body>>, front: &'a Front, to: &'a AnswerQueue) -> BoxFuture<'a, ()> {
     Box::pin(async move {
         let tell = |token| to.put(carry_response::Frame::Parcel(MuxParcel { id, token }));
         front.parcels().keep(*answer, tell).await;
@@ -825,7 +835,7 @@ mod tests {
 
     #[tokio::test]
     async fn reading_of_calls_pauses_while_too_many_answers_wait() {
-        let answers = Outgoing::default();
+        let answers = AnswerQueue::default();
         let cx = &mut Context::from_waker(Waker::noop());
         while answers.room().now_or_never().is_some() {
             answers.put(carry_response::Frame::Last(1));
@@ -845,7 +855,7 @@ mod tests {
 
     #[test]
     fn answers_are_sent_before_further_calls_begin() {
-        let outgoing = Outgoing::default();
+        let outgoing = AnswerQueue::default();
         let (to, begun) = (outgoing.clone(), Arc::new(std::sync::atomic::AtomicU64::new(0)));
         let begins = Arc::clone(&begun);
         let serving = async move {
@@ -872,7 +882,7 @@ mod tests {
     #[test]
     fn method_counts_as_slow_after_two_slow_calls_in_a_row() {
         const METHOD: &[u8] = b"/a.B/C";
-        let mut quick = Quick::default();
+        let mut quick = InlineStarter::default();
         for (took, slow) in [(2, false), (0, false), (2, false), (2, true)] {
             quick.judge(METHOD, took * SLOW);
             quick.judge(b"/a.B/Other", took * SLOW);
@@ -880,7 +890,7 @@ mod tests {
         }
         assert!(!quick.is_slow(b"/a.B/D"));
         // The judgement also holds for calls from another connection.
-        let mut other = Quick { slow: quick.slow.clone(), ..Quick::default() };
+        let mut other = InlineStarter { slow: quick.slow.clone(), ..InlineStarter::default() };
         let spared = (0..).take_while(|_| other.is_slow(METHOD)).count();
         assert_eq!(spared as u64, 2 * SPARED - 1);
         other.judge(METHOD, FAR_TOO_SLOW);
@@ -889,7 +899,7 @@ mod tests {
 
     #[tokio::test]
     async fn calls_on_full_connection_are_read_once_it_has_room() {
-        let answers = Outgoing::default();
+        let answers = AnswerQueue::default();
         let to = answers.clone();
         let arrived = Arc::new(tokio::sync::Notify::new());
         let arrives = Arc::clone(&arrived);

@@ -2,7 +2,7 @@
 
 use std::{fmt, sync::Arc};
 
-use super::page::{About, Page};
+use super::page::{Description, Page};
 use crate::server::View;
 
 pub(super) fn write(page: &mut Page<'_>, view: &View) -> fmt::Result {
@@ -12,12 +12,12 @@ pub(super) fn write(page: &mut Page<'_>, view: &View) -> fmt::Result {
         [("up", reach.up), ("ejected", reach.known - reach.up)]
             .map(|(state, count)| ([("module", module.as_str()), ("state", state)], count as u64))
     });
-    page.gauge(About("external_servers", "Servers of an external module, as this node reaches them."), servers)?;
+    page.gauge(Description("external_servers", "Servers of an external module, as this node reaches them."), servers)?;
     let pools = || me.pools.iter().map(|(module, load)| ([("module", module.as_str())], load));
     page.gauge(
-        About("pool_hosts_wanted", "Hosts that a pool wants."),
+        Description("pool_hosts_wanted", "Hosts that a pool wants."),
         pools().map(|(labels, load)| (labels, u64::from(load.wanted))),
     )?;
-    let about = About("pool_demand", "Calls of a pool that began at this node, and run or wait.");
+    let about = Description("pool_demand", "Calls of a pool that began at this node, and run or wait.");
     page.gauge(about, pools().map(|(labels, load)| (labels, f64::from(load.demand) / 100.0)))
 }

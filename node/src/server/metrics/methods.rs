@@ -4,7 +4,7 @@ use std::fmt::{self, Write as _};
 
 use outpost_proto::codes;
 
-use super::page::{About, Labels, Page};
+use super::page::{Description, Labels, Page};
 use crate::{
     observe::{
         counters::BOUNDS_US,
@@ -43,7 +43,7 @@ pub(super) fn calls(page: &mut Page<'_>, facts: &Facts) -> fmt::Result {
                 },
             )
         });
-        page.counter(About("method_calls", "Calls that began on this node, and have ended."), values)
+        page.counter(Description("method_calls", "Calls that began on this node, and have ended."), values)
     })
 }
 

@@ -14,7 +14,7 @@ use crate::observe::counters::{BOUNDS_US, Durations};
 pub(crate) type Labels<'a, const N: usize> = [(&'static str, &'a str); N];
 
 /// The name of a metric, and its help text.
-pub(crate) struct About(pub(super) &'static str, pub(super) &'static str);
+pub(crate) struct Description(pub(super) &'static str, pub(super) &'static str);
 
 /// The page that answers one request. A metric without a value is left out.
 pub(crate) struct Page<'a>(DescriptorEncoder<'a>);
@@ -27,7 +27,7 @@ impl<'a> Page<'a> {
     /// Writes a metric that only grows. The name gets the suffix `_total`.
     pub(crate) fn counter<'v, const N: usize>(
         &mut self,
-        about: About,
+        about: Description,
         values: impl IntoIterator<Item = (Labels<'v, N>, u64)>,
     ) -> fmt::Result {
         self.family(&about, None, MetricType::Counter, values, |mut encoder, value| {
@@ -38,7 +38,7 @@ impl<'a> Page<'a> {
     /// Writes a time that only grows. The name gets the suffix `_seconds_total`.
     pub(crate) fn seconds<'v, const N: usize>(
         &mut self,
-        about: About,
+        about: Description,
         values: impl IntoIterator<Item = (Labels<'v, N>, f64)>,
     ) -> fmt::Result {
         self.family(&about, Some(&Unit::Seconds), MetricType::Counter, values, |mut encoder, value| {
@@ -48,7 +48,7 @@ impl<'a> Page<'a> {
 
     pub(crate) fn gauge<'v, const N: usize, V: EncodeGaugeValue>(
         &mut self,
-        about: About,
+        about: Description,
         values: impl IntoIterator<Item = (Labels<'v, N>, V)>,
     ) -> fmt::Result {
         self.family(&about, None, MetricType::Gauge, values, |mut encoder, value| encoder.encode_gauge(&value))
@@ -58,7 +58,7 @@ impl<'a> Page<'a> {
     pub(crate) fn gauge_in<'v, const N: usize, V: EncodeGaugeValue>(
         &mut self,
         unit: Unit,
-        about: About,
+        about: Description,
         values: impl IntoIterator<Item = (Labels<'v, N>, V)>,
     ) -> fmt::Result {
         self.family(&about, Some(&unit), MetricType::Gauge, values, |mut encoder, value| encoder.encode_gauge(&value))
@@ -67,7 +67,7 @@ impl<'a> Page<'a> {
     /// Writes facts that do not change, as labels. The name gets the suffix `_info`.
     pub(crate) fn info<'v, const N: usize>(
         &mut self,
-        about: About,
+        about: Description,
         values: impl IntoIterator<Item = Labels<'v, N>>,
     ) -> fmt::Result {
         let values = values.into_iter().map(|labels| ([], labels));
@@ -77,7 +77,7 @@ impl<'a> Page<'a> {
     /// Writes a histogram of durations, in seconds.
     pub(crate) fn durations<'v, const N: usize>(
         &mut self,
-        about: About,
+        about: Description,
         values: impl IntoIterator<Item = (Labels<'v, N>, &'v Durations)>,
     ) -> fmt::Result {
         let (unit, kind) = (Unit::Seconds, MetricType::Histogram);
@@ -91,7 +91,7 @@ impl<'a> Page<'a> {
 
     fn family<'v, const N: usize, V>(
         &mut self,
-        About(name, help): &About,
+        Description(name, help): &Description,
         unit: Option<&Unit>,
         kind: MetricType,
         values: impl IntoIterator<Item = (Labels<'v, N>, V)>,

@@ -5,16 +5,19 @@ use std::fmt;
 use outpost_proto::admin::v1::SupervisedModule;
 use prometheus_client::registry::Unit;
 
-use super::page::{About, Page};
+use super::page::{Description, Page};
 
 pub(super) fn write(page: &mut Page<'_>, modules: &[SupervisedModule]) -> fmt::Result {
     let each = |value: fn(&SupervisedModule) -> u64| modules.iter().map(move |it| ([("module", &*it.name)], value(it)));
-    page.counter(About("module_restarts", "Restarts of a module on this node."), each(|it| it.restarts))?;
-    let about = About("module_failures_in_a_row", "Failures of a module on this node since it was last healthy.");
+    page.counter(Description("module_restarts", "Restarts of a module on this node."), each(|it| it.restarts))?;
+    let about = Description("module_failures_in_a_row", "Failures of a module on this node since it was last healthy.");
     page.gauge(about, each(|it| it.failures_in_a_row))?;
-    page.gauge(About("module_calls_queued", "Calls that wait for room in the module's budget."), each(|it| it.queued))?;
+    page.gauge(
+        Description("module_calls_queued", "Calls that wait for room in the module's budget."),
+        each(|it| it.queued),
+    )?;
     page.counter(
-        About("module_calls_refused", "Calls that were refused for the module's budget, or in an overload."),
+        Description("module_calls_refused", "Calls that were refused for the module's budget, or in an overload."),
         modules.iter().flat_map(|it| {
             [("over-budget", it.refused), ("overloaded", it.shed)]
                 .map(|(reason, calls)| ([("module", &*it.name), ("reason", reason)], calls))
@@ -26,14 +29,15 @@ pub(super) fn write(page: &mut Page<'_>, modules: &[SupervisedModule]) -> fmt::R
             module.problems.iter().map(|problem| ([("module", &*module.name), ("kind", &*problem.kind)], problem))
         })
     };
-    let about = About("module_problems", "Shards of a module that have a problem now, by its kind.");
+    let about = Description("module_problems", "Shards of a module that have a problem now, by its kind.");
     page.gauge(about, problems().map(|(labels, problem)| (labels, problem.shards)))?;
-    let about = About("module_parked_reminders", "Reminders that wait for an operator.");
+    let about = Description("module_parked_reminders", "Reminders that wait for an operator.");
     page.gauge(about, modules.iter().map(|module| ([("module", &*module.name)], module.parked_reminders)))?;
-    let about = About("module_problem_failures", "Failures that have begun or prolonged a problem.");
+    let about = Description("module_problem_failures", "Failures that have begun or prolonged a problem.");
     page.counter(about, problems().map(|(labels, problem)| (labels, problem.failures)))?;
 
-    let about = About("module_checkpoint_age", "The time since the last good checkpoint of a module's oldest shard.");
+    let about =
+        Description("module_checkpoint_age", "The time since the last good checkpoint of a module's oldest shard.");
     let ages = modules.iter().filter_map(|it| Some(([("module", &*it.name)], it.checkpoint_age_ms? as f64 / 1e3)));
     page.gauge_in(Unit::Seconds, about, ages)?;
 
@@ -41,18 +45,21 @@ pub(super) fn write(page: &mut Page<'_>, modules: &[SupervisedModule]) -> fmt::R
         modules.iter().flat_map(|it| it.tasks.iter().map(|task| ([("module", &*it.name), ("task", &*task.name)], task)))
     };
     page.gauge(
-        About("task_state", "1 for a task of a module, by its state."),
+        Description("task_state", "1 for a task of a module, by its state."),
         tasks().map(|([module, name], task)| ([module, name, ("state", &*task.state)], 1_u64)),
     )?;
-    page.counter(About("task_restarts", "Restarts of a task."), tasks().map(|(labels, task)| (labels, task.restarts)))?;
-    let about = About("task_failures", "Runs of a task that ended in an error or a panic.");
+    page.counter(
+        Description("task_restarts", "Restarts of a task."),
+        tasks().map(|(labels, task)| (labels, task.restarts)),
+    )?;
+    let about = Description("task_failures", "Runs of a task that ended in an error or a panic.");
     page.counter(about, tasks().map(|(labels, task)| (labels, task.failures)))?;
 
     let stalls = || {
         modules.iter().flat_map(|it| it.stalls.iter().map(|stall| ([("module", &*it.name), ("by", &*stall.by)], stall)))
     };
-    let about = About("module_stalls", "How often a method or task held a shared thread for too long.");
+    let about = Description("module_stalls", "How often a method or task held a shared thread for too long.");
     page.counter(about, stalls().map(|(labels, stall)| (labels, stall.count)))?;
-    let about = About("module_stalled", "How long those stalls took together.");
+    let about = Description("module_stalled", "How long those stalls took together.");
     page.seconds(about, stalls().map(|(labels, stall)| (labels, stall.total_ms as f64 / 1e3)))
 }
