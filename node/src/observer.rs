@@ -38,6 +38,10 @@ pub struct Record {
     pub version: u64,
     /// The epoch of the assignment.
     pub epoch: u64,
+    /// The kind of the module, as placement documents name it.
+    pub kind: &'static str,
+    /// The nodes that serve the module, or will.
+    pub hosts: Vec<String>,
     /// The name and generation of the owner. `None` for a module with several hosts.
     pub owner: Option<(String, u64)>,
     /// Whether the owner has reported that it serves.
@@ -93,6 +97,8 @@ impl Observer {
             let record = Record {
                 version: assignment.version,
                 epoch: assignment.epoch.0,
+                kind: assignment.hosting.kind(),
+                hosts: assignment.hosts().into_iter().map(ToString::to_string).collect(),
                 owner,
                 active,
                 moving_to: assignment.moving().map(|moving| moving.to.node.to_string()),

@@ -9,7 +9,7 @@ use tonic::{Request, Response, Status, service::Interceptor};
 use crate::{
     book,
     machine::turn,
-    pulse, shards,
+    pulse, replicas, shards,
     state::{self, LEDGER, PAD, SHELF},
     v1::{
         Appended, Entry, RegisterHandle,
@@ -144,7 +144,7 @@ pub fn app(data_dir: &Path) -> App {
     let ledger =
         Module::new(LEDGER, ledger).state(StateClass::Durable).budget(budget.clone().threads(1).concurrency(64));
     let all = modules.map(limited).into_iter().chain([ledger]).chain(shards::modules().map(limited));
-    all.fold(App::new("register", "1.0.0"), App::add)
+    all.chain(replicas::modules()).fold(App::new("register", "1.0.0"), App::add)
 }
 
 async fn desk(register: RegisterHandle) -> Result<DeskServer<impl Desk>, BoxError> {

@@ -27,6 +27,7 @@ pub mod machine;
 pub mod network;
 pub mod paths;
 pub mod pulse;
+pub mod replicas;
 pub mod run;
 pub mod shards;
 pub mod site;

@@ -11,7 +11,7 @@ use std::{
     time::Duration,
 };
 
-use outpost::simulation::{self, Rule, Watch};
+use outpost::simulation::{self, Placement, Record, Rule, Watch};
 use rand::{RngExt as _, SeedableRng as _, rngs::StdRng, seq::SliceRandom as _};
 use serde::{Deserialize, Serialize};
 
@@ -24,7 +24,7 @@ use crate::{
     machine::{Machine, Names, set_right_time},
     network::{Counts, MS, Quality, Shared},
     paths::Hops,
-    pulse, shards,
+    pulse, replicas, shards,
     site::{Ended, Seen, Site},
 };
 
@@ -181,6 +181,10 @@ impl World {
             self.clients.spawn(shards::call(format!("k{client}"), Arc::clone(&board), Rc::clone(&orders)));
             self.clients.spawn(clients::call(format!("c{client}"), board, orders, pause_ms, favourite));
         }
+        for client in 0..replicas::CLIENTS {
+            let board = Arc::clone(&self.clients.board);
+            self.clients.spawn(replicas::call(format!("r{client}"), board, Rc::clone(&self.orders)));
+        }
         self.clients.spawn(crate::state::rival());
         self.orders.borrow_mut().crowds = true;
         let (board, orders) = (Arc::clone(&self.clients.board), Rc::clone(&self.orders));
@@ -287,11 +291,15 @@ impl World {
             live.insert(name, generation);
         }
         let placements: Vec<_> = self.sites.iter_mut().filter_map(|site| site.look(|seen| seen.placement())).collect();
-        let differs = placements.iter().any(|placement| placement.records != placements[0].records);
+        // The hosts of a pool follow its demand, and so are never at rest while clients call.
+        let differs = placements.iter().any(|placement| !exclusive(placement).eq(exclusive(&placements[0])));
         if differs {
             return Some(format!("nodes have applied different placements: {placements:?}"));
         }
-        for (module, record) in &placements[0].records {
+        if let Some(missing) = replicas::missing(&placements[0], &live) {
+            return Some(missing);
+        }
+        for (module, record) in exclusive(&placements[0]) {
             let is_owned = record.owner.as_ref().is_some_and(|(owner, generation)| live.get(owner) == Some(generation));
             if !is_owned || !record.active || record.moving_to.is_some() || record.from.is_some() {
                 return Some(format!("`{module}` is not settled: {record:?}; nodes: {live:?}"));
@@ -324,6 +332,10 @@ impl World {
             others => Some(format!("nodes take these for the leader: {others:?}")),
         }
     }
+}
+
+fn exclusive(placement: &Placement) -> impl Iterator<Item = (&String, &Record)> {
+    placement.records.iter().filter(|(_, record)| record.kind == "exclusive")
 }
 
 /// Runs a plan on this thread, which should be a new one: what others did on it would show. Nodes keep their data below
@@ -402,6 +414,10 @@ fn story(
     let begun_by = world.now + BEGIN;
     while fine() {
         world.tick();
+        // The same document changes nothing the second time.
+        if world.now.is_multiple_of(SECOND) && world.sites[0].serves() {
+            world.sites[0].apply(replicas::document());
+        }
         match world.missing() {
             None => break,
             Some(missing) if world.now >= begun_by => book::violation("a cluster begins", missing),

@@ -10,7 +10,9 @@ use std::{
 };
 
 use outpost::{Sources, simulation::Observer};
-use outpost_proto::admin::v1::{AbortMoveRequest, MoveRequest, SplitRequest, admin_client::AdminClient};
+use outpost_proto::admin::v1::{
+    AbortMoveRequest, ApplyRequest, Document, MoveRequest, SplitRequest, admin_client::AdminClient,
+};
 use tokio::sync::Notify;
 
 use crate::{
@@ -308,6 +310,19 @@ impl Site {
             book::applied(&self.name, &placement);
         }
         Some(seen)
+    }
+
+    /// Has an operator at this node apply a placement document.
+    pub fn apply(&mut self, text: String) {
+        let board = std::sync::Arc::clone(&self.machine.board);
+        self.machine.spawn(async move {
+            let address = SocketAddr::new(Ipv4Addr::LOCALHOST.into(), ADMIN);
+            let document = Some(Document { text, format: "toml".to_owned(), name: String::new() });
+            let request = ApplyRequest { document, ..ApplyRequest::default() };
+            if let Err(status) = AdminClient::new(clients::channel(&board, address)).apply(request).await {
+                tracing::warn!("the placement was not applied: {}", status.message());
+            }
+        });
     }
 
     /// Has an operator at this node ask for a move, or give up the one that is under way. The answer is the index of the
