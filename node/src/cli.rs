@@ -248,7 +248,7 @@ impl App {
     }
 
     fn list(&self, program: &Program, args: &ModulesArgs) -> Result<String, String> {
-        let described = crate::node::describe(self, program);
+        let described = crate::node::modules::describe(self, program);
         let graph = Graph::new(&described, [].into()).answer(args.cycles, args.who_calls.as_ref())?;
         Ok(match (args.output, args.graph || args.cycles || args.who_calls.is_some()) {
             (ModulesOutput::Table, false) => describe::table(&described.modules, &described.cycles),

@@ -96,7 +96,8 @@ fn read<T>(path: &Path, parse: impl FnOnce(&str) -> Result<T, String>) -> Result
 pub(super) fn structure(app: &App, program: &Program, settings: &Settings) -> Result<Structure, String> {
     // CI has neither the keys of tokens nor certificates, so only the policy's names are checked.
     let parse = |text: &str| {
-        Policy::parse(text).and_then(|it| fits(&it, &crate::node::services(app, program), true, true).map(|()| it))
+        Policy::parse(text)
+            .and_then(|it| fits(&it, &crate::node::modules::services(app, program), true, true).map(|()| it))
     };
     let policy = settings.callers.policy.as_deref().map(|path| read(path, parse)).transpose()?.unwrap_or_default();
     let edges = program.calls.iter().flat_map(|(from, callees)| callees.iter().map(|to| (from.clone(), to.clone())));

@@ -1,52 +1,36 @@
-//! Connects a node to its cluster: identity, gossip, the placement log, the lease, and the listener for other nodes.
+//! Keeps a node in its cluster, and takes it out again. `join` brings it in.
+
+pub(super) mod join;
 
 use std::{
-    collections::BTreeMap,
-    fmt,
     net::SocketAddr,
     sync::{
         Arc,
-        atomic::{AtomicU64, AtomicUsize, Ordering},
+        atomic::{AtomicUsize, Ordering},
     },
     time::Duration,
 };
 
 use futures_util::FutureExt as _;
-use outpost_proto::{
-    cluster::v1::handoff_server::HandoffServer,
-    id::{Epoch, Incarnation, ModuleName, NodeId, Timestamp},
-    protocol::ProtocolLevel,
-};
+use outpost_proto::id::{Incarnation, ModuleName, NodeId};
 use tokio::{
-    sync::{oneshot, watch},
+    sync::watch,
     task::JoinSet,
-    time::{Instant, interval, sleep, sleep_until, timeout},
+    time::{Instant, interval, sleep_until, timeout},
 };
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
-use tonic::server::NamedService;
 
-pub(crate) use crate::{
-    call::{slot::Slot, table::Table},
-    config::{IncompatibleVersions, Settings},
+use super::credentials::Credentials;
+use crate::{
     consensus::{
-        Departure, Leader, Log, Lost, ProposeError, known_addresses, lease_renewal,
-        log::{
-            self,
-            autopilot::{odd, usual_voters},
-            timing::Timing,
-        },
+        Departure, Log, Lost,
+        log::autopilot::{odd, usual_voters},
     },
-    host::local::Tonic,
-    machine::{ClusterClock, LeaseEnd, Runtimes, TcpListener, clock, disk, hardware, watchdog},
-    membership::{Identity, Lifecycle, Load, Member, Membership, Options, Seeds, identity, own_address},
-    migration::{Offers, Source},
-    module::StartError,
-    placement::{
-        Command, CommandRejected, Declared, Interface, Limits, Node as Record, Proposal, Registration, State,
-        StateClass, Versions,
-    },
-    security::{Acceptor, Follows, GossipKeys, NodeTls, Shown},
-    server::{Facts, Front, MuxServer, Server, View, reports, seats},
+    machine::LeaseEnd,
+    membership::{Lifecycle, Load, Member, Membership, own_address},
+    migration::Offers,
+    placement::{Command, Node as Record, Proposal, State, StateClass},
+    server::{Front, Server, View},
 };
 
 /// The time after which gossip knows which of the other nodes run.
@@ -55,10 +39,6 @@ const GOSSIP_TIME: Duration = Duration::from_secs(5);
 const RETURN_TIME: Duration = Duration::from_secs(3);
 /// Time limit for each step in which a node leaves its cluster.
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(2);
-/// How often a node logs that it waits for a cluster.
-const REPORT_INTERVAL: Duration = Duration::from_secs(10);
-/// A node that has not joined after this time says what it waits for.
-const JOIN_TIME: Duration = Duration::from_secs(3);
 /// How often a node reports its load.
 const LOAD_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -118,32 +98,6 @@ pub enum Failure {
     Stuck(ModuleName),
 }
 
-/// The parameters with which a node joins its cluster.
-pub(crate) struct Joining<'a> {
-    pub(crate) application: &'a str,
-    pub(crate) version: &'a str,
-    pub(crate) declared: BTreeMap<ModuleName, Declared>,
-    /// The interfaces of these modules, by digest.
-    pub(crate) interfaces: BTreeMap<String, Interface>,
-    /// The cluster's name.
-    pub(crate) cluster: &'a str,
-    pub(crate) settings: &'a Settings,
-    pub(crate) trust: NodeTls,
-    pub(crate) seal: Option<GossipKeys>,
-    /// All objects that reload files, of this and of other parts of the node.
-    pub(crate) followed: Vec<Arc<dyn Follows>>,
-    /// The listener for other nodes.
-    pub(crate) listener: TcpListener,
-    pub(crate) table: Arc<Table>,
-    pub(crate) facts: Arc<Facts>,
-    pub(crate) runtimes: Runtimes,
-    /// The last entry of the log that the gates reflect.
-    pub(crate) obeyed: Arc<AtomicU64>,
-    pub(crate) clock: ClusterClock,
-    /// Gets the node's view of the cluster if the node has to wait for a leader, so that operators can ask why.
-    pub(crate) waiting: oneshot::Sender<View>,
-}
-
 /// The membership of a node in its cluster.
 #[derive(Debug)]
 pub(crate) struct Cluster {
@@ -153,17 +107,12 @@ pub(crate) struct Cluster {
     address: SocketAddr,
     membership: Membership,
     log: Log,
-    lease: watch::Receiver<Option<u64>>,
-    lease_end: Arc<LeaseEnd>,
+    view: View,
+    lease: Lease,
     offers: Arc<Offers>,
     settled: watch::Receiver<Option<u64>>,
-    superseded: watch::Receiver<Option<u64>>,
-    limits: Limits,
-    versions: Arc<Versions>,
     server: Server,
-    trust: NodeTls,
-    seal: Option<GossipKeys>,
-    followed: Vec<Arc<dyn Follows>>,
+    credentials: Credentials,
     /// The front of the listener for other nodes.
     front: Front,
     joined_at: u64,
@@ -173,10 +122,21 @@ pub(crate) struct Cluster {
     _tasks: JoinSet<()>,
 }
 
+/// The lease of a node, as its renewals report it.
+#[derive(Debug)]
+struct Lease {
+    /// The term of the lease, while the node holds one.
+    term: watch::Receiver<Option<u64>>,
+    end: Arc<LeaseEnd>,
+    /// The generation of the process that has taken this node's place, if there is one.
+    superseded: watch::Receiver<Option<u64>>,
+}
+
 /// The facts that a serving node announces to other nodes.
-pub(crate) struct Serving {
-    /// The address for clients, and whether it speaks TLS.
-    pub(crate) ingress: (SocketAddr, bool),
+pub(crate) struct Announcement {
+    /// The address for clients.
+    pub(crate) ingress: SocketAddr,
+    pub(crate) has_tls: bool,
     pub(crate) admin: Option<SocketAddr>,
     pub(crate) calls: TaskTracker,
     pub(crate) connections: Arc<AtomicUsize>,
@@ -184,226 +144,7 @@ pub(crate) struct Serving {
     pub(crate) drain: CancellationToken,
 }
 
-fn cluster_error(error: impl fmt::Display) -> StartError {
-    StartError::Cluster(error.to_string())
-}
-
 impl Cluster {
-    /// Joins a cluster, or founds one, and registers this node. The current runtime must be that of the control threads.
-    ///
-    /// # Errors
-    /// A data directory or an address that can't be used, or a cluster that refuses the node.
-    /// # Cancel safety
-    /// Dropping the future leaves the cluster without notice, as a crash would.
-    pub(crate) async fn join(joining: Joining<'_>) -> Result<Self, StartError> {
-        let Joining {
-            application,
-            version,
-            declared,
-            interfaces,
-            cluster: name,
-            settings,
-            trust,
-            seal,
-            followed,
-            listener,
-            table,
-            facts,
-            runtimes,
-            obeyed,
-            clock,
-            waiting,
-        } = joining;
-        let (node, cluster) = (&settings.node, &settings.cluster);
-        let data_dir = node.data_dir.clone();
-        let identity = disk::blocking(move || Identity::load(data_dir.as_deref(), clock::wall()))
-            .await
-            .map_err(cluster_error)?
-            .map_err(cluster_error)?;
-        let me = Incarnation { node: node.name.clone(), generation: identity.generation };
-        let listen = listener.local_addr().map_err(cluster_error)?;
-        let address = match &cluster.advertise {
-            Some(name) => own_address::resolve(name, listen).await,
-            None => listen,
-        };
-        let is_name = cluster.advertise.as_ref().is_some_and(|name| name.parse::<SocketAddr>().is_err());
-        if is_name && address.ip().is_loopback() && !listen.ip().is_loopback() {
-            return Err(cluster_error(format!(
-                "cluster.advertise stands for {address} on this machine, where no other machine reaches the node: set it \
-                 to an address, or correct the name in /etc/hosts"
-            )));
-        }
-
-        let data_dir = node.data_dir.clone();
-        let remembered = disk::blocking(move || data_dir.map(|dir| known_addresses::read(&dir)).unwrap_or_default());
-        let remembered = remembered.await.map_err(cluster_error)?;
-        let seeds = Seeds::new(cluster.seeds.clone(), cluster.seeds_file.clone(), vec![listen, address]);
-        let own = Member {
-            application: application.to_owned(),
-            version: version.to_owned(),
-            raft_id: identity.raft_id,
-            persistent: identity.persistent,
-            labels: node.labels.clone(),
-            trust: Shown::of(&trust, seal.as_ref(), &followed),
-            ..Member::new(identity.generation, address)
-        };
-        let options = Options {
-            node: node.name.clone(),
-            cluster: name.to_owned(),
-            listen,
-            seeds,
-            remembered: remembered.values().copied().collect(),
-            seal: seal.clone(),
-            switch: trust.switch.clone(),
-            interval: cluster.gossip_interval.get(),
-            phi: cluster.gossip_phi,
-            own,
-        };
-        let membership = Membership::start(options).await.map_err(cluster_error)?;
-        let mut tasks = JoinSet::new();
-        let record = Record {
-            generation: identity.generation,
-            marker: identity.marker.clone(),
-            marker_since: 0,
-            raft_id: identity.raft_id,
-            start: identity.starts.last().cloned().unwrap_or_default(),
-            persistent: identity.persistent,
-            epochs_above: Epoch(cluster.epochs_above),
-            lease_ms: u64::try_from(cluster.lease.get().as_millis()).unwrap_or(u64::MAX),
-            labels: hardware::labels().into_iter().chain(node.labels.clone()).collect(),
-            application: application.to_owned(),
-            version: version.to_owned(),
-            version_since: 0,
-            modules: declared.into(),
-            cordoned: false,
-            draining: false,
-            lets_go: false,
-            left: false,
-            left_at: Timestamp(0),
-            protocol: ProtocolLevel::CURRENT,
-            keeps_checkpoints: node.data_dir.is_some() && settings.checkpoints.url.is_empty(),
-            build: disk::program_stamp(),
-        };
-        let mut before = identity.starts.clone();
-        before.pop();
-        let log = Log::open(log::Options {
-            identity,
-            node: node.name.clone(),
-            cluster_name: name.to_owned(),
-            data_dir: node.data_dir.clone(),
-            members: membership.members(),
-            trust: trust.clone(),
-            seeds: membership.seeds(),
-            initial_voters: cluster.initial_voters.clone(),
-            max_voters: cluster.max_voters,
-            datagrams: seal.as_ref().map(|seal| Arc::clone(&seal.datagrams)),
-            clock,
-            timing: Timing { lease: cluster.lease.get(), ..Timing::default() },
-        })
-        .await
-        .map_err(cluster_error)?;
-
-        let (consensus, placement) = log.services();
-        let offers = Arc::new(Offers::default());
-        let handoff = HandoffServer::new(Source::new(Arc::clone(&offers), log.cluster()));
-        let built_in = [
-            built_in(consensus),
-            built_in(placement),
-            built_in(handoff),
-            built_in(seats::server(Arc::clone(&facts))),
-            built_in(reports::server(facts, log.cluster())),
-        ];
-        // The node's own services come last, so that no module can replace them.
-
-        let slots = table.slots().filter(|slot| !slot.is_built_in()).cloned();
-        let front = Front::for_nodes(Arc::new(Table::new(slots.chain(built_in)))).of_cluster(log.cluster());
-        let table = front.table().slots().cloned();
-        let carried = MuxServer::new(front.clone()).slot();
-        let front = front.with(Arc::new(Table::new(table.chain([carried]))));
-        let acceptor = Acceptor::for_nodes(&trust);
-        let server = Server::start(listener, acceptor, front.clone(), &settings.private_listener(), Some(runtimes));
-
-        let limits = Limits { max_rebalancing: cluster.max_rebalancing, max_moves: cluster.max_moves };
-        let versions = Arc::new(Versions::default());
-        let (settled_tx, settled) = watch::channel(None);
-        let leader = Leader {
-            me: node.name.clone(),
-            log: log.clone(),
-            members: membership.members(),
-            limits,
-            versions: Arc::clone(&versions),
-            initial: cluster.initial_voters.clone(),
-            move_timeout: cluster.move_timeout.get(),
-            forget_after: cluster.forget_after.get(),
-            settled: settled_tx,
-        };
-        tasks.spawn(leader.run().boxed());
-        tasks.spawn(announce_clock(log.clock_problem(), membership.clone()).boxed());
-        let view = View {
-            me: me.node.clone(),
-            log: log.clone(),
-            members: membership.members(),
-            limits,
-            versions: Arc::clone(&versions),
-        };
-        let reporting = tasks.spawn(report_wait(view, waiting).boxed());
-        let id = joined(&log).await?;
-        if let Err(error) = membership.set_cluster(&id) {
-            tracing::warn!(%error, "can't publish this node's cluster by gossip");
-        }
-
-        let incompatible = cluster.incompatible_versions;
-        let start = record.start.clone();
-        let newcomer = Newcomer { me: &me, record, interfaces, incompatible, before };
-        let joined_at = newcomer.register(&log, &versions).await?;
-        reporting.abort();
-        if let Some(dir) = node.data_dir.clone() {
-            let known =
-                known_addresses::keep(dir.clone(), me.node.clone(), remembered, log.state(), membership.members());
-            tasks.spawn(known.boxed());
-            match disk::blocking(move || identity::registered(&dir, &start)).await {
-                Ok(Ok(())) => {}
-                Ok(Err(error)) => tracing::warn!(%error, "this start is not noted in the data directory"),
-                Err(error) => tracing::warn!(%error, "this start is not noted in the data directory"),
-            }
-        }
-
-        let (held_tx, lease) = watch::channel(None);
-        let (superseded_tx, superseded) = watch::channel(None);
-        let lease_end = Arc::new(LeaseEnd::default());
-        tasks.spawn(watchdog::watch(Arc::clone(&lease_end)).boxed());
-        let (kept, term, end) = (log.clone(), cluster.lease.get(), Arc::clone(&lease_end));
-        tasks.spawn(async move {
-            let generation = lease_renewal::keep(kept, term, held_tx, end, obeyed).await;
-            superseded_tx.send_replace(Some(generation));
-            // Callers who wait for the generation must get it, and not the end of this task.
-            std::future::pending::<()>().await;
-        });
-        Ok(Self {
-            me,
-            advertise: cluster.advertise.clone(),
-            address,
-            membership,
-            log,
-            lease,
-            lease_end,
-            offers,
-            settled,
-            superseded,
-            limits,
-            versions,
-            server,
-            trust,
-            seal,
-            followed,
-            front,
-            joined_at,
-            going: CancellationToken::new(),
-            ended: CancellationToken::new(),
-            _tasks: tasks,
-        })
-    }
-
     pub(crate) fn me(&self) -> &Incarnation {
         &self.me
     }
@@ -428,12 +169,12 @@ impl Cluster {
 
     /// Returns the term of the lease under which this node may serve exclusive modules. `None` while it holds no lease.
     pub(crate) fn lease(&self) -> watch::Receiver<Option<u64>> {
-        self.lease.clone()
+        self.lease.term.clone()
     }
 
     /// Returns the end of the lease, which gates check.
     pub(crate) fn lease_end(&self) -> Arc<LeaseEnd> {
-        Arc::clone(&self.lease_end)
+        Arc::clone(&self.lease.end)
     }
 
     /// Returns the modules that move away from here. Their targets ask for them.
@@ -442,9 +183,7 @@ impl Cluster {
     }
 
     pub(crate) fn view(&self) -> View {
-        let Self { me, log, membership, limits, versions, .. } = self;
-        let (members, versions) = (membership.members(), Arc::clone(versions));
-        View { me: me.node.clone(), log: log.clone(), members, limits: *limits, versions }
+        self.view.clone()
     }
 
     /// Whether this node is the only one in its cluster.
@@ -466,12 +205,12 @@ impl Cluster {
     /// Waits until this node can't be part of the cluster any more, and returns the reason.
     pub(crate) async fn failed(&self) -> Failure {
         let node = self.me.node.clone();
-        let mut by_lease = self.superseded.clone();
+        let mut by_lease = self.lease.superseded.clone();
         // With certificates, gossip alone ends no node, since everybody with a gossip key could send this news. The log
         // confirms it a moment later by refusing the lease.
         let by_gossip = async {
             let generation = self.membership.superseded().await;
-            if self.trust.identity().is_some() {
+            if self.credentials.for_nodes.identity().is_some() {
                 tracing::warn!(
                     generation,
                     "gossip says that a newer process has this node's name; the log has not confirmed it"
@@ -542,17 +281,17 @@ impl Cluster {
     }
 
     /// Announces to other nodes what this node serves, until the node is about to end.
-    pub(crate) fn announce(&self, serving: Serving) -> impl Future<Output = ()> + Send + use<> {
+    pub(crate) fn announce(&self, serving: Announcement) -> impl Future<Output = ()> + Send + use<> {
         let (membership, mut state, node) = (self.membership.clone(), self.log.state(), self.me.node.clone());
         let (going, own) = (self.going.clone(), self.address.ip());
-        let (trust, seal, followed) = (self.trust.clone(), self.seal.clone(), self.followed.clone());
+        let credentials = self.credentials.clone();
         let announce = async move {
-            let (ingress, tls) = serving.ingress;
+            let ingress = serving.ingress;
             let admin = serving.admin.map(|admin| admin.to_string()).unwrap_or_default();
             // A client can't connect to an unspecified address.
             let ip = if ingress.ip().is_unspecified() { own } else { ingress.ip() };
             let told = membership
-                .set_ingress(&SocketAddr::new(ip, ingress.port()).to_string(), tls)
+                .set_ingress(&SocketAddr::new(ip, ingress.port()).to_string(), serving.has_tls)
                 .and_then(|()| membership.set_admin(&admin));
             if let Err(error) = told {
                 tracing::warn!(%error, "can't publish this node's ingress address by gossip");
@@ -560,7 +299,7 @@ impl Cluster {
             membership.set_lifecycle(Lifecycle::Ready);
             let mut every = interval(LOAD_INTERVAL);
             let mut drained = false;
-            let mut shown = Shown::of(&trust, seal.as_ref(), &followed);
+            let mut shown = credentials.summary();
             loop {
                 tokio::select! {
                     _ = every.tick() => {}
@@ -572,7 +311,7 @@ impl Cluster {
                     // Other nodes treat a drained node like one that is about to end.
                     membership.set_lifecycle(if drains { Lifecycle::Draining } else { Lifecycle::Ready });
                 }
-                let shows = Shown::of(&trust, seal.as_ref(), &followed);
+                let shows = credentials.summary();
                 if shown != shows {
                     if let Err(error) = membership.set_trust(shows.clone()) {
                         tracing::warn!(%error, "can't publish new certificates or keys by gossip");
@@ -753,128 +492,4 @@ fn highest_epoch(state: &State) -> u64 {
 
 fn is_alone(state: &State) -> bool {
     state.nodes.values().filter(|node| !node.left).count() <= 1
-}
-
-fn built_in<S, B>(server: S) -> Arc<Slot>
-where
-    S: tower::Service<http::Request<tonic::body::Body>, Response = http::Response<B>> + NamedService,
-    S: Clone + Send + Sync + 'static,
-    S::Error: Into<crate::BoxError>,
-    S::Future: Send,
-    B: http_body::Body<Data = bytes::Bytes> + Send + 'static,
-    B::Error: Into<crate::BoxError>,
-{
-    Arc::new(Slot::built_in(S::NAME, Box::new(Tonic(server))))
-}
-
-/// Tells other nodes whether this node trusts its clock, for as long as the log runs.
-async fn announce_clock(mut problem: watch::Receiver<Option<String>>, membership: Membership) {
-    loop {
-        let text = problem.borrow_and_update().clone().unwrap_or_default();
-        if let Err(error) = membership.set_clock_problem(text) {
-            tracing::warn!(%error, "can't publish the problem of this node's clock by gossip");
-        }
-        if problem.changed().await.is_err() {
-            return;
-        }
-    }
-}
-
-/// Waits until this node belongs to a cluster. Returns the cluster's id.
-async fn joined(log: &Log) -> Result<String, StartError> {
-    let mut cluster = log.cluster();
-    tokio::select! {
-        id = cluster.wait_for(|id| !id.is_empty()) => Ok(id.map_err(cluster_error)?.clone()),
-        reason = log.ended() => Err(cluster_error(reason)),
-    }
-}
-
-/// Says what a node waits for that is slow to join: in its log, and by `operators`. Never returns.
-async fn report_wait(view: View, operators: oneshot::Sender<View>) {
-    sleep(JOIN_TIME).await;
-    let log = view.log.clone();
-    let members = view.members.clone();
-    // Nobody listens once the start has ended.
-    let _ = operators.send(view);
-    loop {
-        tracing::warn!(status = log.status(), "this node has not joined its cluster yet");
-        for problem in crate::membership::protocol_problems(&members.borrow()) {
-            tracing::error!(problem, "this node may be unable to join");
-        }
-        sleep(REPORT_INTERVAL).await;
-    }
-}
-
-/// A node that is about to register.
-struct Newcomer<'a> {
-    me: &'a Incarnation,
-    record: Record,
-    /// The interfaces of its modules, by digest.
-    interfaces: BTreeMap<String, Interface>,
-    incompatible: IncompatibleVersions,
-    /// Earlier starts on the same data directory.
-    before: Vec<String>,
-}
-
-impl Newcomer<'_> {
-    /// Registers the node. Tries again until the cluster accepts it or refuses it for good. Returns the index of the
-    /// log entry.
-    async fn register(self, log: &Log, versions: &Versions) -> Result<u64, StartError> {
-        let mut pause = Duration::from_millis(50);
-        let mut told = None;
-        // The state that this node knew when it stopped may be long outdated. So the node refuses nothing before the
-        // log has reported its current index.
-        let mut current = 0;
-        loop {
-            let mut states = log.state();
-            let known = timeout(REPORT_INTERVAL, states.wait_for(|state| state.index >= current)).await;
-            let known = known.ok().and_then(Result::ok).map(|state| Arc::clone(&state));
-            let Some(state) = known else {
-                tracing::warn!(index = current, "still waiting for this entry of the placement log");
-                continue;
-            };
-            let problem = versions.misfit(&state, &self.me.node, &self.record, &self.interfaces);
-            let mut compared = state.index;
-            match (&problem, self.incompatible) {
-                (Some(problem), IncompatibleVersions::Refuse) if current > 0 => {
-                    return Err(StartError::Incompatible(problem.clone()));
-                }
-                // The log refuses index 0, and reports its current index.
-                (Some(_), IncompatibleVersions::Refuse) => compared = 0,
-                (Some(problem), IncompatibleVersions::Join) if told.as_ref() != Some(problem) => {
-                    tracing::warn!(problem, "this version of the program is incompatible with other nodes");
-                }
-                _ => {}
-            }
-            told = problem;
-            let new = self.interfaces.iter().filter(|(digest, _)| !state.interfaces.contains_key(*digest));
-            let brings = new.map(|(digest, interface)| (digest.clone(), interface.clone())).collect();
-            let (node, record) = (self.me.node.clone(), self.record.clone());
-            let before = self.before.clone();
-            let command = Command::Register(Registration { node, record, brings, compared, before });
-            let proposal = Proposal::new(log.clock().now(), self.me.node.to_string(), command);
-            let mut lost = log.lost();
-            let proposed = tokio::select! {
-                proposed = log.propose(proposal) => proposed,
-                Ok(lost) = lost.wait_for(Option::is_some) => {
-                    let Some(Lost { reason, restart_helps }) = lost.clone() else { continue };
-                    let epoch = highest_epoch(&log.state().borrow()).max(self.record.epochs_above.0);
-                    return Err(if restart_helps { StartError::LogLost { reason, epoch } } else { StartError::Cluster(reason) });
-                }
-            };
-            match proposed {
-                Ok(Ok(index)) => return Ok(index),
-                Ok(Err(CommandRejected::Uncompared { index, .. })) => {
-                    current = index;
-                    continue;
-                }
-                Ok(Err(refused)) => return Err(cluster_error(refused)),
-                // `report_wait` has the reason.
-                Err(ProposeError::NoLeader { .. }) => {}
-                Err(error) => tracing::warn!(%error, "the cluster did not take this node yet"),
-            }
-            sleep(pause).await;
-            pause = (pause * 2).min(Duration::from_secs(2));
-        }
-    }
 }

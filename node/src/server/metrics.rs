@@ -158,7 +158,9 @@ impl Telemetry {
     pub(crate) fn new(
         facts: Arc<Facts>,
         callers: CallPolicy,
-        (trust, seal, followed): (NodeTls, Option<GossipKeys>, Vec<Arc<dyn Follows>>),
+        trust: NodeTls,
+        seal: Option<GossipKeys>,
+        followed: Vec<Arc<dyn Follows>>,
         tls: Option<Acceptor>,
     ) -> Self {
         Self { facts, callers, trust, seal, followed, tls, joined: OnceLock::new() }

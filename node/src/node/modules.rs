@@ -1,0 +1,284 @@
+//! Turns the modules of a program into the parts of a node: slots, supervisors, and what the cluster is told.
+
+use std::{
+    collections::BTreeMap,
+    sync::{
+        Arc, Mutex,
+        atomic::{AtomicU32, Ordering},
+    },
+};
+
+use outpost_proto::{admin::v1::DescribeResponse, id::ModuleName};
+use tokio::sync::{Notify, Semaphore, mpsc};
+use tonic_health::server::HealthReporter;
+
+use super::{app::App, cluster::join::Declaration};
+use crate::{
+    call::{
+        channel::DeclaredCalls,
+        module::{ModuleFacts, ModuleTerms},
+        shard::key_field::Router,
+        slot::Slot,
+        startup::StartupWaits,
+        table::Table,
+    },
+    config::Settings,
+    host::{local::Tonic, queue::QueueLimits},
+    link::external::{Contract, Externals},
+    machine::{Lag, Threads},
+    migration::Runnable,
+    module::{Program, StartError},
+    placement::{Declared, Interface, Kind, Notice},
+    security::{CallPolicy, ExternalTrust, Follows},
+    server::{Facts, GrpcHealth, ModuleEntry, Reflection},
+    supervision::Supervisor,
+};
+
+const HEALTH: &str = "grpc.health.v1.Health";
+/// The most events of supervision that wait for the placement log.
+const NOTICES: usize = 64;
+
+/// The number of the next node, which tells the nodes of one process apart.
+static NODES: AtomicU32 = AtomicU32::new(0);
+
+/// The modules of a program, before any of them runs.
+pub(super) struct Modules {
+    pub(super) facts: Arc<Facts>,
+    pub(super) table: Arc<Table>,
+    pub(super) reflection: Arc<Reflection>,
+    pub(super) health: HealthReporter,
+    pub(super) externals: Arc<Externals>,
+    /// The objects that reload the credentials for external modules.
+    pub(super) followed: Vec<Arc<dyn Follows>>,
+    pub(super) declaration: Declaration,
+    pub(super) waits: Arc<StartupWaits>,
+    /// Wakes the driver.
+    pub(super) wake: Arc<Notify>,
+    pub(super) lag: Arc<Lag>,
+    /// The largest message of a call, in bytes.
+    pub(super) max_message: usize,
+}
+
+/// The parts of the modules that only one task may have.
+pub(super) struct Workload {
+    /// The modules, for the driver.
+    pub(super) runnables: BTreeMap<ModuleName, Runnable>,
+    /// The events of supervision, for the placement log.
+    pub(super) notices: mpsc::Receiver<Notice>,
+}
+
+pub(super) fn assemble(
+    app: &App,
+    program: &Program,
+    configs: Configs,
+    settings: &Settings,
+    callers: &CallPolicy,
+    workers: &Threads,
+) -> Result<(Modules, Workload), StartError> {
+    let waits = Arc::new(StartupWaits::new(NODES.fetch_add(1, Ordering::Relaxed), program.names.clone()));
+    let wake = Arc::new(Notify::new());
+    let lag = Arc::new(Lag::default());
+    let (notifier, notices) = mpsc::channel(NOTICES);
+    let facts = Arc::new(facts(app, program, callers, settings, &wake, &lag, &notifier));
+    let runnables = runnables(app, program, configs, &facts, &waits, settings);
+
+    let health = HealthReporter::new();
+    let own = [Arc::new(Slot::built_in(HEALTH, Box::new(Tonic(GrpcHealth::server(&health)))))];
+    // The application's slots come last, so that a module can bring its own health service.
+    let slots = runnables.values().flat_map(|module| module.slots.iter().cloned());
+    let table = Arc::new(Table::new(own.into_iter().chain(slots)));
+    let reflection = Arc::new(reflection(app, &table, callers.clone()));
+
+    let max_message = usize::try_from(settings.ingress.max_message_size.bytes()).unwrap_or(usize::MAX);
+    let declaration = declared(app, &facts, &reflection, max_message)?;
+    let contracts = contracts(app, &facts, &reflection, settings)?;
+    let followed = contracts.values().filter_map(|contract| contract.trust.follows()).collect();
+    let externals = Externals::new(contracts, workers.clone(), Arc::clone(&wake));
+    let modules =
+        Modules { facts, table, reflection, health, externals, followed, declaration, waits, wake, lag, max_message };
+    Ok((modules, Workload { runnables, notices }))
+}
+
+/// The settings of each module that has any.
+pub(super) type Configs = BTreeMap<String, Box<dyn std::any::Any + Send>>;
+
+/// Returns each module, as the driver runs it.
+fn runnables(
+    app: &App,
+    program: &Program,
+    mut configs: Configs,
+    facts: &Facts,
+    waits: &Arc<StartupWaits>,
+    settings: &Settings,
+) -> BTreeMap<ModuleName, Runnable> {
+    let modules = app.modules.iter().zip(&program.names).zip(&facts.modules).enumerate();
+    let runnable = modules.map(|(index, ((module, name), entry))| {
+        let slots = module.services.iter().map(|service| {
+            Arc::new(Slot::starting((*service).to_owned(), Arc::clone(&entry.supervisor.facts), Arc::clone(waits)))
+        });
+        let runnable = Runnable {
+            shard: Arc::clone(&entry.supervisor.facts.whole),
+            throttles: Arc::default(),
+            activations: Arc::new(Semaphore::new(settings.node.max_activations.into())),
+            index,
+            factory: Arc::clone(&module.factory),
+            config: configs.remove(name.as_str()).map(|config| Arc::new(Mutex::new(config))),
+            state: module.states.first().copied(),
+            class: module.class(),
+            checkpoint_every: module.checkpoint_every(),
+            supervisor: Arc::clone(&entry.supervisor),
+            declared: Arc::new(DeclaredCalls { module: name.clone(), calls: program.calls[name].clone() }),
+            slots: slots.collect(),
+        };
+        (name.clone(), runnable)
+    });
+    runnable.collect()
+}
+
+/// Returns the services of each module.
+pub(crate) fn services(app: &App, program: &Program) -> BTreeMap<ModuleName, Vec<String>> {
+    let services = app.modules.iter().map(|module| module.services.iter().map(ToString::to_string).collect());
+    program.names.iter().cloned().zip(services).collect()
+}
+
+/// The most bytes that all interfaces of a program may take in the log, compressed. They are in one entry, in base64.
+const INTERFACES: usize = 512 << 10;
+
+/// Describes the modules for the cluster, and gives each sharded one its routing.
+fn declared(app: &App, facts: &Facts, reflection: &Reflection, max_message: usize) -> Result<Declaration, StartError> {
+    let mut all = BTreeMap::new();
+    let mut interfaces = BTreeMap::new();
+    let mut left = INTERFACES;
+    for (entry, module) in facts.modules.iter().zip(&app.modules) {
+        let name = entry.supervisor.module();
+        let services: Vec<String> = module.services.iter().map(ToString::to_string).collect();
+        let mut declared =
+            Declared { kind: module.kind, state: module.class(), services, interface: None, sharding: None };
+        let descriptors = reflection.descriptors_of(&declared.services);
+        if let Some(registration) = &module.sharding {
+            let resolved = match module.kind {
+                Kind::Exclusive => registration.resolve(&declared.services, &descriptors),
+                _ => Err("it is replicated or external too; remove one of the two declarations".to_owned()),
+            };
+            let (router, sharding) =
+                resolved.map_err(|problem| StartError::Sharding { module: name.clone(), problem })?;
+            entry.supervisor.facts.router.set(Router { max_message, ..router }).ok();
+            declared.sharding = Some(sharding);
+        }
+        if !descriptors.is_empty() {
+            let (digest, interface) = Interface::pack(&descriptors);
+            interface.services().map_err(|error| StartError::Descriptors(error.to_string()))?;
+            match left.checked_sub(interface.packed_size()) {
+                Some(rest) => {
+                    left = rest;
+                    declared.interface = Some(digest.clone());
+                    interfaces.insert(digest, interface);
+                }
+                None => {
+                    tracing::warn!(
+                        module = %name,
+                        bytes = interface.packed_size(),
+                        left,
+                        "can't check the compatibility of this module's versions, because the program's compressed \
+                         descriptors are larger than 512 KiB; import fewer files"
+                    );
+                }
+            }
+        }
+        all.insert(name.clone(), declared);
+    }
+    Ok(Declaration { modules: all, interfaces })
+}
+
+/// Returns what the node needs to call each module outside the program.
+fn contracts(
+    app: &App,
+    facts: &Facts,
+    reflection: &Reflection,
+    settings: &Settings,
+) -> Result<BTreeMap<ModuleName, Contract>, StartError> {
+    let contracts = facts.modules.iter().zip(&app.modules).map(|(entry, module)| {
+        let own = settings.external.get(&module.name);
+        let compared = reflection
+            .descriptors_of(&entry.services)
+            .into_iter()
+            .filter(|_| !own.is_some_and(|own| own.skip_reflection));
+        let contract = Contract {
+            services: entry.services.clone(),
+            descriptors: compared.map(|(service, set)| (service.to_owned(), set)).collect(),
+            trust: own.map(ExternalTrust::load).transpose()?.unwrap_or_default(),
+            address: own.and_then(|own| own.address.clone()),
+            lacks_code: module.kind == Kind::External,
+        };
+        Ok((entry.supervisor.module().clone(), contract))
+    });
+    contracts.collect()
+}
+
+fn reflection(app: &App, table: &Table, callers: CallPolicy) -> Reflection {
+    let services = table.slots().cloned().collect();
+    let given = app.modules.iter().flat_map(|module| module.descriptors.iter().copied());
+    Reflection::new(services, callers, given.chain([tonic_health::pb::FILE_DESCRIPTOR_SET]).collect())
+}
+
+/// Returns the table of the ingress: the node's slots, and server reflection on them if it is enabled.
+pub(super) fn with_reflection(
+    table: &Table,
+    reflection: &Reflection,
+    settings: &Settings,
+) -> Result<Table, StartError> {
+    let slots: Vec<Arc<Slot>> = table.slots().cloned().collect();
+    if !settings.ingress.reflection {
+        return Ok(Table::new(slots));
+    }
+    let reflection = reflection.for_clients().map_err(|error| StartError::Descriptors(error.to_string()))?;
+    Ok(Table::new(reflection.into_iter().chain(slots)))
+}
+
+/// Returns the facts about a program that operators see.
+fn facts(
+    app: &App,
+    program: &Program,
+    callers: &CallPolicy,
+    settings: &Settings,
+    wake: &Arc<Notify>,
+    lag: &Arc<Lag>,
+    notices: &mpsc::Sender<Notice>,
+) -> Facts {
+    let queue_limits = QueueLimits {
+        wait: settings.cluster.call_wait.get(),
+        most: settings.cluster.max_waiting_calls,
+        most_bytes: usize::try_from(settings.cluster.max_waiting_bytes.bytes()).unwrap_or(usize::MAX),
+    };
+    let supervisor = |module: &crate::Module, name: &ModuleName| {
+        let (class, lag) = (module.class(), settings.supervision.shed.then(|| Arc::clone(lag)));
+        let terms = ModuleTerms {
+            answers_travel: class.travels(),
+            exposed: module.exposed,
+            callers: callers.clone(),
+            queue_limits,
+            hinted: Arc::clone(wake),
+            lag,
+            layers: app.interceptors.clone(),
+        };
+        Supervisor::new(
+            ModuleFacts::new(name.clone(), terms),
+            class,
+            module.budget.clone(),
+            notices.clone(),
+            Arc::clone(wake),
+        )
+    };
+    let modules = app.modules.iter().zip(&program.names).map(|(module, name)| ModuleEntry {
+        supervisor: supervisor(module, name),
+        services: module.services.iter().map(ToString::to_string).collect(),
+        calls: program.calls[name].iter().map(ToString::to_string).collect(),
+    });
+    Facts::new(app.name.clone(), app.version.clone(), modules.collect(), program.cycles())
+}
+
+/// Describes a program that does not run.
+pub(crate) fn describe(app: &App, program: &Program) -> DescribeResponse {
+    let (callers, settings, notices) = (CallPolicy::default(), Settings::default(), mpsc::channel(1).0);
+    facts(app, program, &callers, &settings, &Arc::default(), &Arc::default(), &notices).describe_as(|_| "declared")
+}
