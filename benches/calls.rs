@@ -179,7 +179,8 @@ async fn two_threads(rounds: usize) {
     let node = echo_node().await;
     let handle: &'static RelayHandle = Box::leak(Box::new(node.handle().expect("the module")));
     let plain: &'static dyn Relay = Box::leak(Box::new(Echo::default()));
-    let (mut handles, mut plains) = (Vec::new(), Vec::new());
+    let mut handles = Vec::new();
+    let mut plains = Vec::new();
     for round in 0..=rounds {
         let by_handle = [rate(1, |ask| handle.unary(ask)).await, rate(2, |ask| handle.unary(ask)).await];
         let plainly = |ask| plain.unary(Request::new(ask));
@@ -190,7 +191,8 @@ async fn two_threads(rounds: usize) {
             plains.push(by_trait[1] / by_trait[0]);
         }
     }
-    let (handles, plains) = (median(handles), median(plains));
+    let handles = median(handles);
+    let plains = median(plains);
     println!("Two threads make {handles:.2} times the calls of one, and {plains:.2} times of the plain call.");
 }
 
@@ -287,7 +289,8 @@ fn ingress(rounds: usize) {
         let ratio = |part: fn(&(f64, f64)) -> f64| {
             median(values.iter().zip(&measured[*stock]).map(|(this, stock)| part(this) / part(stock)))
         };
-        let (more, dearer) = (ratio(|(rate, _)| *rate), ratio(|(_, cpu)| *cpu));
+        let more = ratio(|(rate, _)| *rate);
+        let dearer = ratio(|(_, cpu)| *cpu);
         let (rate, cpu): (Vec<f64>, Vec<f64>) = values.iter().copied().unzip();
         println!("| {name} | {:.0} | {more:.2} | {:.1} | {dearer:.2} |", median(rate), median(cpu));
     }
@@ -296,7 +299,8 @@ fn ingress(rounds: usize) {
 /// Measures how long the shop takes to start, and how much memory it uses while nobody calls.
 fn idle(rounds: usize) {
     let shop = shop_binary();
-    let (mut starts, mut sizes) = (Vec::new(), Vec::new());
+    let mut starts = Vec::new();
+    let mut sizes = Vec::new();
     for _ in 0..rounds {
         let begun = Instant::now();
         let mut command = Command::new(&shop);

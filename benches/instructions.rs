@@ -26,7 +26,7 @@ use std::{
 
 use outpost::{
     Sources,
-    measure::{Frames, Host, LeasedGate, Policed, Routes},
+    measure::{Frames, Host, LeasedGate, PolicyFixture, Routes},
 };
 use outpost_tests::{
     measure::{Echo, ask, echo_app, runtime},
@@ -124,12 +124,15 @@ fn main() -> ExitCode {
 
 /// Returns whether all pieces are within their bounds.
 fn run(mut words: impl Iterator<Item = String>) -> Result<bool, String> {
-    let (mut bless, mut names) = (false, Vec::new());
+    let mut bless = false;
+    let mut names = Vec::new();
     while let Some(word) = words.next() {
         match word.as_str() {
             "--help" => {
                 println!("{USAGE}\n\nPieces:");
-                PIECES.iter().for_each(|piece| println!("  {:<13}{}", piece.name, piece.what));
+                for piece in PIECES.iter() {
+                    println!("  {:<13}{}", piece.name, piece.what);
+                }
                 return Ok(true);
             }
             "--bless" => bless = true,
@@ -151,7 +154,8 @@ fn run(mut words: impl Iterator<Item = String>) -> Result<bool, String> {
     let mut found = BTreeMap::new();
     for piece in PIECES.iter().filter(|piece| names.is_empty() || names.contains(&piece.name)) {
         eprintln!("{}: under callgrind ...", piece.name);
-        let (once, twice) = (with.count(piece, piece.times)?, with.count(piece, 2 * piece.times)?);
+        let once = with.count(piece, piece.times)?;
+        let twice = with.count(piece, 2 * piece.times)?;
         found.insert(piece.name.to_owned(), (twice as f64 - once as f64) / f64::from(piece.times));
     }
     let faults = known.compare(&found);
@@ -206,7 +210,8 @@ impl Tools {
 
     /// Counts the instructions of `times` runs of a piece, including the setup of the first run.
     fn count(&self, piece: &Piece, times: u32) -> Result<u64, String> {
-        let (log, counts) = (self.folder.path().join("log"), self.folder.path().join("counts"));
+        let log = self.folder.path().join("log");
+        let counts = self.folder.path().join("counts");
         let ended = Command::new("valgrind")
             .arg("--tool=callgrind")
             .arg("--toggle-collect=*do_as_counted*")
@@ -224,7 +229,8 @@ impl Tools {
             Some(totals) if ended.status.success() => Ok(totals),
             _ => {
                 let says = |path: &Path| fs::read_to_string(path).unwrap_or_default();
-                let (own, log) = (String::from_utf8_lossy(&ended.stderr), says(&log));
+                let own = String::from_utf8_lossy(&ended.stderr);
+                let log = says(&log);
                 Err(format!("`{}` could not be counted ({}):\n{own}{log}", piece.name, ended.status))
             }
         }
@@ -267,7 +273,8 @@ impl Baseline {
     fn compare(&self, found: &BTreeMap<String, f64>) -> Vec<String> {
         let bound = self.bound_percent.unwrap_or(BOUND_PERCENT);
         println!("| piece | | instructions | baseline | change |\n|---|---|---|---|---|");
-        let (mut faults, mut gains) = (Vec::new(), Vec::new());
+        let mut faults = Vec::new();
+        let mut gains = Vec::new();
         for Piece { name, what, .. } in &PIECES {
             let Some(count) = found.get(*name) else { continue };
             let Some(baseline) = self.instructions.get(*name) else {
@@ -295,7 +302,9 @@ impl Baseline {
     /// Explains failures and their remedies.
     fn explain(&self, faults: &[String], with: &BTreeMap<String, String>) {
         eprintln!();
-        faults.iter().for_each(|fault| eprintln!("{fault}"));
+        for fault in faults.iter() {
+            eprintln!("{fault}");
+        }
         for (fact, now) in with {
             match self.counted_with.get(fact) {
                 Some(then) if then == now => {}
@@ -376,7 +385,7 @@ fn gate() -> Run {
 
 fn policy() -> Run {
     let folder = tempfile::tempdir().expect("a folder for a policy");
-    let policed = Policed::by_a_file_in(folder.path()).expect("a good policy");
+    let policed = PolicyFixture::by_a_file_in(folder.path()).expect("a good policy");
     repeated(move || black_box(&policed).admits())
 }
 

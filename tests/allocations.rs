@@ -35,7 +35,9 @@ fn allocated<F: Future<Output = Result<Response<Answer>, Status>>>(call: impl Fn
     run();
     let counted = (0..150).map(|_| {
         let region = Region::new(ALLOCATOR);
-        (0..1000).for_each(|_| drop(run()));
+        for _ in 0..1000 {
+            drop(run());
+        }
         let change = region.change();
         (change.allocations + change.reallocations, change.bytes_allocated)
     });
@@ -55,7 +57,8 @@ fn local_call_allocates_no_more_than_a_trait_call() {
     let _context = runtime.enter();
     // While the clock stands, the sample thins out as it does at full speed. Then most runs of a thousand calls have none of it.
     tokio::time::pause();
-    let (plain, local) = (allocated(|| plain.unary(ask())), allocated(|| handle.unary(ask())));
+    let plain = allocated(|| plain.unary(ask()));
+    let local = allocated(|| handle.unary(ask()));
     assert_eq!(plain.0, 2000, "the payload, and the future that tonic's trait boxes");
     assert_eq!(local, plain, "(allocations, bytes) of 1,000 calls by a handle and of the trait");
 }

@@ -37,7 +37,8 @@ async fn measure(plan: &Plan, report: &mut Report) {
     let mut nodes = Nodes::start(3, 0, &["cluster.prefer_local=false"]).await;
     nodes.host_everywhere().await;
     let clients = Clients::start(&[connect(nodes.node("node-1").ingress).await], MANNER);
-    let (mut killed, mut frozen) = (Vec::new(), Vec::new());
+    let mut killed = Vec::new();
+    let mut frozen = Vec::new();
     for _ in 0..plan.rounds {
         is_called(&clients, nodes.node("node-3").number()).await;
         let victim = nodes.take("node-3");
@@ -58,7 +59,8 @@ async fn measure(plan: &Plan, report: &mut Report) {
     }
     let rows = [("kill -9", &killed), ("SIGSTOP", &frozen)].map(|(name, rounds)| {
         let times = |part: fn(&Aftermath) -> Duration| rounds.iter().map(part).collect::<Vec<_>>();
-        let (sent, ended) = (times(|round| round.last_failed_sent), times(|round| round.last_failed));
+        let sent = times(|round| round.last_failed_sent);
+        let ended = times(|round| round.last_failed);
         let failed = || rounds.iter().map(|round| round.failed.values().sum::<usize>() as f64);
         let mut kinds = BTreeMap::new();
         for (kind, count) in rounds.iter().flat_map(|round| &round.failed) {

@@ -81,8 +81,8 @@ async fn time(keys: usize, call: &impl AsyncFn(usize) -> u64) -> f64 {
 
 async fn calls(plan: &Plan, report: &mut Report) {
     let node = app::app(None).start(&Sources::on_free_ports()).await.expect("it starts");
-    let (scores, plain): (ScoreHandle, PlainHandle) =
-        (node.handle().expect("it is there"), node.handle().expect("it is there"));
+    let scores: ScoreHandle = node.handle().expect("it is there");
+    let plain: PlainHandle = node.handle().expect("it is there");
     let plain = async |number| plain.add(player(number)).await.expect("an answer").get_ref().points;
     let entity = async |number| app::add(&scores, number).await;
     // The million has a node of its own: the plain module and the actors have only their thousand keys in memory too.
@@ -95,9 +95,12 @@ async fn calls(plan: &Plan, report: &mut Report) {
         sleep(SWEEP).await;
         began.elapsed().as_secs_f64()
     };
-    let (cold, warm) = (pass().await, pass().await);
+    let cold = pass().await;
+    let warm = pass().await;
 
-    let (actix, ractor, xtra) = (actors::actix(BUSY), actors::ractor(BUSY).await, actors::xtra(BUSY));
+    let actix = actors::actix(BUSY);
+    let ractor = actors::ractor(BUSY).await;
+    let xtra = actors::xtra(BUSY);
     let mut rounds = [const { Vec::new() }; 6];
     for round in 0..plan.rounds {
         progress("entities", round, plan.rounds);

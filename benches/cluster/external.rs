@@ -28,7 +28,8 @@ pub(crate) fn run(plan: &Plan, report: &mut Report) {
         let sources = Sources::on_free_ports().set("external.echo.address", &format!("http://{}", addresses[0]));
         let app = App::new("caller", "1").add(Module::external::<RelayHandle>("echo"));
         let node = app.start(&sources).await.expect("it starts");
-        let (handle, channel) = (node.handle::<RelayHandle>().expect("it is declared"), [connect(addresses[0]).await]);
+        let handle = node.handle::<RelayHandle>().expect("it is declared");
+        let channel = [connect(addresses[0]).await];
         let call = move |_| {
             let handle = handle.clone();
             async move { drop(handle.unary(ask(BYTES)).await.expect("an answer")) }
@@ -46,7 +47,8 @@ pub(crate) fn run(plan: &Plan, report: &mut Report) {
                 }
             }
             for (caller, own) in CALLERS.iter().zip(&rounds) {
-                let (rate, cpu) = (middle(own, |it| it.loaded.rate), |it: &Sample| it.client);
+                let rate = middle(own, |it| it.loaded.rate);
+                let cpu = |it: &Sample| it.client;
                 let figures = [whole(rate), tenths(middle(own, cpu)), hundredths(ratio(own, &rounds[0], cpu))];
                 rows.push([whole(in_flight as f64), (*caller).into()].into_iter().chain(figures).collect());
             }

@@ -26,7 +26,8 @@ use crate::{
 };
 
 /// The payload in bytes and the number of calls in flight, for each load.
-const LOADS: [(usize, usize); 4] = [(100, 64), (100, 1), (4096, 64), (4096, 1)];
+const LOADS: [Workload; 4] =
+    [Workload::new(100, 64), Workload::new(100, 1), Workload::new(4096, 64), Workload::new(4096, 1)];
 
 /// A path from the clients to the host.
 struct Way {
@@ -105,13 +106,14 @@ impl Place {
 
 async fn measure(plan: &Plan, report: &mut Report) {
     for proxy in [proxies::NGINX, proxies::HAPROXY].iter().filter(|kind| proxies::program(kind.name).is_none()) {
-        let (name, package) = (proxy.name, proxy.package);
+        let name = proxy.name;
+        let package = proxy.package;
         report.say(&format!("**{name} is not installed, so its rows are missing: `apt-get install {package}`.**"));
     }
     let mut places = [Place::new(None, plan).await, Place::new(Some(Arc::new(Authority::new())), plan).await];
     for round in 0..plan.rounds {
         progress("hop", round, plan.rounds);
-        for (which, (bytes, in_flight)) in LOADS.into_iter().enumerate() {
+        for (which, Workload { bytes, in_flight }) in LOADS.into_iter().enumerate() {
             for Place { ways, host, .. } in &mut places {
                 for index in turns(ways.len(), round) {
                     let sample = sample(&ways[index], *host, bytes, in_flight, plan.time).await;
@@ -146,11 +148,12 @@ async fn sample(way: &Way, host: u32, bytes: usize, in_flight: usize, time: Dura
 /// Selects one number of a sample.
 type Part = fn(&Sample) -> f64;
 
-fn table(ways: &[Way], which: usize, (bytes, in_flight): (usize, usize), plan: &Plan, report: &mut Report) {
+fn table(ways: &[Way], which: usize, Workload { bytes, in_flight }: Workload, plan: &Plan, report: &mut Report) {
     let middle = |way: &Way, part: Part| middle(&way.measured[which], part);
     let ratio = |way: &Way, to: &Way, part: Part| ratio(&way.measured[which], &to.measured[which], part);
-    let (rate, p50, p99): (Part, Part, Part) =
-        (|sample| sample.loaded.rate, |sample| sample.loaded.p50, |sample| sample.loaded.p99);
+    let rate: Part = |sample| sample.loaded.rate;
+    let p50: Part = |sample| sample.loaded.p50;
+    let p99: Part = |sample| sample.loaded.p99;
     let rows = ways.iter().map(|way| {
         vec![
             Cell::from(way.name.as_str()),

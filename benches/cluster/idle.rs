@@ -27,9 +27,11 @@ async fn measure(report: &mut Report) {
     // The work that follows a start ends before the measurement.
     sleep(Duration::from_secs(2)).await;
     let cpu = || nodes.all().map(|(_, node)| node.process.cpu()).collect::<Vec<_>>();
-    let (before, began) = (cpu(), Instant::now());
+    let before = cpu();
+    let began = Instant::now();
     sleep(TIME).await;
-    let (after, elapsed) = (cpu(), began.elapsed());
+    let after = cpu();
+    let elapsed = began.elapsed();
     let used = after.iter().zip(&before).map(|(after, before)| 100.0 * (*after - *before).div_duration_f64(elapsed));
     let costs: Vec<(String, f64, f64)> = nodes
         .all()

@@ -38,7 +38,8 @@ struct Spinner;
 #[tonic::async_trait]
 impl Relay for Spinner {
     async fn unary(&self, request: Request<Ask>) -> Result<Response<Answer>, Status> {
-        let (began, work) = (ThreadTime::now(), Duration::from_micros(request.get_ref().count.into()));
+        let began = ThreadTime::now();
+        let work = Duration::from_micros(request.get_ref().count.into());
         while began.elapsed() < work {
             std::hint::black_box((0..10_000_u64).map(std::hint::black_box).sum::<u64>());
         }
@@ -50,7 +51,8 @@ impl Relay for Spinner {
 pub(crate) fn serve(setup: &str) {
     let mut budget = Budget::new();
     let spinner = Module::new("spinner", || async { Ok::<_, BoxError>(RelayServer::new(Spinner)) });
-    let (mut sources, mut workers) = (Sources::on_free_ports(), 1);
+    let mut sources = Sources::on_free_ports();
+    let mut workers = 1;
     for (key, value) in setup.split(' ').filter_map(|word| word.split_once('=')) {
         match key {
             "workers" => workers = value.parse().expect("a number"),
@@ -71,7 +73,9 @@ async fn start(setup: &str, connections: usize) -> (Process, Vec<Channel>) {
 
 async fn spin(channel: Channel, work: Duration, deadline: Option<Duration>) -> Result<(), Code> {
     let mut request = Request::new(Ask { count: work.as_micros() as u32, ..Ask::default() });
-    deadline.into_iter().for_each(|deadline| request.set_timeout(deadline));
+    for deadline in deadline {
+        request.set_timeout(deadline);
+    }
     RelayClient::new(channel).unary(request).await.map(drop).map_err(|status| status.code())
 }
 
@@ -94,7 +98,8 @@ pub(crate) fn run(plan: &Plan, report: &mut Report) {
 }
 
 async fn neighbour(plan: &Plan, report: &mut Report) {
-    let (cores, mut rows) = (std::thread::available_parallelism().map_or(1, usize::from), Vec::new());
+    let cores = std::thread::available_parallelism().map_or(1, usize::from);
+    let mut rows = Vec::new();
     for threads in BTreeSet::from([0, cores - 1, cores]) {
         let (_node, channels) = start(&format!("workers={cores} threads={threads}"), 2).await;
         let small = async || {
@@ -123,12 +128,14 @@ async fn neighbour(plan: &Plan, report: &mut Report) {
 }
 
 async fn overload(plan: &Plan, report: &mut Report) {
-    let (time, mut rows) = (plan.time * 10, Vec::new());
+    let time = plan.time * 10;
+    let mut rows = Vec::new();
     for setup in ["supervision.shed=false", "supervision.shed=true", "threads=1", "threads=1 concurrency=2"] {
         let (_node, channels) = start(setup, plan.connections).await;
         let best = saturate(&channels[0], 16, WORK, plan.time * 2).await;
         // Clients do not wait for each other, as the clients of a real overload.
-        let (began, mut calls) = (Instant::now(), JoinSet::new());
+        let began = Instant::now();
+        let mut calls = JoinSet::new();
         for (number, channel) in (0..(2.0 * best * time.as_secs_f64()) as u32).zip(channels.iter().cycle()) {
             let due = began + Duration::from_secs_f64(f64::from(number) / (2.0 * best));
             tokio::time::sleep_until(due).await;
@@ -137,7 +144,8 @@ async fn overload(plan: &Plan, report: &mut Report) {
         }
         let ends = calls.join_all().await;
         let took = |end| ends.iter().filter(|it| it.0 == end).map(|it| it.1.as_secs_f64() * 1e3).collect::<Vec<_>>();
-        let (answered, refused) = (took(Ok(())), took(Err(Code::ResourceExhausted)));
+        let answered = took(Ok(()));
+        let refused = took(Err(Code::ResourceExhausted));
         rows.push(vec![
             Cell::from(setup),
             whole(best),

@@ -134,7 +134,8 @@ pub(crate) fn run(plan: &Plan, report: &mut Report) {
             }
         }
         for (server, own) in SERVERS.iter().zip(&rounds) {
-            let (rate, cpu) = (|it: &Sample| it.loaded.rate, |it: &Sample| it.server);
+            let rate = |it: &Sample| it.loaded.rate;
+            let cpu = |it: &Sample| it.server;
             let figures =
                 [whole(middle(own, rate)), hundredths(ratio(own, &rounds[0], rate)), tenths(middle(own, cpu))];
             rows.push([whole(json.len() as f64), (*server).into()].into_iter().chain(figures).collect());

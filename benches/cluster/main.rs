@@ -138,7 +138,8 @@ fn main() {
                 let load = words.next().unwrap_or_default();
                 let (bytes, in_flight) =
                     load.split_once('x').unwrap_or_else(|| misuse("--load takes BYTESxCALLS: 100x64"));
-                plan.loads.push((number(Some(bytes.to_owned())), number(Some(in_flight.to_owned()))));
+                plan.loads
+                    .push(remote::Workload::new(number(Some(bytes.to_owned())), number(Some(in_flight.to_owned()))));
             }
             size if size.parse::<usize>().is_ok() => sizes.push(number(Some(word))),
             _ => misuse(&format!("`{word}` is unknown")),
@@ -157,65 +158,8 @@ fn main() {
         println!("- {key}: {fact}");
     }
     let mut report = Report::default();
-    if wanted("remote") {
-        remote::run(&plan, &mut report);
-    }
-    if wanted("mixed") {
-        mixed::run(&plan, &mut report);
-    }
-    if wanted("streams") {
-        streams::run(&plan, &mut report);
-    }
-    if wanted("hop") {
-        hop::run(&plan, &mut report);
-    }
-    if wanted("spread") {
-        spread::run(&plan, &mut report);
-    }
-    if wanted("shop") {
-        shop::run(&plan, &mut report);
-    }
-    if wanted("isolation") {
-        isolation::run(&plan, &mut report);
-    }
-    if wanted("entities") {
-        entities::run(&plan, &mut report);
-    }
-    if wanted("shards") {
-        entities::run_shards(&plan, &mut report);
-    }
-    if wanted("traces") {
-        traces::run(&plan, &mut report);
-    }
-    if wanted("json") {
-        json::run(&plan, &mut report);
-    }
-    if wanted("external") {
-        external::run(&plan, &mut report);
-    }
-    if wanted("move") {
-        moves::run(&mut report);
-    }
-    if wanted("state") {
-        state::run(&plan, &mut report);
-    }
-    if wanted("drain") {
-        state::drain(&plan, &mut report);
-    }
-    if wanted("new") {
-        new::run(&plan, &mut report);
-    }
-    if wanted("rollout") {
-        rollout::run(&plan, &mut report);
-    }
-    if wanted("crash") {
-        crash::run(&plan, &mut report);
-    }
-    if wanted("idle") {
-        idle::run(&mut report);
-    }
-    if wanted("many") {
-        many::run(&sizes, &plan, &mut report);
+    for (part, _) in PARTS.iter().filter(|(part, _)| wanted(part)) {
+        run(part, &sizes, &plan, &mut report);
     }
     if let Some(path) = json {
         report.write(&path, &facts);
@@ -225,11 +169,39 @@ fn main() {
     }
 }
 
+fn run(part: &str, sizes: &[usize], plan: &Plan, report: &mut Report) {
+    match part {
+        "remote" => remote::run(plan, report),
+        "mixed" => mixed::run(plan, report),
+        "streams" => streams::run(plan, report),
+        "hop" => hop::run(plan, report),
+        "spread" => spread::run(plan, report),
+        "shop" => shop::run(plan, report),
+        "isolation" => isolation::run(plan, report),
+        "entities" => entities::run(plan, report),
+        "shards" => entities::run_shards(plan, report),
+        "traces" => traces::run(plan, report),
+        "json" => json::run(plan, report),
+        "external" => external::run(plan, report),
+        "move" => moves::run(report),
+        "state" => state::run(plan, report),
+        "drain" => state::drain(plan, report),
+        "new" => new::run(plan, report),
+        "rollout" => rollout::run(plan, report),
+        "crash" => crash::run(plan, report),
+        "idle" => idle::run(report),
+        "many" => many::run(sizes, plan, report),
+        _ => unreachable!("the part `{part}` has no function"),
+    }
+}
+
 fn help() {
     println!(
         "cargo bench -p outpost-benches --bench cluster [-- [OPTIONS] [PART...]]\n\nParts, all of them where none is named:"
     );
-    PARTS.iter().for_each(|(part, what)| println!("  {part:<10}{what}"));
+    for (part, what) in PARTS.iter() {
+        println!("  {part:<10}{what}");
+    }
     println!("\nOptions:\n{OPTIONS}");
 }
 

@@ -107,7 +107,8 @@ async fn measure(count: usize, plan: &Plan, report: &mut Report) -> Vec<Cell> {
     look().await;
     let watched = cpu_percent(look).await / nodes.len() as f64;
 
-    let (mut one, mut all) = (Vec::new(), Vec::new());
+    let mut one = Vec::new();
+    let mut all = Vec::new();
     for number in 0..MOVES {
         // The targets are spread over all nodes, voters and others.
         let target = format!("node-{}", 1 + (number + 1) * (count / (MOVES + 1)).max(1));
@@ -153,7 +154,8 @@ async fn measure(count: usize, plan: &Plan, report: &mut Report) -> Vec<Cell> {
 /// Does something each second, and returns the percentage of a core that this process uses meanwhile.
 async fn cpu_percent(work: impl AsyncFn()) -> f64 {
     let mut seconds = interval(Duration::from_secs(1));
-    let (began, cpu) = (seconds.tick().await, cpu_of(std::process::id()));
+    let began = seconds.tick().await;
+    let cpu = cpu_of(std::process::id());
     for _ in 0..10 {
         work().await;
         seconds.tick().await;
@@ -214,7 +216,8 @@ fn branch(services: &[&'static str], index: usize) -> Module {
             request
         }
     };
-    let (to_parent, to_relay) = (to(services[index / 4]), MapRequestLayer::new(to(RELAY)));
+    let to_parent = to(services[index / 4]);
+    let to_relay = MapRequestLayer::new(to(RELAY));
     let module = renamed(&format!("m{index}"), services[index], move |context: Context| {
         let parent = RelayClient::new(context.channel().map_request(to_parent.clone()));
         context.every("call", CALL_EVERY, move || {

@@ -7,14 +7,14 @@ use outpost_tests::measure::{Loaded, runtime};
 
 use crate::{
     plan::Plan,
-    remote::{Sides, Way},
+    remote::{Sides, Way, Workload},
     report::{Cell, Report, hundredths, tenths, whole},
     rounds::{middle, progress, turns},
 };
 
 /// The payload in bytes and the number of calls in flight.
-const SMALL: (usize, usize) = (100, 16);
-const LARGE: (usize, usize) = (1 << 20, 2);
+const SMALL: Workload = Workload::new(100, 16);
+const LARGE: Workload = Workload::new(1 << 20, 2);
 
 struct Measured {
     name: &'static str,
@@ -39,8 +39,10 @@ pub(crate) fn run(plan: &Plan, report: &mut Report) {
 
 async fn measure(plan: &Plan, report: &mut Report) {
     let sides = Sides::start(None).await;
-    let (tonic, another) = (Way::Tonic(sides.tonic.clone()), Way::Tonic(sides.tonic_again().await));
-    let (tarpc, tarpc_again) = (Way::Tarpc(sides.tarpc.clone()), Way::Tarpc(sides.tarpc_again().await));
+    let tonic = Way::Tonic(sides.tonic.clone());
+    let another = Way::Tonic(sides.tonic_again().await);
+    let tarpc = Way::Tarpc(sides.tarpc.clone());
+    let tarpc_again = Way::Tarpc(sides.tarpc_again().await);
     let handle = Way::Link(sides.handle.clone());
     let mut all = [
         ("stock tonic, one connection", tonic.clone(), tonic.clone()),
@@ -72,7 +74,7 @@ async fn measure(plan: &Plan, report: &mut Report) {
             longer(|loaded| loaded.p50),
             whole(middle(rounds, |round| round.beside.p99)),
             longer(|loaded| loaded.p99),
-            tenths(middle(rounds, |round| round.large.rate) * LARGE.0 as f64 / f64::from(1 << 20)),
+            tenths(middle(rounds, |round| round.large.rate) * LARGE.bytes as f64 / f64::from(1 << 20)),
         ]
     });
     let columns = [
@@ -86,7 +88,8 @@ async fn measure(plan: &Plan, report: &mut Report) {
         "times as long as alone",
         "MiB/s of large ones, each way",
     ];
-    let ((bytes, small), (large_bytes, large)) = (SMALL, LARGE);
+    let Workload { bytes, in_flight: small } = SMALL;
+    let Workload { bytes: large_bytes, in_flight: large } = LARGE;
     let title = format!("{small} calls of {bytes} bytes in flight, beside {large} of {} MiB", large_bytes >> 20);
     report.table(&title, &columns, rows.collect());
     sides.stop().await;

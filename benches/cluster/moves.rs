@@ -38,14 +38,17 @@ async fn measure(title: &str, pause: Duration, report: &mut Report) {
     let clients = Clients::start(&channels, Manner { clients: CLIENTS, pause, deadline: Duration::from_secs(10) });
     sleep(Duration::from_secs(1)).await;
     clients.take();
-    let (mut took, mut moved, mut quiet) = (Vec::new(), Vec::new(), Vec::new());
+    let mut took = Vec::new();
+    let mut moved = Vec::new();
+    let mut quiet = Vec::new();
     let mut calls = Vec::new();
     for number in 0..MOVES {
         let before = Instant::now();
         let time = first.move_to(&format!("node-{}", (number + 1) % 3 + 1)).await;
         took.push(time);
         sleep(AFTER).await;
-        let (from, until) = (before, Instant::now());
+        let from = before;
+        let until = Instant::now();
         // An equally long period without a move, for comparison.
         sleep(until - from).await;
         let end = Instant::now();
@@ -58,7 +61,8 @@ async fn measure(title: &str, pause: Duration, report: &mut Report) {
     let gaps = |times: &[(Instant, Instant)]| -> Vec<Duration> {
         times.iter().map(|(from, to)| longest_gap(&calls, *from, *to)).collect()
     };
-    let (moved, quiet) = (gaps(&moved), gaps(&quiet));
+    let moved = gaps(&moved);
+    let quiet = gaps(&quiet);
     let rows = [("a move", &moved), ("no move, as long", &quiet)].map(|(name, gaps)| {
         let ratio = median_ms(gaps) / median_ms(&quiet);
         vec![Cell::from(name), tenths(median_ms(gaps)), tenths(longest_ms(gaps)), hundredths(ratio)]

@@ -25,7 +25,8 @@ async fn measure(plan: &Plan, report: &mut Report) {
     let nodes = Nodes::start(3, 0, &["cluster.prefer_local=false"]).await;
     nodes.host_everywhere().await;
     let clients = Clients::start(&[connect(nodes.node("node-1").ingress).await], MANNER);
-    let (mut served, mut called) = (Vec::new(), Vec::new());
+    let mut served = Vec::new();
+    let mut called = Vec::new();
     let mut calls = Vec::new();
     for _ in 0..plan.rounds {
         let began = Instant::now();

@@ -124,7 +124,9 @@ fn nginx(address: SocketAddr, to: SocketAddr, workers: usize, folder: &Path, tls
     let here = folder.display();
     let (ssl, certificates, scheme) = match tls {
         Some(Tls { files: Files { certificate, key }, authorities, .. }) => {
-            let (certificate, key, authorities) = (certificate.display(), key.display(), authorities.display());
+            let certificate = certificate.display();
+            let key = key.display();
+            let authorities = authorities.display();
             let own = format!("ssl_certificate {certificate}; ssl_certificate_key {key}; ssl_protocols TLSv1.3;");
             let node = format!(
                 "grpc_ssl_protocols TLSv1.3; grpc_ssl_verify on; grpc_ssl_name localhost;

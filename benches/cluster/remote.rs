@@ -52,8 +52,15 @@ use crate::{
 };
 
 /// The payload in bytes and the number of calls in flight, for each load.
-pub(crate) const LOADS: [(usize, usize); 7] =
-    [(100, 1), (100, 16), (100, 64), (100, 256), (4 << 10, 64), (64 << 10, 16), (1 << 20, 4)];
+pub(crate) const LOADS: [Workload; 7] = [
+    Workload::new(100, 1),
+    Workload::new(100, 16),
+    Workload::new(100, 64),
+    Workload::new(100, 256),
+    Workload::new(4 << 10, 64),
+    Workload::new(64 << 10, 16),
+    Workload::new(1 << 20, 4),
+];
 
 /// The largest message that a server accepts, in bytes.
 const LARGEST: usize = 16 << 20;
@@ -65,7 +72,7 @@ const TARPC: usize = 2;
 const TCP: usize = 3;
 
 /// The load before the measurement.
-const WARM_UP: (usize, usize) = (100, 16);
+const WARM_UP: Workload = Workload::new(100, 16);
 
 #[tarpc::service]
 pub(crate) trait Echoes {
@@ -163,9 +170,22 @@ pub(crate) enum Way {
     Tcp(Arc<[Mutex<Messages>]>),
 }
 
+/// The calls of one round: the size of each message, and how many are in flight.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Workload {
+    pub(crate) bytes: usize,
+    pub(crate) in_flight: usize,
+}
+
+impl Workload {
+    pub(crate) const fn new(bytes: usize, in_flight: usize) -> Self {
+        Self { bytes, in_flight }
+    }
+}
+
 impl Way {
     /// Makes calls for `time` with `in_flight` concurrent calls.
-    pub(crate) async fn load(&self, (bytes, in_flight): (usize, usize), time: Duration) -> Loaded {
+    pub(crate) async fn load(&self, Workload { bytes, in_flight }: Workload, time: Duration) -> Loaded {
         match self.clone() {
             Self::Tonic(channel) => load(&[channel], in_flight, bytes, time).await,
             Self::Link(handle) => {
@@ -238,7 +258,9 @@ impl Sides {
         let files = authority.as_ref().map(|authority| authority.server_files());
         let start = |kind: &str| Process::serving(&format!("remote {kind}"), files.as_ref());
         let [(tonic, tonic_at), (tarpc, tarpc_at), (tcp, tcp_at)] = ["tonic", "tarpc", "tcp"].map(start);
-        let (tonic_at, tarpc_at, tcp_at) = (tonic_at[0], tarpc_at[0], tcp_at[0]);
+        let tonic_at = tonic_at[0];
+        let tarpc_at = tarpc_at[0];
+        let tcp_at = tcp_at[0];
         Self {
             tonic: nodes.connect(tonic_at).await,
             tonic_at,
@@ -298,7 +320,7 @@ pub(crate) fn run(plan: &Plan, report: &mut Report) {
 
 async fn measure(plan: &Plan, report: &mut Report) {
     let sides = [Sides::start(None).await, Sides::start(Some(Arc::new(Authority::new()))).await];
-    let most = plan.loads.iter().chain([&WARM_UP]).map(|&(_, in_flight)| in_flight).max().unwrap_or_default();
+    let most = plan.loads.iter().chain([&WARM_UP]).map(|load| load.in_flight).max().unwrap_or_default();
     let mut all = Vec::new();
     for side in &sides {
         all.extend(side.ways(most, plan.loads.len()).await);
@@ -333,14 +355,15 @@ fn table(
     all: &[Measured],
     plain: Option<&[Measured]>,
     which: usize,
-    (bytes, in_flight): (usize, usize),
+    Workload { bytes, in_flight }: Workload,
     report: &mut Report,
 ) {
     let middle = |measured: &Measured, part: Part| middle(&measured.samples[which], part);
     let against =
         |this: &Measured, other: &Measured, part: Part| ratio(&this.samples[which], &other.samples[which], part);
     let ratio = |measured: &Measured, part: Part| against(measured, &all[TONIC], part);
-    let (rate, p50): (Part, Part) = (|sample| sample.loaded.rate, |sample| sample.loaded.p50);
+    let rate: Part = |sample| sample.loaded.rate;
+    let p50: Part = |sample| sample.loaded.p50;
     let rows = all.iter().enumerate().map(|(index, measured)| {
         vec![
             Cell::from(measured.name),
@@ -374,7 +397,8 @@ fn table(
     report.table(&format!("{bytes} bytes, {in_flight} in flight"), &columns, rows.collect());
     for other in [TARPC, TCP] {
         let [calls, latency, cpu] = [rate, p50, Sample::both].map(|part| against(&all[LINK], &all[other], part));
-        let (this, other) = (all[LINK].name, all[other].name);
+        let this = all[LINK].name;
+        let other = all[other].name;
         report.say(&format!(
             "{this}: {calls:.2} times the calls a second, {latency:.2} times the p50 and {cpu:.2} times the CPU of {other}."
         ));

@@ -110,7 +110,8 @@ impl Load {
         let period = Duration::from_secs(1) * CLIENTS / CALLS_A_SECOND;
         let began = Instant::now();
         for client in 0..CLIENTS {
-            let (service, calls) = (service.clone(), Arc::clone(&calls));
+            let service = service.clone();
+            let calls = Arc::clone(&calls);
             tasks.spawn(async move {
                 let relay = RelayClient::new(service.channel());
                 let mut ticks = interval_at(began + period * client / CLIENTS, period);
@@ -118,7 +119,8 @@ impl Load {
                 let mut calling = JoinSet::new();
                 loop {
                     let sent = ticks.tick().await;
-                    let (mut relay, calls) = (relay.clone(), Arc::clone(&calls));
+                    let mut relay = relay.clone();
+                    let calls = Arc::clone(&calls);
                     calling.spawn(async move {
                         let mut request = Request::new(ask(100));
                         request.set_timeout(DEADLINE);
@@ -162,10 +164,13 @@ async fn restart(everywhere: bool, report: &mut Report) {
         nodes.host_everywhere().await;
     }
     let service = Service::default();
-    nodes.all().for_each(|(_, node)| service.add(node));
+    for (_, node) in nodes.all() {
+        service.add(node);
+    }
     let load = Load::start(&service);
     let before = load.steady().await;
-    let (began, mut served) = (Instant::now(), Vec::new());
+    let began = Instant::now();
+    let mut served = Vec::new();
     // The order of a StatefulSet: the last node first, and the next one when all are ready.
     for number in (1..=NODES).rev() {
         let name = format!("node-{number}");
@@ -185,7 +190,8 @@ async fn restart(everywhere: bool, report: &mut Report) {
             nodes.all_host().await;
         }
     }
-    let (took, during) = (began.elapsed(), load.take());
+    let took = began.elapsed();
+    let during = load.take();
     let after = load.steady().await;
     let rows = [("before", &before), ("meanwhile", &during), ("after", &after)].map(|(when, calls)| {
         vec![
@@ -222,7 +228,9 @@ async fn scale(plan: &Plan, report: &mut Report) {
         let nodes = Nodes::start(3, 0, &[]).await;
         nodes.host_everywhere().await;
         let service = Service::default();
-        nodes.all().for_each(|(_, node)| service.add(node));
+        for (_, node) in nodes.all() {
+            service.add(node);
+        }
         let load = Load::start(&service);
         load.steady().await;
         let began = Instant::now();

@@ -80,20 +80,24 @@ async fn service(name: &str, others: &[&str]) {
         "catalog" => listen(shop::catalog::new().await.expect("it is built")).await,
         "pricing" => listen(shop::pricing::new(Config::new(Default::default())).await.expect("it is built")).await,
         "shipping" => {
-            let (config, state) = (Config::new(Default::default()), State::new(Default::default()));
+            let config = Config::new(Default::default());
+            let state = State::new(Default::default());
             listen(shop::shipping::new(context(), config, state).await.expect("it is built")).await;
         }
         "payment" => {
-            let (config, state) = (Config::new(Default::default()), State::new(Default::default()));
+            let config = Config::new(Default::default());
+            let state = State::new(Default::default());
             listen(shop::payment::new(context(), config, state).await.expect("it is built")).await;
         }
         "orders" => {
             let config = OrdersConfig { step_ms: ORDER_STEP_MS, ..OrdersConfig::default() };
-            let (config, state) = (Config::new(config), State::new(Default::default()));
+            let config = Config::new(config);
+            let state = State::new(Default::default());
             listen(shop::orders::new(context(), config, state).await.expect("it is built")).await;
         }
         "cart" => {
-            let (config, state) = (Config::new(Default::default()), State::new(Default::default()));
+            let config = Config::new(Default::default());
+            let state = State::new(Default::default());
             let catalog = Handle::over(channel("catalog").await);
             listen(shop::cart::new(config, state, catalog).await.expect("it is built")).await;
         }
@@ -179,7 +183,8 @@ impl Shop {
 
     async fn three_nodes() -> Self {
         let (first, addresses) = Process::serving("node node-1 -", None);
-        let (mut processes, mut ingresses) = (vec![first], vec![addresses[0]]);
+        let mut processes = vec![first];
+        let mut ingresses = vec![addresses[0]];
         for name in ["node-2", "node-3"] {
             let (process, its) = Process::serving(&format!("node {name} {}", addresses[1]), None);
             processes.push(process);

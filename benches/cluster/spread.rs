@@ -39,7 +39,8 @@ struct Sample {
 
 impl Sample {
     fn of(calls: &[Call], hosts: &[i64], time: Duration) -> Self {
-        let (answered, count) = (answers(calls), calls.len() as f64);
+        let answered = answers(calls);
+        let count = calls.len() as f64;
         let shares = hosts.iter().map(|host| answered.get(host).map_or(0.0, |calls| *calls as f64 / count)).collect();
         let at = |part| quantile(calls.iter().map(|call| (call.ended - call.sent).as_secs_f64() * 1e3), part);
         Self { calls: count, a_second: count / time.as_secs_f64(), shares, p50: at(0.5), p99: at(0.99) }
@@ -70,7 +71,8 @@ impl Sample {
 pub(crate) fn run(plan: &Plan, report: &mut Report) {
     report.part("spread", "calls of a replicated module, from clients at one node");
     runtime(1).block_on(async {
-        let (mut alike, mut slowed) = (Vec::new(), Vec::new());
+        let mut alike = Vec::new();
+        let mut slowed = Vec::new();
         for hosts in HOSTS {
             let cluster = Cluster::start(hosts, None).await;
             let door = cluster.rounds(DOOR, plan).await;

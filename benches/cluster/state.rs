@@ -105,7 +105,8 @@ async fn copies(rounds: usize) -> Copies {
     let first = nodes.node("node-1");
     let mut store = StoreClient::new(connect(first.ingress).await);
     store.fill(FillRequest { bytes: 256 * MIB }).await.expect("it is filled");
-    let (mut plain, mut kept) = (Vec::new(), Vec::new());
+    let mut plain = Vec::new();
+    let mut kept = Vec::new();
     for number in 0..rounds {
         plain.push(plain_copy(256 * MIB, false).await.as_secs_f64() * 1e3);
         kept.push(plain_copy(256 * MIB, true).await.as_secs_f64() * 1e3);

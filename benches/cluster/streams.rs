@@ -222,7 +222,9 @@ struct Measured {
 
 impl Measured {
     async fn sample(&self, shape: &Shape, kind: Kind, time: Duration) -> Sample {
-        let (way, bytes, messages) = (self.way.clone(), shape.bytes, shape.messages(kind));
+        let way = self.way.clone();
+        let bytes = shape.bytes;
+        let messages = shape.messages(kind);
         let call = move |_| way.clone().call(kind, bytes, messages);
         Sample::of(self.server, drive(shape.calls(kind), time, call)).await
     }
@@ -284,7 +286,8 @@ fn table(all: &[Measured], first: usize, shape: &Shape, report: &mut Report) {
     for (which, (kind, name)) in (first..).zip(KINDS) {
         let messages = f64::from(shape.messages(kind));
         for measured in all {
-            let (samples, stock) = (&measured.samples[which], &all[0].samples[which]);
+            let samples = &measured.samples[which];
+            let stock = &all[0].samples[which];
             let a_second = middle(samples, |sample| sample.loaded.rate) * messages;
             rows.push(vec![
                 Cell::from(name),

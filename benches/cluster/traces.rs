@@ -54,8 +54,10 @@ pub(crate) fn run(plan: &Plan, report: &mut Report) {
         rounds
     });
     let rows = NODES.iter().zip(&rounds).map(|((name, _), own)| {
-        let (rate, cpu) = (|it: &Sample| it.loaded.rate, |it: &Sample| it.server);
-        let (rates, cpus) = (ratio(own, &rounds[0], rate), ratio(own, &rounds[0], cpu));
+        let rate = |it: &Sample| it.loaded.rate;
+        let cpu = |it: &Sample| it.server;
+        let rates = ratio(own, &rounds[0], rate);
+        let cpus = ratio(own, &rounds[0], cpu);
         vec![(*name).into(), whole(middle(own, rate)), hundredths(rates), tenths(middle(own, cpu)), hundredths(cpus)]
     });
     let columns = ["node", "calls/s", "times the first", "the node's CPU us a call", "CPU times the first"];

@@ -67,7 +67,9 @@ impl Authority {
             ))
         })?;
         files::folder(folder).map_err(bad(folder))?;
-        let (certificate, key, gossip) = (Self::authorities(folder), Self::key(folder), Self::gossip_keys(folder));
+        let certificate = Self::authorities(folder);
+        let key = Self::key(folder);
+        let gossip = Self::gossip_keys(folder);
         for path in [&certificate, &key, &gossip] {
             if path.exists() {
                 return Err(BadAuthority::Exists(path.clone()));
@@ -91,7 +93,8 @@ impl Authority {
     }
 
     pub(crate) fn open(folder: &Path) -> Result<Self, BadAuthority> {
-        let (certificate, key) = (Self::authorities(folder), Self::key(folder));
+        let certificate = Self::authorities(folder);
+        let key = Self::key(folder);
         if !certificate.exists() {
             return Err(BadAuthority::Missing(folder.to_owned()));
         }
@@ -227,7 +230,8 @@ pub(crate) async fn run(verb: &CaVerb, out: &mut Output) -> Result<(), CliError>
             let roles = nodes.iter().cloned().map(Role::Node).chain(operator.iter().cloned().map(Role::Operator));
             for role in roles {
                 let issued = authority.issue(cluster, role, *days)?;
-                let (certificate, key) = (issued.certificate.display(), issued.key.display());
+                let certificate = issued.certificate.display();
+                let key = issued.key.display();
                 out.print(&format!("{certificate}  {key}  {}", issued.name)).await?;
             }
         }
@@ -367,7 +371,8 @@ mod tests {
         for dir in [&ours, &theirs] {
             Authority::init(dir, "example.org", 2).unwrap();
         }
-        let (own, other) = (Authority::open(&ours).unwrap(), Authority::open(&theirs).unwrap());
+        let own = Authority::open(&ours).unwrap();
+        let other = Authority::open(&theirs).unwrap();
         own.issue("shop", Role::Node("node-1".to_owned()), 1).unwrap();
         let stranger = other.issue("shop", Role::Node("node-2".to_owned()), 1).unwrap();
         let garbage = ours.join("garbage.pem");

@@ -86,7 +86,9 @@ async fn server(args: &CallArgs) -> Result<(Address, connect::AddressSource, Opt
 fn method_named(service: &ServiceDescriptor, name: &str) -> Result<MethodDescriptor, CliError> {
     service.methods().find(|method| method.name() == name).ok_or_else(|| {
         let methods: Vec<String> = service.methods().map(|method| method.name().to_owned()).collect();
-        let (service, name, near) = (service.full_name().to_owned(), name.to_owned(), near(name, &methods));
+        let service = service.full_name().to_owned();
+        let near = near(name, &methods);
+        let name = name.to_owned();
         CliError::Name(BadName::UnknownMethod { service, name, near, methods })
     })
 }
@@ -344,7 +346,8 @@ async fn explain(service: &ServiceDescriptor, output: CallOutput, out: &mut Outp
         match output {
             CallOutput::Json => out.print(&as_json(&method).to_string()).await?,
             CallOutput::Pretty => {
-                let (path, example) = (path(&method), json::example(&method.input()));
+                let path = path(&method);
+                let example = json::example(&method.input());
                 out.print(&format!("{path} ({}) returns ({})\n  {example}", takes(&method), gives(&method))).await?;
                 // The example has only the first field of each oneof.
                 for oneof in method.input().oneofs().filter(|oneof| oneof.fields().len() > 1) {

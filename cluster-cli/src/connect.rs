@@ -156,10 +156,8 @@ impl Target {
         let tls = Tls::of(&way)?;
         let token = args.token_file.as_ref().or(context.and_then(|context| context.token_file.as_ref()));
         let token = token.map(|path| token::read(path)).transpose()?;
-        let (node, place) = (
-            context.and_then(|context| context.node.as_ref()),
-            context.and_then(|context| context.kubernetes.as_ref()),
-        );
+        let node = context.and_then(|context| context.node.as_ref());
+        let place = context.and_then(|context| context.kubernetes.as_ref());
         let (address, tunnel) = match (&args.node, node, place) {
             (Some(node), _, _) => (node.clone(), None),
             (None, Some(node), _) => (node_address(node).map_err(|error| CliError::Refusal(error.to_string()))?, None),
@@ -233,7 +231,9 @@ const ADMIN_PORT: u16 = 7001;
 
 fn credentials(files: &Files) -> Result<Credentials, CliError> {
     let read = |path: &PathBuf| fs::read(path).map_err(|error| CliError::File { path: path.clone(), error });
-    let (certificate, key, authorities) = (read(&files.certificate)?, read(&files.key)?, read(&files.authorities)?);
+    let certificate = read(&files.certificate)?;
+    let key = read(&files.key)?;
+    let authorities = read(&files.authorities)?;
     #[expect(clippy::disallowed_methods, reason = "certificates are of the wall clock's time")]
     let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
     Credentials::from_pem(&certificate, &key, &authorities, now).map_err(|bad| {
@@ -260,7 +260,8 @@ fn secured(
 + Clone
 + 'static {
     tower::service_fn(move |_| {
-        let (address, tls) = (address.to_string(), tls.clone());
+        let address = address.to_string();
+        let tls = tls.clone();
         async move {
             let stream = TcpStream::connect(&address).await?;
             stream.set_nodelay(true)?;

@@ -121,7 +121,9 @@ impl Splitter {
         let document = Document { at: self.at, text };
         self.at.advance(&document.text);
         self.start = self.scanned;
-        (self.depth, self.in_string, self.escaped) = (0, false, false);
+        self.depth = 0;
+        self.in_string = false;
+        self.escaped = false;
         document
     }
 }

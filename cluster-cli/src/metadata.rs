@@ -33,7 +33,8 @@ impl FromStr for Header {
 
     fn from_str(text: &str) -> Result<Self, BadHeader> {
         let (key, value) = text.split_once(':').ok_or_else(|| BadHeader::NoColon(text.to_owned()))?;
-        let (key, value) = (key.trim().to_ascii_lowercase(), value.trim());
+        let key = key.trim().to_ascii_lowercase();
+        let value = value.trim();
         let allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"_-.".contains(&byte);
         let name = match HeaderName::from_str(&key) {
             Ok(name) if key.bytes().all(allowed) => name,

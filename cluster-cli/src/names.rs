@@ -87,7 +87,8 @@ pub(crate) fn near(name: &str, candidates: &[String]) -> Vec<String> {
     let last = |name: &str| name.rsplit('.').next().unwrap_or_default().to_lowercase();
     // Only the last part is compared, since most packages are similar.
     let score = |candidate: &String| {
-        let (name, candidate) = (last(name), last(candidate));
+        let name = last(name);
+        let candidate = last(candidate);
         // In a short name, a single typo already changes the score a lot: "Gte" for "Get".
         let one_slip = name.len() > 2 && strsim::osa_distance(&name, &candidate) == 1;
         strsim::jaro_winkler(&name, &candidate).max(if one_slip { 0.9 } else { 0.0 })

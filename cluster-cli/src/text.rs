@@ -90,7 +90,8 @@ mod tests {
 
     #[test]
     fn sizes_are_in_powers_of_two() {
-        let (kib, mib) = (1024, 1024 * 1024);
+        let kib = 1024;
+        let mib = 1024 * 1024;
         let shown = [0, 512, 3 * kib / 2, 64 * mib, 123 * mib / 10].map(bytes);
         assert_eq!(shown, ["0 B", "512 B", "1.5 KiB", "64.0 MiB", "12.3 MiB"]);
     }

@@ -20,7 +20,8 @@ use rates::Rates;
 
 /// Counts the calls of the cluster for a while. Names the nodes that do not answer on stderr.
 pub(crate) async fn measure(admin: &Admin, window: Duration) -> Result<Rates, CliError> {
-    let (before, mut screen) = (admin.traffic().await?, Screen::stderr());
+    let before = admin.traffic().await?;
+    let mut screen = Screen::stderr();
     if window > Duration::from_secs(1) {
         screen.step(Duration::ZERO, &format!("counting calls for {}", humantime::format_duration(window)));
     }

@@ -93,7 +93,8 @@ impl Tunnel {
         command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped()).kill_on_drop(true);
         let told = place.to_string();
         let mut child = command.spawn().map_err(|error| NoTunnel::NotThere { place: told.clone(), error })?;
-        let (stdout, stderr) = (child.stdout.take(), child.stderr.take());
+        let stdout = child.stdout.take();
+        let stderr = child.stderr.take();
         let mut lines = BufReader::new(stdout.expect("it is piped").take(MOST_SAID)).lines();
         let Ok(line) = timeout(LIMIT, lines.next_line()).await else {
             return Err(NoTunnel::TooSlow { place: told });
@@ -103,7 +104,8 @@ impl Tunnel {
         let address = line.strip_prefix("Forwarding from ").and_then(|rest| rest.split(' ').next()?.parse().ok());
         let address = address.ok_or(NoTunnel::Unknown { place: told, said: line })?;
         // `kubectl` writes a line for each connection. If nobody read these lines, the pipe would fill up and block it.
-        let (mut rest, mut errors) = (lines.into_inner().into_inner().into_inner(), stderr.expect("it is piped"));
+        let mut rest = lines.into_inner().into_inner().into_inner();
+        let mut errors = stderr.expect("it is piped");
         let mut drain = JoinSet::new();
         drain.spawn(async move { drop(tokio::io::copy(&mut rest, &mut tokio::io::sink()).await) });
         drain.spawn(async move { drop(tokio::io::copy(&mut errors, &mut tokio::io::sink()).await) });

@@ -307,7 +307,8 @@ mod tests {
             let target = WantedHosts { module: "cart".to_owned(), hosts: Hosts::Count(count) };
             wait(10, Goal::Settled { targets: vec![target], firm: true }).on_cluster(&cluster(10, vec![module]))
         };
-        let (one, two) = (&[("a", "serving")][..], &[("a", "serving"), ("b", "serving")][..]);
+        let one = &[("a", "serving")][..];
+        let two = &[("a", "serving"), ("b", "serving")][..];
         assert_eq!(counted(2, 2, two), Progress::Done);
         assert_eq!(counted(0, 0, two), Progress::Done);
         assert_eq!(counted(2, 2, one), Progress::Going("cart is on 1 of 2 nodes".to_owned()));

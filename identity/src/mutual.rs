@@ -143,7 +143,8 @@ impl Credentials {
             server.send_tls13_tickets = 0;
             Ok::<_, rustls::Error>(Arc::new(server))
         };
-        let (server, lenient) = (server(clients)?, server(lenient)?);
+        let lenient = server(lenient)?;
+        let server = server(clients)?;
         let client = client(provider, signed.clone())?.with_client_auth_cert(chain, key)?;
         let renew = from + expires.saturating_sub(from) * 2 / 3;
         Ok(Self { identity, expires, renew, server, lenient, client: finished(client), signed })
@@ -455,7 +456,9 @@ impl ServerVerifier {
         let lists: Vec<_> = lists.parsed.iter().collect();
         let revoked = RevocationOptionsBuilder::new(&lists).ok();
         let revoked = revoked.map(|revoked| revoked.with_status_policy(UnknownStatusPolicy::Allow).build());
-        let (all, roots, usage) = (self.algorithms.all, &self.trusted.roots.roots, KeyUsage::server_auth());
+        let all = self.algorithms.all;
+        let roots = &self.trusted.roots.roots;
+        let usage = KeyUsage::server_auth();
         let looked = certificate.verify_for_usage(all, roots, intermediates, now, usage, revoked, None);
         looked.map(drop).map_err(|error| match error {
             webpki::Error::CertRevoked => CertificateError::Revoked.into(),

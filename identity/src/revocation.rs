@@ -76,9 +76,11 @@ impl Lists {
 /// # Errors
 /// A text that holds no certificate.
 pub fn has_signed(authority: &[u8], certificate: &[u8]) -> Result<bool, String> {
-    let (authority, certificate) = (certificates(authority)?.swap_remove(0), certificates(certificate)?.swap_remove(0));
+    let authority = certificates(authority)?.swap_remove(0);
+    let certificate = certificates(certificate)?.swap_remove(0);
     let read = |der| parse_x509_certificate(der).map(|(_, read)| read).map_err(|error| error.to_string());
-    let (signer, signed) = (read(&authority)?, read(&certificate)?);
+    let signer = read(&authority)?;
+    let signed = read(&certificate)?;
     let algorithms = aws_lc_rs::default_provider().signature_verification_algorithms;
     Ok(signed.issuer().as_raw() == signer.subject().as_raw() && is_signed(&certificate, &signer, &algorithms))
 }

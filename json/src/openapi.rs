@@ -23,8 +23,12 @@ pub fn openapi(api: &Api, title: &str, version: &str) -> Value {
     let mut document = Document { schema: &api.schema, paths: json!({}), components: Map::new(), ids: BTreeSet::new() };
     // Rules come first, and so get the plain names in generated clients.
     let mut shapes = BTreeMap::new();
-    api.rules.iter().for_each(|rule| document.rule(rule, &mut shapes));
-    api.methods.values().filter(|method| !method.streams_requests).for_each(|method| document.connect(method));
+    for rule in api.rules.iter() {
+        document.rule(rule, &mut shapes);
+    }
+    for method in api.methods.values().filter(|method| !method.streams_requests) {
+        document.connect(method);
+    }
     let detail = json!({"type": "object", "properties": {"type": {"type": "string"}, "value": bytes()}});
     let error = json!({"type": "object", "required": ["code"], "properties": {
         "code": {"type": "string", "enum": CODE_NAMES[1..]},
@@ -90,13 +94,16 @@ impl Document<'_> {
 
     /// Adds a rule. OpenAPI forbids paths that differ only in names, so `shapes` has the first names of each path.
     fn rule(&mut self, rule: &HttpRule, shapes: &mut BTreeMap<Vec<Segment>, Vec<String>>) {
-        let (schema, template, method) = (self.schema, &rule.template, &rule.method);
+        let schema = self.schema;
+        let template = &rule.template;
+        let method = &rule.method;
         let verb = rule.verb.to_ascii_lowercase();
         if !["get", "put", "post", "delete", "patch", "head", "options"].contains(&verb.as_str()) {
             return;
         }
         let names = shapes.entry(template.segments.clone()).or_default();
-        let (mut path, mut parameters) = (String::new(), Vec::new());
+        let mut path = String::new();
+        let mut parameters = Vec::new();
         for (index, segment) in template.segments.iter().enumerate() {
             if let Segment::Literal(literal) = segment {
                 path += &format!("/{literal}");
@@ -108,8 +115,8 @@ impl Document<'_> {
                 let name = whole.cloned().unwrap_or_else(|| format!("{collection}Id"));
                 names.push(if names.contains(&name) { format!("{name}{index}") } else { name });
             }
-            let (name, field) =
-                (&names[parameters.len()], whole.and_then(|name| schema.path(method.input, name)?.pop()));
+            let field = whole.and_then(|name| schema.path(method.input, name)?.pop());
+            let name = &names[parameters.len()];
             let value = field.map_or(json!({"type": "string"}), |field| self.field(field));
             parameters.push(json!({"name": name, "in": "path", "required": true, "schema": value}));
             path += &format!("/{{{name}}}");

@@ -121,7 +121,8 @@ impl<'s> Reader<'s> {
         if self.depth == MAX_DEPTH {
             return Err(E::custom(format!("messages are nested more than {MAX_DEPTH} deep")));
         }
-        let (before, is_group) = (self.out.len(), matches!(field.kind, Kind::Group(_)));
+        let before = self.out.len();
+        let is_group = matches!(field.kind, Kind::Group(_));
         encode_key(field.number, field.kind.wire_type(), self.out);
         // Most lengths fit into one byte.
         self.out.extend((!is_group).then_some(0));

@@ -12,7 +12,8 @@ use crate::schema::{Encoding, Field, Integer, Kind};
 pub fn from_base64(text: &[u8]) -> Option<Vec<u8>> {
     static EITHER: LazyLock<data_encoding::Encoding> = LazyLock::new(|| {
         let mut either = BASE64_NOPAD.specification();
-        (either.translate.from, either.translate.to) = ("-_".to_owned(), "+/".to_owned());
+        either.translate.from = "-_".to_owned();
+        either.translate.to = "+/".to_owned();
         either.check_trailing_bits = false;
         either.encoding().expect("the two alphabets fit together")
     });
@@ -137,7 +138,8 @@ fn whole(text: &str) -> Option<i128> {
     }
     let (mantissa, exponent) = text.split_once(['e', 'E']).unwrap_or((text, "0"));
     let (before, after) = mantissa.split_once('.').unwrap_or((mantissa, ""));
-    let (digits, exponent) = ([before, after].concat(), i64::from(exponent.parse::<i32>().ok()?));
+    let digits = [before, after].concat();
+    let exponent = i64::from(exponent.parse::<i32>().ok()?);
     match digits.trim_end_matches('0') {
         "" | "-" => Some(0),
         digits => {

@@ -27,7 +27,8 @@ impl Template {
     pub(crate) fn parse(text: &str) -> Option<Self> {
         let verb = text.rfind(':').filter(|colon| !text[*colon..].contains(['/', '}'])).unwrap_or(text.len());
         let (mut rest, verb) = text.split_at(verb);
-        let (mut segments, mut variables) = (Vec::new(), Vec::new());
+        let mut segments = Vec::new();
+        let mut variables = Vec::new();
         while segments.is_empty() || !rest.is_empty() {
             rest = rest.strip_prefix('/')?;
             let (field, pattern, after) = match rest.strip_prefix('{') {

@@ -193,7 +193,8 @@ fn a_rule_builds_the_request_from_path_query_and_body() {
         PATCH /v1/shelves/1/books/2?mask=int32 {"int32":3} => Update {"sequel":{"name":"shelves/1/books/2","int32":3},"mask":"int32"}"#;
     for (request, expected) in rows(table) {
         let parts: Vec<&str> = request.split(' ').chain([""]).collect();
-        let (url, mut bytes) = (parts[1].parse::<http::Uri>().unwrap(), Vec::new());
+        let url = parts[1].parse::<http::Uri>().unwrap();
+        let mut bytes = Vec::new();
         let rule = API.rule(parts[0], url.path()).unwrap();
         let (Ok(text) | Err(text)) =
             API.read_by(rule, &url, parts[2].as_bytes(), &mut bytes).and_then(|()| write(&bytes));
@@ -229,7 +230,9 @@ proptest! {
     fn damaged_bytes_give_an_error_or_json_that_reads_back(changes: [(prop::sample::Index, u8); 2]) {
         let json = r#"{"parts":[{"sint32":-5}],"byNumber":{"1":{}},"value":[{"a":1}],"legacy":{"part":{}},"duration":"1.5s"}"#;
         let mut bytes = read(json).unwrap();
-        changes.into_iter().for_each(|(at, byte)| *at.get_mut(&mut bytes) = byte);
+        for (at, byte) in changes {
+*at.get_mut(&mut bytes) = byte;
+}
         if let Ok(json) = write(&bytes) {
             prop_assert!(read(&json).is_ok(), "{json}");
         }

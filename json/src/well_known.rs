@@ -45,9 +45,11 @@ pub(crate) fn read_duration(text: &str) -> Option<Time> {
 }
 
 pub(crate) fn write_duration(Time { seconds, nanos }: Time) -> Option<String> {
-    let (whole, part) = (seconds.unsigned_abs(), nanos.unsigned_abs());
+    let whole = seconds.unsigned_abs();
+    let part = nanos.unsigned_abs();
     let is_valid = whole <= LONGEST && part < SECOND && seconds.signum() * i64::from(nanos.signum()) >= 0;
-    let (sign, fraction) = (if seconds < 0 || nanos < 0 { "-" } else { "" }, format!(".{part:09}"));
+    let sign = if seconds < 0 || nanos < 0 { "-" } else { "" };
+    let fraction = format!(".{part:09}");
     is_valid.then(|| format!("{sign}{whole}{}s", fraction.trim_end_matches("000").trim_end_matches('.')))
 }
 

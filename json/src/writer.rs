@@ -291,10 +291,12 @@ impl<'a> Writer<'a> {
     }
 
     fn any(&mut self, records: &Records) -> Result<(), String> {
-        let (url, value) = (scalar::text(self.last(self.of(0, records)).bytes)?, self.last(self.of(1, records)));
+        let url = scalar::text(self.last(self.of(0, records)).bytes)?;
+        let value = self.last(self.of(1, records));
         self.out.push(b'{');
         if !url.is_empty() || !value.bytes.is_empty() {
-            let (message, part) = (self.schema.of_url(url)?, self.stack.len()..self.stack.len() + 1);
+            let message = self.schema.of_url(url)?;
+            let part = self.stack.len()..self.stack.len() + 1;
             self.stack.push(value);
             self.out.extend_from_slice(br#""@type":"#);
             put_json(url, self.out);

@@ -156,7 +156,8 @@ fn too_many(
     verb: &str,
     others: Vec<&ModuleName>,
 ) -> Option<Finding> {
-    let (count, most) = (others.len(), most.filter(|most| others.len() > *most)?);
+    let count = others.len();
+    let most = most.filter(|most| others.len() > *most)?;
     let problem = format!("the module {verb} {count} modules, and {most} are allowed: {}", names(others));
     Some(Finding {
         count: Some(count),

@@ -21,6 +21,6 @@ pub(crate) use log::{
     Log,
     leadership::{Leadership, Role},
     requests::ProposeError,
-    shared::Lost,
+    shared::LogLoss,
 };
 pub(crate) use view::{Foreseen, LeaseView};

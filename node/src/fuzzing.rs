@@ -11,6 +11,10 @@ use outpost_identity::{
     mutual::Credentials,
     revocation::Lists,
 };
+use outpost_placement::{
+    document::{self, Format},
+    state::{Proposal, State},
+};
 use outpost_proto::cluster::v1::{CarryRequest, CarryResponse, MuxAnswer, MuxCall, carry_request, carry_response};
 use prost::Message as _;
 
@@ -19,10 +23,6 @@ use crate::{
     config::{Loaded, Sources, Span, TokenAlgorithm, TokenSettings},
     host::dedupe::book::{Book, Bounds},
     link::frame,
-    placement::{
-        document::{self, Format},
-        state::{Proposal, State},
-    },
     security::{
         Client,
         caller_policy::Policy,

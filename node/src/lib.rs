@@ -80,7 +80,6 @@ pub use module::{
 pub use node::testing;
 pub use node::{App, Failure, NoService, Node, Stopped};
 pub use observe::interceptor::{CallInfo, Interceptor};
-use outpost_placement as placement;
 pub use outpost_proto::{
     id::{BadModuleName, BadNodeId, ModuleName, NodeId},
     shard::{AsKey, HashRange, Key},

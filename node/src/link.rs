@@ -177,7 +177,8 @@ impl From<SendError> for tonic::Status {
 
 impl From<TrySendError<message::Request>> for SendError {
     fn from(mut error: TrySendError<message::Request>) -> Self {
-        let (unsent, error) = (error.take_message(), error.into_error());
+        let unsent = error.take_message();
+        let error = error.into_error();
         let text = outpost_proto::text::with_causes(&error);
         match unsent {
             Some(request) => Self::NotSent(Box::new(request), text),
@@ -229,8 +230,10 @@ impl Link {
     /// Returns the node's response time in microseconds, at least 1. A node that has calls and is silent counts as slow as
     /// its silence is long. Otherwise a dead node would soon seem the fastest, and get all calls.
     pub(crate) fn latency(&self) -> u64 {
-        let (answered, heard) = (self.answered.load(Ordering::Relaxed), self.heard.load(Ordering::Relaxed));
-        let (age, took) = (self.age(), u64::from(self.latency.load(Ordering::Relaxed)));
+        let answered = self.answered.load(Ordering::Relaxed);
+        let heard = self.heard.load(Ordering::Relaxed);
+        let age = self.age();
+        let took = u64::from(self.latency.load(Ordering::Relaxed));
         let silent = age.saturating_sub(answered.max(heard));
         let takes = match self.in_flight() {
             0 => took >> (age.saturating_sub(answered) / 1000).min(63),
@@ -395,7 +398,8 @@ impl Link {
 
 impl<T: Clone> KeptConnection<T> {
     fn new() -> Self {
-        let (made, failed) = (AtomicU64::new(0), AtomicU64::new(0));
+        let made = AtomicU64::new(0);
+        let failed = AtomicU64::new(0);
         Self { state: watch::Sender::new(State::Connecting), made, failed, wanted: Notify::new() }
     }
 
@@ -689,7 +693,8 @@ async fn connect(
     let connecting = async {
         let connected = link.trust.connect(link.address, Some(&link.node)).await;
         let (stream, until) = connected.map_err(|error| error.to_string())?;
-        let (heard, made) = (Arc::clone(&link.heard), link.made);
+        let heard = Arc::clone(&link.heard);
+        let made = link.made;
         let stream = InspectReader::new(stream, move |_| heard.store(millis_since(made), Ordering::Relaxed));
         let (up, connection) = http2::Builder::new(streams.clone())
             .timer(TokioTimer::new())

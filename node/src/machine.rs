@@ -33,6 +33,6 @@ pub(crate) use net::{TcpListener, TcpSocket, TcpStream, UdpTransport};
 pub(crate) use opaque::Opaque;
 pub(crate) use relocation::{MovableStream, Relocation, Runtimes};
 pub use switch::Switch;
-pub(crate) use switch::Switched;
+pub(crate) use switch::SwitchedTransport;
 pub(crate) use threads::Threads;
 pub(crate) use write_coalescing::CoalescedWrites;

@@ -87,13 +87,13 @@ impl LeasedGate {
 
 /// A policy, and two modules of which one calls the other.
 #[derive(Debug)]
-pub struct Policed {
+pub struct PolicyFixture {
     policy: CallPolicy,
     from: CallingModule,
     to: ModuleName,
 }
 
-impl Policed {
+impl PolicyFixture {
     /// Writes a policy for modules `m0` to `m9` into a folder, and reads it.
     ///
     /// # Errors

@@ -25,7 +25,7 @@ use outpost_proto::{
 };
 use serde::{Deserialize, Serialize};
 
-use crate::security::Shown;
+use crate::security::TrustSummary;
 pub(crate) use discovery::Seeds;
 #[cfg(feature = "kubernetes-client")]
 pub(crate) use discovery::kubernetes::connect as kubernetes_client;
@@ -75,7 +75,7 @@ pub(crate) struct Member {
     pub(crate) externals: BTreeMap<ModuleName, Reach>,
     pub(crate) pools: BTreeMap<ModuleName, PoolLoad>,
     pub(crate) load: Load,
-    pub(crate) trust: Shown,
+    pub(crate) trust: TrustSummary,
 }
 
 impl Member {
@@ -104,7 +104,7 @@ impl Member {
             externals: BTreeMap::new(),
             pools: BTreeMap::new(),
             load: Load::default(),
-            trust: Shown::default(),
+            trust: TrustSummary::default(),
         }
     }
 }

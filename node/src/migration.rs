@@ -20,6 +20,5 @@ mod trial;
 pub(crate) use checkpoint::Checkpoints;
 pub(crate) use driver::{Deps, Driver, Order, Runnable};
 pub(crate) use outpost_placement::destination::Preference;
-use outpost_placement::{destination, migration as core};
 pub(crate) use transfer::{Offers, Source};
 pub(crate) use trial::Trial;

@@ -29,11 +29,9 @@ mod tasks;
 
 use std::{sync::Arc, time::Duration};
 
-use crate::{
-    call::handle::Handle,
-    placement::{self, Count, Kind},
-    security::Exposed,
-};
+use outpost_placement::{Count, Kind};
+
+use crate::{call::handle::Handle, security::Exposure};
 use answer::{Answer, Question};
 pub use budget::Budget;
 pub(crate) use context::Ownership;
@@ -48,7 +46,7 @@ pub use factory::{Factory, Parameter, ServiceSet, Services, services};
 pub use program::ProgramError;
 pub(crate) use program::{Dependency, Program, Registration};
 pub use sharding::Shards;
-pub(crate) use snapshot::{Held, Hooks};
+pub(crate) use snapshot::{ErasedState, Hooks};
 pub use snapshot::{SerdeState, Snapshot, SnapshotError, SnapshotReader, SnapshotWriter, State};
 pub(crate) use start::start;
 pub use state_class::StateClass;
@@ -100,9 +98,9 @@ pub struct Module {
     /// The answers that the registration has given, in their order. A start refuses two answers to one question.
     pub(crate) answers: Vec<Answer>,
     /// A constructor for each `State` parameter of the factory.
-    pub(crate) states: Vec<fn() -> Held>,
-    pub(crate) exposed: Exposed,
-    pub(crate) budget: placement::Budget,
+    pub(crate) states: Vec<fn() -> ErasedState>,
+    pub(crate) exposed: Exposure,
+    pub(crate) budget: outpost_placement::Budget,
     pub(crate) sharding: Option<Shards>,
     pub(crate) factory: Arc<dyn ErasedFactory>,
 }
@@ -137,8 +135,8 @@ impl Module {
             state: (!needs.states.is_empty()).then_some(StateClass::Ephemeral),
             answers: Vec::new(),
             states: needs.states,
-            exposed: Exposed::Unmarked,
-            budget: placement::Budget::default(),
+            exposed: Exposure::Unmarked,
+            budget: outpost_placement::Budget::default(),
             sharding: None,
             factory: factory::erase(factory, needs.config),
         }
@@ -225,7 +223,7 @@ impl Module {
     #[must_use]
     pub fn public(mut self) -> Self {
         self.answer(Question::Clients, ".public()".to_owned());
-        self.exposed = Exposed::Public;
+        self.exposed = Exposure::Public;
         self
     }
 
@@ -234,7 +232,7 @@ impl Module {
     #[must_use]
     pub fn internal(mut self) -> Self {
         self.answer(Question::Clients, ".internal()".to_owned());
-        self.exposed = Exposed::Internal;
+        self.exposed = Exposure::Internal;
         self
     }
 
@@ -257,15 +255,15 @@ impl Module {
     }
 
     /// Returns the class of the module's state, as the log has it.
-    pub(crate) fn class(&self) -> placement::StateClass {
+    pub(crate) fn class(&self) -> outpost_placement::StateClass {
         match self.state {
-            Some(StateClass::None) => placement::StateClass::None,
-            Some(StateClass::Ephemeral) => placement::StateClass::Ephemeral,
-            Some(StateClass::Checkpointed { .. }) => placement::StateClass::Checkpointed,
-            Some(StateClass::Durable) => placement::StateClass::Durable,
-            Some(StateClass::Fixed) => placement::StateClass::Fixed,
-            None if self.kind == Kind::Exclusive => placement::StateClass::Fixed,
-            None => placement::StateClass::None,
+            Some(StateClass::None) => outpost_placement::StateClass::None,
+            Some(StateClass::Ephemeral) => outpost_placement::StateClass::Ephemeral,
+            Some(StateClass::Checkpointed { .. }) => outpost_placement::StateClass::Checkpointed,
+            Some(StateClass::Durable) => outpost_placement::StateClass::Durable,
+            Some(StateClass::Fixed) => outpost_placement::StateClass::Fixed,
+            None if self.kind == Kind::Exclusive => outpost_placement::StateClass::Fixed,
+            None => outpost_placement::StateClass::None,
         }
     }
 

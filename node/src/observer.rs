@@ -3,6 +3,7 @@
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use bytes::Bytes;
+use outpost_placement::{assignment::Hosting, state::State};
 use outpost_proto::id::Incarnation;
 use tokio::sync::watch;
 
@@ -12,7 +13,6 @@ use crate::{
     context::{call_path::CallPath, origin::Origin},
     machine::lease_end::LeaseEnd,
     node::cluster::Cluster,
-    placement::{assignment::Hosting, state::State},
 };
 
 /// Returns the module's state in a checkpoint, or `None` if the checkpoint is not whole.

@@ -36,10 +36,10 @@ mod tests;
 mod tls;
 pub(crate) mod tokens;
 
-pub(crate) use acceptor::{Accepted, Acceptor};
-pub(crate) use callers::{CallDenied, CallPolicy, CallingModule, Certified};
+pub(crate) use acceptor::{Acceptor, RemoteEnd};
+pub(crate) use callers::{CallDenied, CallPolicy, CallingModule, ClientCertificate};
 pub(crate) use cert_expiry::{Passes, Until};
-pub(crate) use certificates::Shown;
+pub(crate) use certificates::TrustSummary;
 pub use client::{Client, Token};
 pub use error::TrustError;
 pub(crate) use external_trust::ExternalTrust;
@@ -52,7 +52,7 @@ pub(crate) use operators::{Forbidden, Operator};
 
 /// A module's own word on whether clients may call it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Exposed {
+pub(crate) enum Exposure {
     Public,
     Internal,
     /// The module says neither.

@@ -518,7 +518,9 @@ impl Core {
         {
             return;
         }
-        let (lease, restores, sealed_for) = (self.lease, self.restores(module), self.sealed_for);
+        let lease = self.lease;
+        let restores = self.restores(module);
+        let sealed_for = self.sealed_for;
         let travels = self.classes.get(module.module()).is_some_and(|class| class.travels());
         let mut propose = |commands: &mut Vec<Command>, change, why: String| {
             let known = self.asked.insert(module.clone(), version);
@@ -534,7 +536,9 @@ impl Core {
                     propose(commands, AssignmentChange::TakeBack, format!("it has ended on {}", self.me.node))
                 }
                 Want::Prepare { .. } | Want::Serve { .. } | Want::Hold { .. } => {
-                    let (id, phase, content) = (self.next, Phase::Starting, Content::Own);
+                    let id = self.next;
+                    let phase = Phase::Starting;
+                    let content = Content::Own;
                     self.next += 1;
                     let instance = Instance::new(id, phase, content);
                     self.instances.insert(module.clone(), instance);
@@ -543,7 +547,8 @@ impl Core {
             }
             return;
         };
-        let (id, module) = (instance.id, module.clone());
+        let id = instance.id;
+        let module = module.clone();
         let open = |commands: &mut Vec<Command>, epoch, own, exclusive| {
             let term = if exclusive { lease } else { None };
             commands.push(Command::Open { module: module.clone(), id, epoch, own, term });
@@ -687,7 +692,8 @@ impl Core {
             }
             // The new owner can't serve, or is gone.
             (Phase::Given { epoch, move_id }, Want::Serve { .. }) => {
-                let (epoch, move_id) = (*epoch, *move_id);
+                let epoch = *epoch;
+                let move_id = *move_id;
                 instance.content = Content::Whole { move_id, epoch, bytes: 0, release: Release::default(), at: None };
                 instance.phase = Phase::Ready;
                 self.look_at(now, &module, state, commands);

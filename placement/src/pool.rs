@@ -61,7 +61,8 @@ mod tests {
 
     #[test]
     fn a_pool_grows_at_once_and_shrinks_after_its_idle_time() {
-        let (mut scaler, size) = (Autoscaler::default(), PoolSize { max: Some(5), ..PoolSize::default() });
+        let mut scaler = Autoscaler::default();
+        let size = PoolSize { max: Some(5), ..PoolSize::default() };
         let steps =
             [(0, 0, 0), (1, 1, 1), (2, 210, 1), (3, 300, 2), (4, 9000, 5), (30, 600, 5), (64, 0, 3), (90, 0, 0)];
         for (second, demand, hosts) in steps {

@@ -269,7 +269,9 @@ impl<'a> Facts<'a> {
         }
         let declared =
             state.declared().into_iter().map(|(module, declared)| (module.clone(), declared.clone())).collect();
-        let (assignments, shards, loads) = (&state.assignments, &state.shards, BTreeMap::new());
+        let assignments = &state.assignments;
+        let shards = &state.shards;
+        let loads = BTreeMap::new();
         Self {
             spec,
             now,

@@ -47,10 +47,12 @@ impl Versions {
                     if !calls(other) {
                         return None;
                     }
-                    let (this, that) = (&state.nodes[*node].version, &state.nodes[*other].version);
-                    let (mine, theirs) = ((*interface, own), (*theirs, before));
-                    let (old, new) = if is_older(this, that) { (mine, theirs) } else { (theirs, mine) };
-                    let problem = self.verdict(old, new)?;
+                    let this = &state.nodes[*node].version;
+                    let that = &state.nodes[*other].version;
+                    let problem = match is_older(this, that) {
+                        true => self.verdict(interface, own, theirs, before),
+                        false => self.verdict(theirs, before, interface, own),
+                    }?;
                     Some(format!("its version {this} does not fit with version {that} on {other}: {problem}"))
                 });
                 if let Some(problem) = problem {
@@ -82,7 +84,7 @@ impl Versions {
 
     /// Returns why two interfaces do not fit. The comparison runs without the lock, so two callers at once may both
     /// compare.
-    fn verdict(&self, (old, before): (&str, &KnownInterface), (new, after): (&str, &KnownInterface)) -> Option<String> {
+    fn verdict(&self, old: &str, before: &KnownInterface, new: &str, after: &KnownInterface) -> Option<String> {
         let key = (old.to_owned(), new.to_owned());
         if let Some(verdict) = self.verdicts().get(&key) {
             return verdict.clone();

@@ -78,7 +78,8 @@ mod tests {
         assert_eq!(broken(&|entries| entries[3].at_ms += 1), Some(4));
         // A letter moves from one field to the next.
         let moved = |entries: &mut Vec<AuditEntry>| {
-            (entries[0].by, entries[0].from) = ("alic".to_owned(), "e10.0.0.1:5".to_owned());
+            entries[0].by = "alic".to_owned();
+            entries[0].from = "e10.0.0.1:5".to_owned();
         };
         assert_eq!(broken(&moved), Some(1));
     }

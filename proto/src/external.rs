@@ -38,7 +38,8 @@ impl FromStr for Address {
 
 fn parse(text: &str) -> Option<Address> {
     let (scheme, rest) = text.split_once(':').filter(|_| text.len() <= 300)?;
-    let (lookup, tls) = (scheme.strip_suffix("+http").unwrap_or(scheme), !scheme.ends_with("http"));
+    let lookup = scheme.strip_suffix("+http").unwrap_or(scheme);
+    let tls = !scheme.ends_with("http");
     // gRPC's own names have the name server in the place of a URL's host: `dns://10.0.0.2/pay.example:443`.
     let (server, name) = match (lookup, rest.strip_prefix("//")) {
         ("http" | "https", Some(rest)) if lookup == scheme => ("", rest.strip_suffix('/').unwrap_or(rest)),

@@ -99,7 +99,8 @@ impl Graph {
     /// # Errors
     /// There is no such module. The text names the modules.
     pub fn answer(self, cycles: bool, callee: Option<&String>) -> Result<Self, String> {
-        let (names, callees): (Vec<&str>, _) = (self.modules.iter().map(|it| &*it.name).collect(), self.callees());
+        let names: Vec<&str> = self.modules.iter().map(|it| &*it.name).collect();
+        let callees = self.callees();
         match callee {
             Some(module) if !names.contains(&module.as_str()) => {
                 Err(format!("there is no module `{module}`; the modules are: {}", names.join(", ")))

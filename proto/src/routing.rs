@@ -68,7 +68,8 @@ impl Routing {
 }
 
 fn key_fields(method: &MethodDescriptor, path: &str) -> Result<Vec<FieldDescriptor>, String> {
-    let (mut kind, mut fields) = (Kind::Message(method.input()), Vec::new());
+    let mut kind = Kind::Message(method.input());
+    let mut fields = Vec::new();
     for name in path.split('.') {
         let Kind::Message(message) = kind else { return Err(format!("the field before `{name}` is no message")) };
         let field = message.get_field_by_name(name).ok_or_else(|| {

@@ -52,7 +52,9 @@ pub fn rate(rate: f64) -> String {
         return format!("{:.1}", rate.max(0.1));
     }
     let mut digits = (rate.round() as u64).to_string();
-    (1..digits.len().saturating_sub(2)).rev().step_by(3).for_each(|at| digits.insert(at, ','));
+    for at in (1..digits.len().saturating_sub(2)).rev().step_by(3) {
+        digits.insert(at, ',');
+    }
     digits
 }
 

@@ -33,7 +33,8 @@ impl Setup {
     }
 
     async fn begin(self, app: Box<dyn Fn(&str) -> App + Send + Sync>) -> TestCluster {
-        let (count, voters) = (self.nodes, self.voters);
+        let count = self.nodes;
+        let voters = self.voters;
         assert!((1..=count).contains(&voters), "a cluster of {count} nodes can't begin with {voters} voters");
         if let Ok(filter) = EnvFilter::try_from_default_env() {
             // The call fails if the process has a logger already.
@@ -137,7 +138,9 @@ impl TestCluster {
 
     fn program(&self, name: &str, address: Option<SocketAddr>) -> App {
         let mut app = (self.app)(name);
-        self.setup.edits.iter().for_each(|edit| edit(&mut app));
+        for edit in self.setup.edits.iter() {
+            edit(&mut app);
+        }
         if self.setup.encodes {
             testing::encode_all_calls(&mut app);
         }

@@ -209,7 +209,8 @@ async fn token_keys_and_policy_reload_without_restart() {
         let answer = KindsClient::new(bearing(plain(&node), token)).unary(ask()).await;
         answer.map(drop).map_err(|status| told(&status))
     };
-    let (old, new) = (files.issuer.token("alice", "", 600), second.token("alice", "", 600));
+    let old = files.issuer.token("alice", "", 600);
+    let new = second.token("alice", "", 600);
     assert_eq!(call(&old).await, Ok(()));
     assert_eq!(call(&new).await, Err((Code::Unauthenticated, "bad-token".to_owned())));
     files.put("keys.json", &key_set(&[&files.issuer, &second]));
@@ -310,7 +311,8 @@ async fn a_client_is_known_by_its_certificate() {
         ("ingress.tls.client_authorities", authorities.display().to_string()),
     ];
     let stranger = Authority::new();
-    let (web, other) = ("spiffe://example.org/web/7", "spiffe://example.org/batch");
+    let web = "spiffe://example.org/web/7";
+    let other = "spiffe://example.org/batch";
     for required in [false, true] {
         let settings = files.settings().into_iter().chain(tls.clone());
         let sources = settings.fold(Sources::on_free_ports(), |sources, (key, value)| sources.set(key, &value));
@@ -445,7 +447,8 @@ async fn a_client_that_is_revoked_is_shut_out() {
         let at = format!("https://localhost:{}", node.ingress_address().port());
         KindsClient::new(Endpoint::try_from(at).unwrap().tls_config(config).unwrap().connect_lazy())
     };
-    let (web, batch) = ("spiffe://example.org/web".to_owned(), "spiffe://example.org/batch".to_owned());
+    let web = "spiffe://example.org/web".to_owned();
+    let batch = "spiffe://example.org/batch".to_owned();
     let [mut of_web, mut of_batch] = [&web, &batch].map(|uri| connect(authority.issue(uri, Kind::Good)));
     assert_eq!(text(of_web.unary(ask()).await).unwrap(), format!("certificate {web}"));
     assert_eq!(text(of_batch.unary(ask()).await).unwrap(), format!("certificate {batch}"));

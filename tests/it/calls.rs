@@ -138,7 +138,8 @@ impl Kinds for Forgetful {
     type BidiStream = Answers;
 
     async fn bidi(&self, request: Request<Streaming<Ask>>) -> Result<Response<Answers>, Status> {
-        let (mut asks, ended) = (request.into_inner(), self.0.clone());
+        let mut asks = request.into_inner();
+        let ended = self.0.clone();
         #[expect(clippy::disallowed_methods, reason = "what a module must not do, and many do")]
         tokio::spawn(async move {
             while let Ok(Some(_)) = asks.message().await {}

@@ -172,7 +172,8 @@ async fn call_to_lost_module_waits_then_fails_as_not_executed() {
         let mut client = KindsClient::new(cluster.client("n1"));
         calls.spawn(async move { (Instant::now(), client.unary(ask("lost")).await.unwrap_err()) });
     }
-    let (mut unavailable, mut refused) = (0, 0);
+    let mut unavailable = 0;
+    let mut refused = 0;
     while let Some(ended) = within("the calls to end", calls.join_next()).await {
         let (began, status) = ended.unwrap();
         assert_eq!(outcome(&status), Some("not-executed"), "{status:?}");
@@ -229,10 +230,14 @@ async fn waiting_call_is_answered_when_its_module_returns() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn take_over_skips_node_whose_factory_fails_and_says_why() {
-    let (armed, failed) = (Arc::new(AtomicBool::new(false)), Arc::new(OnceLock::new()));
-    let (arm, failing) = (Arc::clone(&armed), Arc::clone(&failed));
+    let armed = Arc::new(AtomicBool::new(false));
+    let failed = Arc::new(OnceLock::new());
+    let arm = Arc::clone(&armed);
+    let failing = Arc::clone(&failed);
     let app = move |node: &str| {
-        let (armed, failing, node) = (Arc::clone(&armed), Arc::clone(&failing), node.to_owned());
+        let armed = Arc::clone(&armed);
+        let failing = Arc::clone(&failing);
+        let node = node.to_owned();
         // On the first node that tries, it goes on failing.
         let factory = move || {
             let fails = armed.load(Ordering::SeqCst) && *failing.get_or_init(|| node.clone()) == node;
@@ -437,9 +442,11 @@ async fn periodic_task_runs_only_where_its_module_serves() {
     let worked = Arc::new(Mutex::new(Vec::new()));
     let written = Arc::clone(&worked);
     let app = move |node: &str| {
-        let (node, worked) = (node.to_owned(), Arc::clone(&written));
+        let node = node.to_owned();
+        let worked = Arc::clone(&written);
         let new = move |context: Context| {
-            let (node, worked) = (node.clone(), Arc::clone(&worked));
+            let node = node.clone();
+            let worked = Arc::clone(&worked);
             context.every("work", Duration::from_millis(1), move || {
                 worked.lock().unwrap().push(node.clone());
                 std::future::ready(())
@@ -669,7 +676,8 @@ async fn older_node_of_same_name_yields_before_newer_serves() {
     };
     cluster.wait_until("kinds to be on n2", pinned).await;
     let stop = Arc::new(std::sync::atomic::AtomicBool::new(false));
-    let (stopped, handle) = (Arc::clone(&stop), cluster.handle::<KindsHandle>("n2"));
+    let stopped = Arc::clone(&stop);
+    let handle = cluster.handle::<KindsHandle>("n2");
     let mut older = JoinSet::new();
     older.spawn(async move {
         while !stopped.load(std::sync::atomic::Ordering::Relaxed) {

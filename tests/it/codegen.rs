@@ -137,7 +137,8 @@ impl bare::bare_server::Bare for Word {
 
 async fn factory() -> Result<impl outpost::ServiceSet, BoxError> {
     let echo = Arc::new(Echo);
-    let (handle, local) = (HandleServer::from_arc(Arc::clone(&echo)), LocalServer::from_arc(Arc::clone(&echo)));
+    let handle = HandleServer::from_arc(Arc::clone(&echo));
+    let local = LocalServer::from_arc(Arc::clone(&echo));
     Ok(services(LoopServer::from_arc(echo)).and(local).and(handle))
 }
 

@@ -524,7 +524,8 @@ async fn stream_resumes_after_crash_without_gap_or_duplicate() {
     let (mut cluster, ledger, victim, handle) = with_victim().await;
     let events = handle.watch(WatchRequest { after: 3, last: 60 }).await.unwrap().into_inner();
     let mut events = std::pin::pin!(events);
-    let (mut seen, mut hosts) = (Vec::new(), Vec::new());
+    let mut seen = Vec::new();
+    let mut hosts = Vec::new();
     while let Some(event) = within("an event", events.next()).await {
         let event = event.unwrap();
         seen.push(event.sequence);

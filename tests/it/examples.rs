@@ -61,7 +61,8 @@ impl Bookings {
     where
         F: Future<Output = Result<(), Status>> + Send,
     {
-        let (stop, booked) = (Arc::clone(&self.stop), Arc::clone(&self.booked));
+        let stop = Arc::clone(&self.stop);
+        let booked = Arc::clone(&self.booked);
         self.tasks.spawn(async move {
             for number in 0.. {
                 if *stop.lock().unwrap_or_else(PoisonError::into_inner) {
@@ -103,7 +104,8 @@ impl Booked {
     async fn assert_kept(&self, cluster: &TestCluster) {
         let handle: LedgerHandle = cluster.handle(&cluster.names()[0]);
         let entries = handle.entries(EntriesRequest { account: ACCOUNT.into() }).await.unwrap();
-        let (mut there, mut acknowledged) = (entries.into_inner().ids, self.acknowledged.clone());
+        let mut there = entries.into_inner().ids;
+        let mut acknowledged = self.acknowledged.clone();
         there.sort();
         acknowledged.sort();
         assert_eq!(there, acknowledged);
@@ -152,7 +154,8 @@ async fn a_hold_is_released_after_a_crash_unless_it_was_captured() {
 
     let folder = TempDir::new().unwrap();
     let setup = nodes(1).set("modules.wallets.database", folder.path().join("wallets.db").to_str().unwrap());
-    let (mut cluster, owner) = (setup.start(wallets::app).await, || "ada".to_owned());
+    let mut cluster = setup.start(wallets::app).await;
+    let owner = || "ada".to_owned();
     let wallets: WalletHandle = cluster.handle("n1");
     wallets.deposit(DepositRequest { owner: owner(), cents: 500 }).await.unwrap();
     let hold = |name: &str, cents, seconds| {

@@ -56,7 +56,9 @@ pub(crate) async fn explains(cluster: &TestCluster, name: &str, text: &str) {
 }
 
 async fn move_out(cluster: &TestCluster, module: &str, address: &str, lose_state: bool) -> Result<(), Status> {
-    let (module, node, address) = (module.to_owned(), "external".to_owned(), address.to_owned());
+    let module = module.to_owned();
+    let node = "external".to_owned();
+    let address = address.to_owned();
     cluster
         .any_admin()
         .r#move(MoveRequest { module, node, address, lose_state, ..MoveRequest::default() })
@@ -88,7 +90,8 @@ async fn module_leaves_the_program_and_returns_without_a_failed_call() {
 async fn calls_mean_the_same_outside_the_program() {
     let outside = Outside::start();
     let cluster = calling(&outside.url()).set("metrics.listen", "127.0.0.1:0").start(without_code).await;
-    let (kinds, relay): (KindsHandle, RelayHandle) = (cluster.handle("n1"), cluster.handle("n1"));
+    let kinds: KindsHandle = cluster.handle("n1");
+    let relay: RelayHandle = cluster.handle("n1");
     let status = relay.unary(ask(Deed::Fail)).await.unwrap_err();
     assert_eq!((status.message(), status.details()), (failure().message(), failure().details()));
     scrape::until(cluster.node("n1"), "outpost_external_servers", &[("state", "up")], |count| count == 1.0).await;
@@ -116,7 +119,8 @@ async fn calls_mean_the_same_outside_the_program() {
 
 #[tokio::test]
 async fn policy_and_budget_guard_an_external_module() {
-    let (outside, policy) = (Outside::start(), tempfile::NamedTempFile::new().unwrap());
+    let outside = Outside::start();
+    let policy = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(&policy, "kinds.modules = []").unwrap();
     let setup = calling(&outside.url()).set("callers.policy", policy.path().to_str().unwrap());
     let cluster = setup.start(without_code).await;
@@ -141,7 +145,8 @@ async fn policy_and_budget_guard_an_external_module() {
 
 #[tokio::test]
 async fn each_server_of_a_name_gets_calls_unless_it_is_ejected() {
-    let (names, port) = (NameServer::on_free_port().await, ports::reserve().port());
+    let names = NameServer::on_free_port().await;
+    let port = ports::reserve().port();
     let start = |last| Outside::at((Ipv4Addr::new(127, 0, 0, last), port).into(), Server::builder(), &Arc::default());
     let [first, second] = [1, 2].map(start);
     names.publish([first.address.ip(), second.address.ip()]);
@@ -180,7 +185,8 @@ async fn shares<const N: usize>(cluster: &TestCluster, servers: [&Outside; N]) -
 
 #[tokio::test]
 async fn lost_server_is_reported_or_tried_again_as_the_method_says() {
-    let (ledger, address) = (Arc::new(Ledger::default()), ports::reserve());
+    let ledger = Arc::new(Ledger::default());
+    let address = ports::reserve();
     let outside = Outside::at(address, Server::builder(), &ledger);
     let program = || App::new("work", "1").add(Module::external::<DeliveriesHandle>("work"));
     let cluster = nodes(1).set("external.work.address", &outside.url()).start(program).await;
@@ -213,8 +219,8 @@ async fn node_shows_its_certificate_and_the_current_token() {
     assert_eq!(verdict(&status), (Code::Unavailable, "nowhere", "not-executed"));
     assert!(status.message().contains("TLS failed"), "{status}");
 
-    let (own, token) =
-        (authority.issue_files(&authority::node("n1"), authority::Kind::Good), authority.write("token", "one\n"));
+    let own = authority.issue_files(&authority::node("n1"), authority::Kind::Good);
+    let token = authority.write("token", "one\n");
     let authorities = authority.write("authorities.pem", authority.pem());
     let files =
         [("authorities", &authorities), ("certificate", &own.certificate), ("key", &own.key), ("token", &token)];
@@ -268,7 +274,8 @@ async fn move_out_is_refused_if_the_server_is_absent_or_differs() {
 /// INV-11.
 #[tokio::test]
 async fn module_with_state_leaves_only_if_its_state_may_be_lost() {
-    let (outside, cluster) = (Outside::start(), nodes(1).start_each(store::app::<store::Whole>).await);
+    let outside = Outside::start();
+    let cluster = nodes(1).start_each(store::app::<store::Whole>).await;
     let status = move_out(&cluster, "store", &outside.url(), false).await.unwrap_err();
     assert!(status.message().contains("--lose-state"), "{status}");
     let document = format!("[module.store]\nkind = 'external'\naddress = '{}'", outside.url());
@@ -286,7 +293,8 @@ async fn module_with_state_leaves_only_if_its_state_may_be_lost() {
 
 #[tokio::test]
 async fn only_an_operator_of_all_modules_chooses_an_address() {
-    let (authority, outside) = (Arc::new(Authority::new()), Outside::start());
+    let authority = Arc::new(Authority::new());
+    let outside = Outside::start();
     let rights = authority.write("operators.toml", "[tests]\nscope = 'operate'\nmodules = ['kinds']");
     let setup = outpost_tests::cluster::secured_nodes(1, &authority).set("admin.operators", rights.to_str().unwrap());
     let cluster = setup.set("external.kinds.address", &outside.url()).start(|| app(Obedient::default())).await;

@@ -103,7 +103,8 @@ async fn survive(who: Victim) {
     let name = fleet.node(lost).name.clone();
     bring_kinds_to(&fleet, at, lost).await;
     let before = fleet.settled(at, 4, START).await;
-    let (lost_pid, raft_id) = (fleet.node(lost).pid(), fleet.node(lost).raft_id());
+    let lost_pid = fleet.node(lost).pid();
+    let raft_id = fleet.node(lost).raft_id();
     assert_eq!(voter_ids(&before).contains(&raft_id), who != Victim::Plain, "{before:?}");
 
     let others: Vec<usize> = (0..4).filter(|index| *index != lost).collect();
@@ -267,7 +268,8 @@ async fn owner_frozen_under_load_answers_no_later_call() {
     let lost = (leader(&fleet, 0).await + 1) % 3;
     let at = (lost + 1) % 3;
     bring_kinds_to(&fleet, at, lost).await;
-    let (name, pid) = (fleet.node(lost).name.clone(), fleet.node(lost).pid());
+    let name = fleet.node(lost).name.clone();
+    let pid = fleet.node(lost).pid();
     let mut load = Load::default();
     for number in 0..200 {
         load.add(&format!("{number} kinds"), fleet.node(lost).channel(), Service::Kinds, Duration::from_secs(60));
@@ -301,7 +303,8 @@ async fn node_with_all_threads_blocked_aborts_to_be_replaced() {
     assert_eq!(status.signal(), Some(6), "{}", fleet.node(stuck).log());
     let line = fleet.logs(stuck, "cluster.abort_when_stuck", SECOND).await;
     assert!(line.contains("in kinds"), "{line}");
-    let (at, name) = ((stuck + 1) % 3, fleet.node(stuck).name.clone());
+    let at = (stuck + 1) % 3;
+    let name = fleet.node(stuck).name.clone();
     fleet.until(at, "another owner", LEASE + TAKE_OVER, |view| owner(view, "kinds").is_some_and(|o| o != name)).await;
 }
 
@@ -415,7 +418,8 @@ async fn copied_data_directory_is_refused_and_original_serves() {
         fleet.start(0);
         let before = fleet.settled(0, 1, START).await;
         fleet.kill(0).await;
-        let (original, copy) = (fleet.node(0).data_dir.clone(), fleet.node(1).data_dir.clone());
+        let original = fleet.node(0).data_dir.clone();
+        let copy = fleet.node(1).data_dir.clone();
         let copied = std::process::Command::new("cp").arg("-r").args([original, copy]).status().unwrap();
         assert!(copied.success());
         fleet.start(0);
@@ -477,7 +481,8 @@ async fn terminated_node_fails_no_call() {
     for (round, goes) in [(leads + 1) % 3, leads].into_iter().enumerate() {
         let at = (goes + 2) % 3;
         bring_kinds_to(&fleet, at, goes).await;
-        let (name, pid) = (fleet.node(goes).name.clone(), fleet.node(goes).pid());
+        let name = fleet.node(goes).name.clone();
+        let pid = fleet.node(goes).pid();
         let load = load(&fleet, &[0, 1, 2], Duration::from_secs(10));
         sleep(SECOND).await;
         fleet.terminate(goes);
@@ -604,10 +609,12 @@ mod networks {
             hosts.iter().map(|host| fleet.index(&host.node)).collect()
         };
         let view = fleet.until(0, "two hosts", START, |view| all_served(view) && hosts(view).len() == 2).await;
-        let (hosts, leads) = (hosts(&view), fleet.index(&view.leader));
+        let hosts = hosts(&view);
+        let leads = fleet.index(&view.leader);
         let caller = (0..3).find(|index| !hosts.contains(index)).unwrap();
         let lost = hosts.into_iter().find(|host| *host != leads).unwrap();
-        let (name, pid) = (fleet.node(lost).name.clone(), fleet.node(lost).pid());
+        let name = fleet.node(lost).name.clone();
+        let pid = fleet.node(lost).pid();
         let mut load = Load::default();
         for number in 0..20 {
             let client = format!("{number} everywhere");
@@ -615,7 +622,9 @@ mod networks {
         }
         sleep(SECOND).await;
 
-        (0..3).filter(|other| *other != lost).for_each(|other| network.cut_streams(lost, other));
+        for other in (0..3).filter(|other| *other != lost) {
+            network.cut_streams(lost, other);
+        }
         let cut = Instant::now();
         sleep(SECOND * 7).await;
         let view = fleet.until(caller, "a look at the nodes", SECOND, |_| true).await;
@@ -652,10 +661,14 @@ mod networks {
                 let keys = fleet.folder().join("gossip.keys");
                 std::fs::write(&keys, gossip_keys(&[7])).unwrap();
                 let told = format!("trust.gossip_keys={}", keys.display());
-                (0..3).for_each(|index| fleet.node_mut(index).settings.push(told.clone()));
+                for index in 0..3 {
+                    fleet.node_mut(index).settings.push(told.clone());
+                }
             }
             network.lose_fragments();
-            (0..3).for_each(|index| fleet.start(index));
+            for index in 0..3 {
+                fleet.start(index);
+            }
             let began = Instant::now();
             if !sealed {
                 let met = seen(fleet.node(0).admin, SECOND * 8, |view| ready_nodes(view).len() == 3).await;

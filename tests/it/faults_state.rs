@@ -137,7 +137,8 @@ impl Scene {
         let count = self.fleet.nodes().len();
         let view = self.fleet.settled(0, count, START).await;
         let leader = self.fleet.index(&view.leader);
-        let (source, target) = ((leader + 1) % count, (leader + 2) % count);
+        let source = (leader + 1) % count;
+        let target = (leader + 2) % count;
         if owner(&view, "store") != Some(&self.fleet.node(source).name) {
             self.fleet.move_module(leader, "store", source).await;
         }
@@ -231,7 +232,10 @@ async fn ephemeral_state_is_whole_or_lost_after_crash_in_a_move() {
 /// So many milliseconds after each move has begun.
 async fn deaths_amid_moves(mut scene: Scene, victims: &[Victim], delays: &[u64]) {
     let callers = scene.callers();
-    let (mut died, mut again, mut moved, mut losses) = (Vec::new(), Vec::new(), 0, Losses::None);
+    let mut died = Vec::new();
+    let mut again = Vec::new();
+    let mut moved = 0;
+    let mut losses = Losses::None;
     for (victim, delay) in victims.iter().flat_map(|victim| delays.iter().map(move |delay| (*victim, *delay))) {
         let Roles { leader, source, target } = scene.roles().await;
         scene.fill(8 * MIB).await;
@@ -307,7 +311,8 @@ async fn only_one_of_abort_and_handover_or_of_two_moves_wins() {
     assert_eq!(abort(begun.index).await.unwrap_err().code(), Code::FailedPrecondition);
     scene.fleet.move_module(leader, "store", source).await;
 
-    let (mut aborted, mut ended) = (0, 0);
+    let mut aborted = 0;
+    let mut ended = 0;
     for delay in [0, 10, 25, 50, 100, 200, 400, 1000] {
         let begun = scene.fleet.begin_move(leader, "store", target).await.unwrap();
         sleep(Duration::from_millis(delay)).await;
@@ -412,7 +417,8 @@ async fn follow(
     mut client: StoreClient<Channel>,
     mut until: tokio::sync::watch::Receiver<u64>,
 ) -> (Vec<String>, usize) {
-    let (mut followed, mut resumed) = (Vec::new(), 0);
+    let mut followed = Vec::new();
+    let mut resumed = 0;
     while (followed.len() as u64) < *until.borrow_and_update() {
         let after = followed.len() as u64;
         let mut entries = client.follow(FollowRequest { after }).await.unwrap().into_inner();
@@ -453,7 +459,9 @@ async fn owner_crash_loses_only_changes_after_last_checkpoint() {
 
 async fn deaths(mut scene: Scene, lease: Duration, kills: usize) {
     scene.fill(MIB).await;
-    let (mut again, mut all) = (Vec::new(), Vec::new());
+    let mut of_followers = Vec::new();
+    let mut of_leaders = Vec::new();
+    let mut all = Vec::new();
     for round in 0..kills {
         let Roles { leader, source, target } = scene.roles().await;
         // It may be the leader as well, at times: then one has to be elected before.
@@ -477,7 +485,7 @@ async fn deaths(mut scene: Scene, lease: Duration, kills: usize) {
         let after = history.served_again(killed).expect("somebody serves");
         assert!(after < limit, "served after {after:?}");
         println!("the owner died{}: served again after {after:?}", if dies == leader { ", and led" } else { "" });
-        again.push(after);
+        if dies == leader { &mut of_leaders } else { &mut of_followers }.push(after);
         let list = scene.list(target).await;
         for lost in history.lost(&list).iter().filter(|_| scene.class == Class::Checkpointed) {
             // Every 200 ms, and it takes as long as the machine takes.
@@ -486,13 +494,16 @@ async fn deaths(mut scene: Scene, lease: Duration, kills: usize) {
         println!("{}", history.stalls(&[killed], SECOND));
         all.push(scene.check(&history, scene.class.losses()).await);
     }
-    again.sort_unstable();
-    println!(
-        "{:?}: {kills} deaths: served again after p50 {:?}, at most {:?}",
-        scene.class,
-        again[kills / 2],
-        again.last()
-    );
+    for (role, mut times) in [("followers", of_followers), ("leaders", of_leaders)] {
+        times.sort_unstable();
+        let median = times[times.len() / 2];
+        let longest = times[times.len() - 1];
+        println!(
+            "{:?}: {} deaths of {role}: served again after p50 {median:?}, at most {longest:?}",
+            scene.class,
+            times.len()
+        );
+    }
 }
 
 // Owners that pause

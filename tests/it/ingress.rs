@@ -229,7 +229,8 @@ async fn plaintext_client_is_refused_by_tls_ingress() {
 
 #[tokio::test]
 async fn unusable_tls_certificate_or_key_is_named() {
-    let (certified, other) = (Certified::new("fits"), Certified::new("other"));
+    let certified = Certified::new("fits");
+    let other = Certified::new("other");
     let start = async |certificate: PathBuf, key: PathBuf| {
         let [certificate, key] = [certificate, key].map(|path| path.display().to_string());
         let sources = sources(&[("ingress.tls.certificate", &certificate), ("ingress.tls.key", &key)]);
@@ -703,7 +704,9 @@ fn marked(mark: fn(Module) -> Module) -> App {
 #[tokio::test]
 async fn internal_module_is_not_served_to_clients() {
     type Mark = fn(Module) -> Module;
-    let (unmarked, internal, public): (Mark, Mark, Mark) = (|module| module, Module::internal, Module::public);
+    let unmarked: Mark = |module| module;
+    let internal: Mark = Module::internal;
+    let public: Mark = Module::public;
     for (mark, setting, served) in [
         (unmarked, "serve", true),
         (unmarked, "audit", true),

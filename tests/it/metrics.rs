@@ -98,7 +98,8 @@ async fn exposed_metrics_match_their_documentation() {
     .await;
     until(cluster.node(&target), "outpost_module_checkpoint_age_seconds", &[("module", "store")], |_| true).await;
     until(cluster.node("n1"), "outpost_module_stalls_total", &[("module", "kinds")], |stalls| stalls > 0.0).await;
-    let (n1, n2) = (scrape(cluster.node("n1")).await, scrape(cluster.node("n2")).await);
+    let n1 = scrape(cluster.node("n1")).await;
+    let n2 = scrape(cluster.node("n2")).await;
     let mut exposed: BTreeMap<String, String> = BTreeMap::new();
     exposed.extend(
         [&n1, &n2].iter().flat_map(|page| &page.families).map(|(name, kind)| (name.clone(), (*kind).to_owned())),
@@ -311,7 +312,8 @@ async fn remote_call_is_counted_at_both_nodes() {
     let kinds = [("module", "kinds")];
     until(cluster.node("n1"), "outpost_module_calls_total", &kinds, |calls| calls == 11.0).await;
     until(cluster.node("n2"), "outpost_ingress_calls_total", &kinds, |calls| calls == 5.0).await;
-    let (n1, n2) = (scrape(cluster.node("n1")).await, scrape(cluster.node("n2")).await);
+    let n1 = scrape(cluster.node("n1")).await;
+    let n2 = scrape(cluster.node("n2")).await;
     let served = |page: &Scrape, from| page.sum("outpost_module_calls_total", &[("module", "kinds"), ("from", from)]);
     assert_eq!((served(&n1, "node"), served(&n1, "module"), served(&n1, "client")), (11.0, 0.0, 0.0));
     assert_eq!(served(&n2, "module") + served(&n2, "client") + served(&n2, "node"), 0.0);
@@ -371,7 +373,8 @@ async fn metrics_show_leader_voters_and_live_nodes() {
         assert!(page.sum("outpost_placement_term", &[]) >= view.term as f64);
         assert!(page.sum("outpost_placement_applied_index", &[]) > 0.0);
     }
-    let (gone, term) = (view.leader.clone(), view.term as f64);
+    let gone = view.leader.clone();
+    let term = view.term as f64;
     cluster.kill(&gone);
     let left = cluster.names();
     for name in &left {
@@ -393,7 +396,8 @@ async fn metrics_show_leader_voters_and_live_nodes() {
 #[tokio::test]
 async fn move_is_counted_once_and_instance_metric_follows() {
     let cluster = nodes(2).set("metrics.listen", "127.0.0.1:0").start_each(store::app::<Whole>).await;
-    let (from, to) = (cluster.host_of("store").await, cluster.node_without("store").await);
+    let from = cluster.host_of("store").await;
+    let to = cluster.node_without("store").await;
     let changes = async |change: &str| {
         let mut changes = 0.0;
         for name in cluster.names() {
@@ -439,7 +443,8 @@ async fn expiry_metric_follows_a_replaced_certificate() {
         .set("metrics.listen", "127.0.0.1:0")
         .start(|| app(Obedient::default()))
         .await;
-    let (node, expiry) = (cluster.node("n1"), "outpost_certificate_expiry_timestamp_seconds");
+    let node = cluster.node("n1");
+    let expiry = "outpost_certificate_expiry_timestamp_seconds";
     let before = scrape(node).await.get(expiry, &[]).unwrap();
     let (certificate, key) = authority.issue(&outpost_tests::authority::node("n1"), Kind::Lasting);
     let folder = cluster::trust_of(&cluster, "n1");

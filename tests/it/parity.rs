@@ -500,7 +500,8 @@ async fn deadline_is_forwarded_to_inner_calls() {
 #[tokio::test]
 async fn dropping_a_call_ends_it_in_the_module() {
     everywhere(async |fixture| {
-        let (kinds, seen) = (&fixture.kinds, fixture.seen());
+        let kinds = &fixture.kinds;
+        let seen = fixture.seen();
         let hang = || ask(Deed::Hang);
         let unary = kinds.unary(hang().into_request());
         dropped_while_running(unary, seen).await;

@@ -141,9 +141,11 @@ impl Load {
     /// Starts callers at some nodes. Four calls in a row have the same key, so they overlap. Each of the `keys` comes up
     /// again and again, and is replaced before its history is too long to check.
     fn on(cluster: &TestCluster, nodes: &[&str], keys: usize) -> Self {
-        let (calls, mut callers) = (watch::Sender::new(Some(0)), JoinSet::new());
+        let calls = watch::Sender::new(Some(0));
+        let mut callers = JoinSet::new();
         for node in nodes.iter().cycle().take(6) {
-            let (counters, calls): (CounterHandle, _) = (cluster.handle(node), calls.clone());
+            let counters: CounterHandle = cluster.handle(node);
+            let calls = calls.clone();
             callers.spawn(async move {
                 let mut history = Vec::new();
                 loop {
@@ -151,7 +153,8 @@ impl Load {
                     calls.send_modify(|calls| number = std::mem::replace(calls, calls.map(|it| it + 1)));
                     let Some(number) = number else { return history };
                     let key = number / 4 % keys + number / (keys * MOST / 2) * keys;
-                    let (sent, step) = (Instant::now(), add(&key.to_string(), 1));
+                    let sent = Instant::now();
+                    let step = add(&key.to_string(), 1);
                     let (deed, answer) = match number % 4 {
                         0 => (Deed::Get, counters.get(step).await),
                         _ => (Deed::Add(1), counters.add(step).await),
@@ -179,7 +182,8 @@ impl Load {
             histories.entry(key).or_default().push(operation);
         }
         for (key, history) in &mut histories {
-            let (sent, last) = (Instant::now(), value(counters, &key.to_string()).await);
+            let sent = Instant::now();
+            let last = value(counters, &key.to_string()).await;
             history.push(Operation { deed: Deed::Get, sent, answer: Some((Instant::now(), last)) });
             assert!(is_linearizable(history), "key {key}: {history:#?}");
         }

@@ -436,7 +436,8 @@ async fn two_services_of_a_module_share_its_state() {
     };
     let node = start(program().module("both", both)).await;
     assert_eq!(node.describe().modules[0].services, ["kinds.v1.Kinds", "kinds.v1.Relay"]);
-    let (kinds, relay): (KindsHandle, RelayHandle) = (node.handle().unwrap(), node.handle().unwrap());
+    let kinds: KindsHandle = node.handle().unwrap();
+    let relay: RelayHandle = node.handle().unwrap();
     assert_eq!(kinds.unary(Ask::default()).await.unwrap().get_ref().number, 1);
     assert_eq!(relay.unary(Ask::default()).await.unwrap().get_ref().number, 2);
     assert_eq!(KindsClient::new(node.channel()).unary(Ask::default()).await.unwrap().get_ref().number, 3);
@@ -462,7 +463,8 @@ struct Vault {
 
 impl Default for Desk {
     fn default() -> Self {
-        let (greeting, patience) = ("hello".to_owned(), Span::seconds(5));
+        let greeting = "hello".to_owned();
+        let patience = Span::seconds(5);
         Self { greeting, seats: 4, patience, password: Secret::default(), vault: Vault::default() }
     }
 }

@@ -88,7 +88,8 @@ impl Writers {
     where
         F: Future<Output = Result<(), Status>> + Send,
     {
-        let (stop, written) = (Arc::clone(&self.stop), Arc::clone(&self.written));
+        let stop = Arc::clone(&self.stop);
+        let written = Arc::clone(&self.written);
         self.tasks.spawn(async move {
             for number in 0.. {
                 if *stop.lock().unwrap_or_else(PoisonError::into_inner) {
@@ -216,10 +217,13 @@ async fn state_is_kept_while_no_node_can_serve_it() {
 async fn drain_moves_module_elsewhere_when_a_target_refuses() {
     // Whoever is to have it first can't serve it.
     let refuses: Arc<OnceLock<String>> = Arc::default();
-    let (drained, first) = (Arc::new(AtomicBool::new(false)), Arc::clone(&refuses));
+    let drained = Arc::new(AtomicBool::new(false));
+    let first = Arc::clone(&refuses);
     let drains = Arc::clone(&drained);
     let app = move |node: &str| {
-        let (drains, first, me) = (Arc::clone(&drains), Arc::clone(&first), node.to_owned());
+        let drains = Arc::clone(&drains);
+        let first = Arc::clone(&first);
+        let me = node.to_owned();
         let there = move || !drains.load(Ordering::SeqCst) || *first.get_or_init(|| me.clone()) != me;
         App::new("store", "1.0.0").add(store::needy::<Whole>(node, there))
     };
@@ -337,10 +341,13 @@ impl Everywhere for Inner {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn moving_module_admits_calls_its_running_call_awaits() {
-    let (inside, go) = (Arc::new(Notify::new()), Arc::new(Notify::new()));
-    let (entered, may_go) = (Arc::clone(&inside), Arc::clone(&go));
+    let inside = Arc::new(Notify::new());
+    let go = Arc::new(Notify::new());
+    let entered = Arc::clone(&inside);
+    let may_go = Arc::clone(&go);
     let app = move |_: &str| {
-        let (inside, go) = (Arc::clone(&inside), Arc::clone(&go));
+        let inside = Arc::clone(&inside);
+        let go = Arc::clone(&go);
         let outer = move |inner: EverywhereHandle| {
             let outer = Outer { inner, inside: Arc::clone(&inside), go: Arc::clone(&go) };
             std::future::ready(Ok::<_, BoxError>(RelayServer::new(outer)))
@@ -490,7 +497,8 @@ async fn operator_can_abort_a_move() {
     let abort = AbortMoveRequest { module: "store".into(), ..AbortMoveRequest::default() };
     let status = cluster.any_admin().abort_move(abort.clone()).await.unwrap_err();
     assert_eq!(status.code(), Code::FailedPrecondition, "{status:?}");
-    let (handle, slow): (StoreHandle, StoreHandle) = (cluster.handle("n1"), cluster.handle("n1"));
+    let handle: StoreHandle = cluster.handle("n1");
+    let slow: StoreHandle = cluster.handle("n1");
     // The move does not end while there is a call inside.
     let mut inside = JoinSet::new();
     inside.spawn(async move { slow.append(AppendRequest { id: "slow".into(), take_ms: 60_000 }).await });

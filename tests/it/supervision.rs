@@ -157,12 +157,15 @@ impl Ward {
     }
 
     async fn with_sum(sum: Sum, setup: Setup, register: fn(Module) -> Module, begin: fn(&Patient)) -> Self {
-        let (crashes, starts, held) = (Semaphore::new(0), AtomicUsize::new(0), AtomicUsize::new(0));
+        let crashes = Semaphore::new(0);
+        let starts = AtomicUsize::new(0);
+        let held = AtomicUsize::new(0);
         let script =
             Arc::new(Script { crashes, starts, held, released: watch::Sender::new(false), notes: Mutex::default() });
         let shared = Arc::clone(&script);
         let app = move |node: &str| {
-            let (node, script) = (node.to_owned(), Arc::clone(&shared));
+            let node = node.to_owned();
+            let script = Arc::clone(&shared);
             let patient = move |ctx: Context, sum: State<SerdeState<i64>>| {
                 script.starts.fetch_add(1, SeqCst);
                 let patient = Patient { node: node.clone(), ctx, sum, script: Arc::clone(&script) };
@@ -180,7 +183,8 @@ impl Ward {
     }
 
     fn call(&self, node: &str, text: &str) -> impl Future<Output = Result<Answer, Status>> + use<> {
-        let (handle, ask) = (self.handle::<RelayHandle>(node), ask(text));
+        let handle = self.handle::<RelayHandle>(node);
+        let ask = ask(text);
         async move { handle.unary(ask).await.map(Response::into_inner) }
     }
 

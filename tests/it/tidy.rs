@@ -1,6 +1,7 @@
 //! Rules of the house that a machine can check.
 
 mod imports;
+mod style;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -320,7 +321,8 @@ fn doc_comments_begin_with_their_subject() {
     let sources = files(&[".rs"]).into_iter().filter(|file| {
         ["node/src", "identity/", "json/", "placement/", "proto/src"].iter().any(|it| file.starts_with(it))
     });
-    let (mut all, mut without) = (0, Vec::new());
+    let mut all = 0;
+    let mut without = Vec::new();
     for file in sources {
         let text = read(&file);
         let mut before = "";

@@ -78,7 +78,8 @@ async fn an_order_is_one_trace_through_three_nodes() {
     CheckoutClient::new(cluster.client("n1")).place_order(traced(order, "01")).await.unwrap();
     stop(cluster).await;
 
-    let (spans, tree) = (collector.spans(), collector.tree(PARENT, &["name", "outpost.node", "kind", "outpost.route"]));
+    let spans = collector.spans();
+    let tree = collector.tree(PARENT, &["name", "outpost.node", "kind", "outpost.route"]);
     for part in [
         "shop.v1.Checkout/PlaceOrder n1 Server remote\n  shop.v1.Checkout/PlaceOrder n2 Server local\n",
         "\n    shop.v1.Pricing/Quote n2 Internal direct\n",
@@ -113,7 +114,8 @@ async fn trace_leaves_the_program_as_the_edge_has_decided() {
         (("OTEL_TRACES_SAMPLER_ARG", "0"), "traceidratio", "03", "02", ""),
         (("OTEL_TRACES_SAMPLER_ARG", "1"), "traceidratio", "02", "03", "Server local\n  Client external\n"),
     ] {
-        let (collector, kinds) = (Collector::start(Server::builder()).await, KindsHandle::over(outside.client("n1")));
+        let collector = Collector::start(Server::builder()).await;
+        let kinds = KindsHandle::over(outside.client("n1"));
         let factory = move || relay(kinds.clone());
         let setup = exporting(1, &collector, sampler).set(variable.0, variable.1);
         let cluster = setup.start(move || App::new("front", "1").module("relay", factory.clone())).await;

@@ -267,7 +267,8 @@ async fn gossip_sealed_with_an_unknown_key_is_ignored() {
     replace(&folder.join("authorities.pem"), authority.pem());
     // The certificate is good, the key is one that was removed.
     replace(&folder.join("gossip.keys"), &gossip_keys(&[6]));
-    let (app, sources) = (witness::app("n2", &book), cluster.sources("n2"));
+    let app = witness::app("n2", &book);
+    let sources = cluster.sources("n2");
     let stranger = async {
         let _stays = app.start(&sources).await;
         std::future::pending::<()>().await;
@@ -387,7 +388,8 @@ async fn revoked_node_is_shut_out_and_the_others_go_on() {
     let through_gone = async || KindsClient::new(cluster.client(&gone)).unary(Ask::default()).await;
     through_gone().await.unwrap();
     let other = &rest[0];
-    let (at, admin) = (cluster.node(other).cluster_address(), cluster.node(other).admin_address().unwrap());
+    let at = cluster.node(other).cluster_address();
+    let admin = cluster.node(other).admin_address().unwrap();
     let [alice, bob] = ["alice", "bob"].map(|name| connection(admin, &authority.credentials(&operator(name))));
     for operator in [&alice, &bob] {
         described(admin, operator.clone()).await.unwrap();
@@ -534,7 +536,8 @@ async fn operator_changes_form_one_audit_chain() {
     let told: Vec<_> = entries.iter().map(|entry| (entry.by.as_str(), entry.kind.as_str())).collect();
     // What the certificate says, whatever the tool said.
     let [alice, bob] = names;
-    let (on, off) = ("cordon", "uncordon");
+    let on = "cordon";
+    let off = "uncordon";
     assert_eq!(told, [(alice, on), (alice, off), (bob, on), (bob, off)]);
     assert!(entries[0].from.starts_with("127.0.0.1:") && entries[0].from.ends_with(" at n1"), "{:?}", entries[0]);
 }
@@ -565,7 +568,9 @@ fn refused<T>(answer: Result<T, Status>, code: Code) -> String {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn operators_may_show_a_token_in_place_of_a_certificate() {
     let authority = Arc::new(Authority::new());
-    let (ci, viewer, unknown) = (token(1), token(2), token(3));
+    let ci = token(1);
+    let viewer = token(2);
+    let unknown = token(3);
     let without = "[tests]\nscope = \"admin\"\n[alice]\nscope = \"admin\"\n";
     let file = format!(
         "{without}[ci]\nscope = \"operate\"\ntoken_sha256 = [\"{}\"]\n[viewer]\nscope = \"read\"\ntoken_sha256 = [\"{}\"]\n",

@@ -47,7 +47,8 @@ static CHANGED: LazyLock<&'static [u8]> = LazyLock::new(|| {
 
 /// A cluster of which the nodes that are added once the switch is on have the changed version.
 async fn upgraded(setup: Setup) -> (TestCluster, Arc<AtomicBool>) {
-    let (book, changed) = (Arc::new(Book::default()), Arc::new(AtomicBool::new(false)));
+    let book = Arc::new(Book::default());
+    let changed = Arc::new(AtomicBool::new(false));
     let switch = Arc::clone(&changed);
     let app = move |node: &str| {
         let kinds = witness::kinds(node, &book, &Obedient::default());
@@ -72,7 +73,8 @@ async fn incompatible_version_is_refused_and_difference_named() {
     let (mut cluster, changed) = upgraded(nodes(2)).await;
     changed.store(true, Ordering::Relaxed);
     let error = cluster.try_add("n3").await.unwrap_err().to_string();
-    let (versions, problem) = ("kinds: its version 2.0.0 does not fit with version 1.0.0 on n", "the field is gone");
+    let versions = "kinds: its version 2.0.0 does not fit with version 1.0.0 on n";
+    let problem = "the field is gone";
     for part in [versions, problem, "outpost check-compat", "cluster.incompatible_versions"] {
         assert!(error.contains(part), "no `{part}` in: {error}");
     }

@@ -180,7 +180,8 @@ impl Authority {
             Kind::Early => (now + DAY, now + 2 * DAY),
             Kind::Brief => (now - DAY, now + Duration::from_secs(2)),
         };
-        (params.not_before, params.not_after) = (from.into(), until.into());
+        params.not_before = from.into();
+        params.not_after = until.into();
         let key = KeyPair::generate().expect("a key");
         let certificate = params.signed_by(&key, &self.issuer).expect("a certificate");
         (certificate.pem(), key.serialize_pem())

@@ -59,7 +59,8 @@ pub struct Load {
 impl Load {
     /// Adds a client that calls a service through one node, one call at a time. `limit` is the deadline of each call.
     pub fn add(&mut self, client: &str, channel: Channel, service: Service, limit: Duration) {
-        let (client, calls) = (client.to_owned(), Arc::clone(&self.calls));
+        let client = client.to_owned();
+        let calls = Arc::clone(&self.calls);
         let stop = CancellationToken::new();
         self.stops.insert(client.clone(), stop.clone());
         self.clients.spawn(async move {
@@ -92,7 +93,9 @@ impl Load {
 
     /// Waits until the running calls have ended. Returns all calls.
     pub async fn finish(mut self) -> Vec<Call> {
-        self.stops.values().for_each(CancellationToken::cancel);
+        for stop in self.stops.values() {
+            stop.cancel();
+        }
         while self.clients.join_next().await.is_some() {}
         self.so_far()
     }
@@ -115,7 +118,8 @@ pub fn failures(calls: &[Call]) -> Vec<String> {
     let failed = calls.iter().filter_map(|call| Some((call, call.answer.as_ref().err()?)));
     failed
         .map(|(call, status)| {
-            let (sent, took) = (call.sent - first, call.ended - call.sent);
+            let sent = call.sent - first;
+            let took = call.ended - call.sent;
             format!("{} at {sent:?}, after {took:?}: {:?} {}", call.client, status.code(), status.message())
         })
         .collect()

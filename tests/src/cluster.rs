@@ -36,7 +36,8 @@ pub async fn behind_proxy(setup: Setup, node: &str) -> (Setup, Proxy) {
 
 /// Returns a setup whose nodes and operators have certificates of this authority, and whose gossip is encrypted.
 pub fn secured_nodes(count: usize, authority: &Arc<Authority>) -> Setup {
-    let (issuer, authority) = (Arc::clone(authority), Arc::clone(authority));
+    let issuer = Arc::clone(authority);
+    let authority = Arc::clone(authority);
     nodes(count).set("cluster.name", "test").with_trust(
         move |node, folder, sources| secure(&issuer, node, &trust_in(folder, node), sources),
         move |address| authority::connection(address, &authority.credentials(&authority::operator("tests"))),
@@ -54,8 +55,10 @@ fn trust_in(folder: &Path, node: &str) -> PathBuf {
 }
 
 fn secure(authority: &Authority, node: &str, folder: &Path, sources: Sources) -> Sources {
-    let (certificate, key) = (folder.join(format!("{node}.pem")), folder.join(format!("{node}.key")));
-    let (authorities, gossip) = (folder.join("authorities.pem"), folder.join("gossip.keys"));
+    let certificate = folder.join(format!("{node}.pem"));
+    let key = folder.join(format!("{node}.key"));
+    let authorities = folder.join("authorities.pem");
+    let gossip = folder.join("gossip.keys");
     // An existing folder is kept, since a test may have changed its files.
     if !folder.exists() {
         std::fs::create_dir_all(folder).expect("a folder for certificates");

@@ -35,8 +35,9 @@ impl Collector {
     /// Without a free port.
     pub async fn start(server: Server) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
-        let (address, (sender, spans), mut tasks) =
-            (listener.local_addr().expect("it is bound"), watch::channel(Vec::new()), JoinSet::new());
+        let address = listener.local_addr().expect("it is bound");
+        let (sender, spans) = watch::channel(Vec::new());
+        let mut tasks = JoinSet::new();
         tasks.spawn(server.serve_with_incoming(TraceServiceServer::new(Receiver(sender)), TcpIncoming::from(listener)));
         Self { address, spans, _tasks: tasks }
     }

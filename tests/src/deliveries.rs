@@ -109,7 +109,9 @@ impl Worker {
                 let _ = self.ledger.let_go.subscribe().wait_for(|let_go| *let_go).await;
             }
         }
-        let (text, payload, node) = (work.text, work.payload, self.node.clone());
+        let text = work.text;
+        let payload = work.payload;
+        let node = self.node.clone();
         let mut response = Response::new(Done { text, call_id, run: run as u32, node, payload });
         response.metadata_mut().insert("said", "yes".parse().expect("ASCII"));
         if remote {
@@ -165,7 +167,8 @@ impl Deliveries for Worker {
 /// Returns the module `deliveries` for one node.
 #[must_use]
 pub fn module(node: &str, ledger: &Arc<Ledger>) -> Module {
-    let (node, ledger) = (node.to_owned(), Arc::clone(ledger));
+    let node = node.to_owned();
+    let ledger = Arc::clone(ledger);
     Module::new("deliveries", move || std::future::ready(Ok::<_, BoxError>(server(&node, &ledger))))
 }
 

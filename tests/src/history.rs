@@ -138,8 +138,12 @@ impl Callers {
 
     /// Adds a client that calls through one node, one call at a time. The name must be unique.
     pub fn add(&mut self, name: &str, channel: Channel) {
-        let (calls, turns, stop) = (Arc::clone(&self.calls), Arc::clone(&self.turns), self.stop.clone());
-        let (name, limit, number) = (format!("{}{name}", self.name), self.limit, self.clients.len() as i64);
+        let calls = Arc::clone(&self.calls);
+        let turns = Arc::clone(&self.turns);
+        let stop = self.stop.clone();
+        let name = format!("{}{name}", self.name);
+        let limit = self.limit;
+        let number = self.clients.len() as i64;
         let of = self.name.clone();
         self.clients.spawn(async move {
             for round in 0_i64.. {
@@ -175,7 +179,8 @@ impl Callers {
     /// # Panics
     /// When the calls take longer than `limit`.
     pub async fn more(&self, calls: usize, limit: Duration) {
-        let (wanted, end) = (self.acknowledged() + calls, Instant::now() + limit);
+        let wanted = self.acknowledged() + calls;
+        let end = Instant::now() + limit;
         while self.acknowledged() < wanted {
             assert!(Instant::now() < end, "{} of {wanted} calls after {limit:?}", self.acknowledged());
             sleep(Duration::from_millis(10)).await;
@@ -195,7 +200,8 @@ impl Callers {
 
 /// Returns a call of a register or of a counter, in turns.
 fn about_a_register(of: &str, turn: u64, value: i64) -> What {
-    let (pair, turn) = (turn / (2 * CALLS_OF_A_REGISTER), turn % (2 * CALLS_OF_A_REGISTER));
+    let pair = turn / (2 * CALLS_OF_A_REGISTER);
+    let turn = turn % (2 * CALLS_OF_A_REGISTER);
     let (key, deed) = match turn % 4 {
         0 => (format!("{of}register {pair}"), Deed::Put(value)),
         1 => (format!("{of}counter {pair}"), Deed::Add(1)),
@@ -281,7 +287,8 @@ impl History {
     /// Describes a call for people.
     #[must_use]
     pub fn tell(&self, call: &Call) -> String {
-        let (sent, took) = (call.sent - self.began, call.ended - call.sent);
+        let sent = call.sent - self.began;
+        let took = call.ended - call.sent;
         format!("{} at {sent:?} for {took:?}: {:?} {:?}", call.client, call.what, call.outcome)
     }
 

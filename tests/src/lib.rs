@@ -289,7 +289,8 @@ impl Kinds for Obedient {
     async fn bidi(&self, request: Request<Streaming<Ask>>) -> Result<Response<Answers>, Status> {
         let mut response = Response::new(());
         echo(&request, &mut response);
-        let (this, running) = (self.clone(), self.seen.enter());
+        let this = self.clone();
+        let running = self.seen.enter();
         let answers = request.into_inner().then(move |ask| {
             let this = this.clone();
             let _ = &running;

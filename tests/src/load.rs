@@ -91,7 +91,8 @@ impl Load {
         C: Fn(Ask) -> F + Send + Sync + 'static,
         F: Future<Output = Result<Response<Answer>, Status>> + Send,
     {
-        let (stop, log) = (Arc::clone(&self.stop), Arc::clone(&self.log));
+        let stop = Arc::clone(&self.stop);
+        let log = Arc::clone(&self.log);
         self.tasks.spawn(async move {
             for number in 0.. {
                 if stop.load(Ordering::Relaxed) {

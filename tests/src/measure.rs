@@ -180,7 +180,8 @@ pub async fn drive_at<F>(
 where
     F: Future<Output = ()> + Send + 'static,
 {
-    let (make, began) = (Arc::new(make), Instant::now());
+    let make = Arc::new(make);
+    let began = Instant::now();
     let calling = |which: usize| {
         let make = Arc::clone(&make);
         async move {
@@ -207,7 +208,8 @@ where
     let calls: JoinSet<Vec<f64>> = (0..in_flight).map(calling).collect();
     let mut took: Vec<f64> = calls.join_all().await.concat();
     took.sort_unstable_by(f64::total_cmp);
-    let (elapsed, calls) = (began.elapsed(), took.len() as u32);
+    let elapsed = began.elapsed();
+    let calls = took.len() as u32;
     let part = |part| quantile(took.iter().copied(), part);
     Loaded { calls, rate: f64::from(calls) / elapsed.as_secs_f64(), p50: part(0.5), p99: part(0.99), p999: part(0.999) }
 }

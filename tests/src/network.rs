@@ -172,7 +172,9 @@ impl Network {
 
     /// Isolates a node from all others.
     pub fn cut_off(&self, lost: usize) {
-        self.others(lost).for_each(|other| self.cut_between(lost, other));
+        for other in self.others(lost) {
+            self.cut_between(lost, other);
+        }
     }
 
     /// Drops all TCP packets between two nodes. Only gossip still works.
@@ -183,13 +185,17 @@ impl Network {
 
     /// Drops all UDP packets between nodes.
     pub fn mute_gossip(&self) {
-        (0..self.nodes).for_each(|node| self.divert(node, "-p udp", "DROP"));
+        for node in 0..self.nodes {
+            self.divert(node, "-p udp", "DROP");
+        }
     }
 
     /// Limits the rate at which each node sends, to other nodes and to the test.
     pub fn narrow(&self, megabits: u32) {
         let rate = format!("tc qdisc add dev eth0 root tbf rate {megabits}mbit burst 64kb latency 50ms");
-        (0..self.nodes).for_each(|node| self.change(node, &rate, "tc qdisc del dev eth0 root"));
+        for node in 0..self.nodes {
+            self.change(node, &rate, "tc qdisc del dev eth0 root");
+        }
     }
 
     /// Fragments packets of more than 1,280 bytes, and drops the fragments.

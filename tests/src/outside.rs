@@ -48,7 +48,9 @@ impl Outside {
     /// When the address is in use.
     #[must_use]
     pub fn at(address: SocketAddr, server: Server, ledger: &Arc<Ledger>) -> Self {
-        let (kinds, health, calls) = (Obedient::default(), HealthReporter::new(), Arc::<Mutex<Vec<_>>>::default());
+        let kinds = Obedient::default();
+        let health = HealthReporter::new();
+        let calls = Arc::<Mutex<Vec<_>>>::default();
         let checks =
             tonic_health::pb::health_server::HealthServer::new(HealthService::from_health_reporter(health.clone()));
         let services = (KindsServer::new(kinds.clone()), deliveries::server(&address.to_string(), ledger), checks);

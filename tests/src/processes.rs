@@ -413,7 +413,8 @@ impl Fleet {
 
     /// Moves a module, and waits until the target serves it. Returns the time that this took.
     pub async fn move_module(&self, at: usize, module: &str, to: usize) -> Duration {
-        let (began, node) = (Instant::now(), self.nodes[to].name.clone());
+        let began = Instant::now();
+        let node = self.nodes[to].name.clone();
         let limit = Duration::from_secs(20);
         move_module(self.nodes[at].admin, module, &node, limit).await.unwrap_or_else(|problem| panic!("{problem}"));
         began.elapsed()

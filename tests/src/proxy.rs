@@ -64,7 +64,9 @@ impl Proxy {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
         let address = listener.local_addr().expect("it is bound");
         let datagrams = UdpSocket::bind(address).await.expect("the same port for datagrams");
-        let (losing, cut, held) = (Arc::default(), watch::Sender::new(1), Held::default());
+        let losing = Arc::default();
+        let cut = watch::Sender::new(1);
+        let held = Held::default();
         let mut tasks = JoinSet::new();
         tasks.spawn(streams(listener, node, Arc::clone(&losing), cut.clone(), held.clone()));
         tasks.spawn(gossip(Arc::new(datagrams), node));
@@ -109,10 +111,13 @@ impl Held {
 async fn streams(listener: TcpListener, node: SocketAddr, losing: Arc<AtomicU64>, cut: watch::Sender<u64>, held: Held) {
     let mut open = JoinSet::new();
     while let Ok((client, _)) = listener.accept().await {
-        let (losing, mut cut, held) = (Arc::clone(&losing), cut.subscribe(), held.clone());
+        let losing = Arc::clone(&losing);
+        let mut cut = cut.subscribe();
+        let held = held.clone();
         open.spawn(async move {
             let Ok(server) = TcpStream::connect(node).await else { return };
-            let ((from_client, to_client), (from_server, to_server)) = (client.into_split(), server.into_split());
+            let (from_client, to_client) = client.into_split();
+            let (from_server, to_server) = server.into_split();
             let made_at = *cut.borrow_and_update();
             // The node's data arrives even if the node has closed the connection since.
             let both = join(
@@ -162,7 +167,8 @@ async fn gossip(datagrams: Arc<UdpSocket>, node: SocketAddr) {
             Some(socket) => Arc::clone(socket),
             None => {
                 let Ok(socket) = UdpSocket::bind("127.0.0.1:0").await else { return };
-                let (socket, back) = (Arc::new(socket), Arc::clone(&datagrams));
+                let socket = Arc::new(socket);
+                let back = Arc::clone(&datagrams);
                 answers.spawn(give_back(Arc::clone(&socket), back, from));
                 senders.insert(from, Arc::clone(&socket));
                 socket

@@ -82,7 +82,8 @@ pub async fn until(node: &Node, name: &str, labels: &[(&str, &str)], wanted: imp
 impl Scrape {
     fn parse(page: &str) -> Self {
         let (_, families) = openmetrics(page).unwrap_or_else(|error| panic!("{error}\n{page}"));
-        let (mut samples, mut names) = (Vec::new(), BTreeMap::new());
+        let mut samples = Vec::new();
+        let mut names = BTreeMap::new();
         for family in families {
             let described = |is: fn(&MetricDescriptor<'_>) -> bool| family.descriptors.iter().find(|about| is(about));
             let of_type = described(|about| matches!(about, MetricDescriptor::Type { .. }));

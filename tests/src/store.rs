@@ -133,7 +133,8 @@ impl Kept {
     fn load(&self, content: Content) {
         let mut inner = self.lock();
         inner.known = content.ids.iter().cloned().collect();
-        (inner.ids, inner.repeated) = (content.ids, content.repeated);
+        inner.ids = content.ids;
+        inner.repeated = content.repeated;
         inner.registers = content.registers.into_iter().collect();
         self.length.send_replace(inner.ids.len() as u64);
     }
@@ -177,7 +178,8 @@ impl Snapshot for PreCopied {
 
     fn track_changes(&self, track: bool) -> bool {
         let mut inner = self.0.lock();
-        let (ids, repeated) = (inner.ids.len(), inner.repeated.len());
+        let ids = inner.ids.len();
+        let repeated = inner.repeated.len();
         inner.changed = track.then(|| Changed { ids, repeated, registers: BTreeSet::new() });
         true
     }
@@ -264,7 +266,9 @@ impl<T: Keeps> Service<T> {
             inner.set(&key, become_(before));
             return Ok(before);
         };
-        let (state, context, database) = (self.state.clone(), self.context.clone(), database.clone());
+        let state = self.state.clone();
+        let context = self.context.clone();
+        let database = database.clone();
         self.both(async move {
             let kept = state.kept();
             let before = kept.lock().registers.get(&key).copied().unwrap_or_default();
@@ -285,7 +289,9 @@ impl<T: Keeps> Service<T> {
             kept.length.send_replace(length);
             return Ok(length);
         };
-        let (state, context, database) = (self.state.clone(), self.context.clone(), database.clone());
+        let state = self.state.clone();
+        let context = self.context.clone();
+        let database = database.clone();
         self.both(async move {
             let kept = state.kept();
             let content = Content { ids: vec![id.clone()], ..Content::default() };
@@ -379,9 +385,11 @@ pub fn store<T: Keeps>(node: &str) -> Module {
 /// Returns the module `store`, which can be activated only while `there` returns true.
 #[must_use]
 pub fn needy<T: Keeps>(node: &str, there: impl Fn() -> bool + Send + Sync + 'static) -> Module {
-    let (node, there) = (node.to_owned(), Arc::new(there));
+    let node = node.to_owned();
+    let there = Arc::new(there);
     Module::new("store", move |state: State<T>, context: Context| {
-        let (node, there) = (node.clone(), Arc::clone(&there));
+        let node = node.clone();
+        let there = Arc::clone(&there);
         async move {
             context.on_activate(move |_| {
                 let there = there();
@@ -396,13 +404,17 @@ pub fn needy<T: Keeps>(node: &str, there: impl Fn() -> bool + Send + Sync + 'sta
 /// Returns the module `store` with a database. A crash loses nothing that is in the database.
 #[must_use]
 pub fn durable(node: &str, database: &Endpoint) -> Module {
-    let (node, database) = (node.to_owned(), database.clone());
+    let node = node.to_owned();
+    let database = database.clone();
     let factory = move |state: State<PreCopied>, context: Context| {
-        let (node, database) = (node.clone(), Writer::to(&database));
+        let node = node.clone();
+        let database = Writer::to(&database);
         async move {
-            let (loaded, from) = (state.clone(), database.clone());
+            let loaded = state.clone();
+            let from = database.clone();
             context.on_activate(move |epoch| {
-                let (state, database) = (loaded.clone(), from.clone());
+                let state = loaded.clone();
+                let database = from.clone();
                 async move {
                     state.kept().load(database.raise(epoch).await?);
                     Ok::<_, Status>(())

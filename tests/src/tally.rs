@@ -86,11 +86,13 @@ impl Tally {
     pub fn start(channels: Vec<Channel>, limit: Duration) -> Self {
         let mut tally = Self { clients: JoinSet::new(), stop: CancellationToken::new(), counts: Arc::default() };
         for (number, channel) in channels.into_iter().enumerate() {
-            let (counts, stop) = (Arc::clone(&tally.counts), tally.stop.clone());
+            let counts = Arc::clone(&tally.counts);
+            let stop = tally.stop.clone();
             tally.clients.spawn(async move {
                 let mut client = StoreClient::new(channel);
                 // The additions that have certainly run, and those that may have.
-                let (mut sure, mut perhaps) = (0_i64, 0_i64);
+                let mut sure = 0_i64;
+                let mut perhaps = 0_i64;
                 while !stop.is_cancelled() {
                     let mut request = Request::new(AddRequest { key: format!("tally {number}"), by: 1 });
                     request.set_timeout(limit);
@@ -102,7 +104,8 @@ impl Tally {
                             counts.lost.fetch_add(u64::try_from(sure - before).unwrap_or_default(), Relaxed);
                             let more = before - sure - perhaps;
                             counts.twice.fetch_add(u64::try_from(more).unwrap_or_default(), Relaxed);
-                            (sure, perhaps) = (before + 1, 0);
+                            sure = before + 1;
+                            perhaps = 0;
                         }
                         Err(status) => {
                             let outcome = status.metadata().get("outpost-outcome");

@@ -138,10 +138,13 @@ pub fn kinds(node: &str, book: &Arc<Book>, obedient: &Obedient) -> Module {
 /// Returns the module `kinds`, before it has declared anything about its state.
 #[must_use]
 pub fn kinds_without_class(node: &str, book: &Arc<Book>, obedient: &Obedient) -> Module {
-    let (node, book, obedient) = (node.to_owned(), Arc::clone(book), obedient.clone());
+    let node = node.to_owned();
+    let book = Arc::clone(book);
+    let obedient = obedient.clone();
     Module::new("kinds", move || {
         let witness = Witness { node: node.clone(), book: Arc::clone(&book), obedient: obedient.clone() };
-        let (node, book) = (node.clone(), Arc::clone(&book));
+        let node = node.clone();
+        let book = Arc::clone(&book);
         // The interceptor runs when the gate admits a call, before the whole request has arrived.
         let admit = move |request| {
             book.admit(&node);

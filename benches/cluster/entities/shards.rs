@@ -112,7 +112,8 @@ async fn remote(plan: &Plan, report: &mut Report) {
     // A task that borrows its handle does not clone it for each call.
     let (scores, plain): &(ScoreHandle, PlainHandle) =
         Box::leak((here.scores.clone(), here.node.handle().expect("it is there")).into());
-    let (any, mut rounds) = (|| player(rand::random_range(0..BUSY)), Vec::new());
+    let any = || player(rand::random_range(0..BUSY));
+    let mut rounds = Vec::new();
     for round in 0..plan.rounds {
         progress("shards", round, plan.rounds);
         let plain =
@@ -134,10 +135,13 @@ async fn remote(plan: &Plan, report: &mut Report) {
 }
 
 async fn moves(plan: &Plan, report: &mut Report) {
-    let (here, keys) = (Here::start(None, false).await, keys(0..1, 10_000));
+    let here = Here::start(None, false).await;
+    let keys = keys(0..1, 10_000);
     let _there = here.start_there().await;
     here.add_to_each(&keys).await;
-    let (calls, longest, is_done) = (Cell::new(0), Cell::new(Duration::ZERO), Cell::new(false));
+    let calls = Cell::new(0);
+    let longest = Cell::new(Duration::ZERO);
+    let is_done = Cell::new(false);
     let caller = async |_| {
         while !is_done.get() {
             let began = Instant::now();
@@ -198,14 +202,17 @@ async fn loss(plan: &Plan, report: &mut Report) {
         here.begin_move(&format!("score/{shard}"), "there").await;
     }
     here.until_there(|shards| shards == 128).await;
-    let (lost, others) = (keys(0..128, MILLION), keys(128..256, BUSY));
+    let lost = keys(0..128, MILLION);
+    let others = keys(128..256, BUSY);
     here.add_to_each(&[&*lost, &*others].concat()).await;
     sleep(SWEEP).await;
     let client = ScoreClient::new(connect(here.node.ingress_address()).await);
     let load = |keys: &Arc<[usize]>, rate, in_flight| {
-        let (keys, client) = (Arc::clone(keys), client.clone());
+        let keys = Arc::clone(keys);
+        let client = client.clone();
         drive_at(rate, in_flight, plan.time * 3, move |_| {
-            let (mut client, key) = (client.clone(), keys[rand::random_range(0..keys.len())]);
+            let mut client = client.clone();
+            let key = keys[rand::random_range(0..keys.len())];
             async move { drop(client.add(player(key)).await.expect("an answer")) }
         })
     };

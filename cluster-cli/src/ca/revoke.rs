@@ -41,7 +41,8 @@ impl Revocations {
     /// Reads an authority's revocation list. Rejects a list that the authority has not signed, since its entries would
     /// be signed again.
     pub(super) fn read(folder: &Path) -> Result<Self, BadAuthority> {
-        let (path, authority) = (Self::path(folder), Authority::authorities(folder));
+        let path = Self::path(folder);
+        let authority = Authority::authorities(folder);
         let list = match fs::read(&path) {
             Ok(list) => list,
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Self::default()),
@@ -194,12 +195,14 @@ pub(super) fn serial(pem: &str) -> Result<Vec<u8>, String> {
 pub(super) async fn run(args: &CaRevokeArgs, out: &mut Output) -> Result<(), CliError> {
     let CaRevokeArgs { names, dir, days, output } = args;
     let written = Authority::open(dir)?.revoke(names, *days)?;
-    let (path, until) = (Revocations::path(dir), humantime::format_rfc3339_seconds(written.next_update).to_string());
+    let path = Revocations::path(dir);
+    let until = humantime::format_rfc3339_seconds(written.next_update).to_string();
     if *output == DataOutput::Json {
         let revoked = written.named.iter().map(|Revocation { file, name, serial, before }| {
             json!({ "file": file, "name": name, "serial": HEXLOWER.encode(serial), "was_revoked": before })
         });
-        let (number, entries) = (written.number, written.entries);
+        let number = written.number;
+        let entries = written.entries;
         let revoked: Vec<Value> = revoked.collect();
         let list =
             json!({ "list": path, "number": number, "entries": entries, "next_update": until, "revoked": revoked });

@@ -64,7 +64,8 @@ pub(crate) async fn apply(args: &ApplyArgs, out: &mut Output) -> Result<(), CliE
     };
     let changed = operation.admin.ask("the request to apply it", operation.admin.client().apply(request)).await?;
     let limit = args.wait.limit();
-    let (wait, already) = (settle(&plan, changed), format!("{name} is in force already"));
+    let wait = settle(&plan, changed);
+    let already = format!("{name} is in force already");
     let done = in_force(&name, changed);
     operation
         .finish(changed, &wait, limit, ResultText { output: args.change.output, done: &done, already: &already }, out)
@@ -88,7 +89,8 @@ pub(crate) async fn rollback(args: &RollbackArgs, out: &mut Output) -> Result<()
         why: args.reason.why.clone(),
     };
     let changed = operation.admin.ask("the request to roll back", operation.admin.client().rollback(request)).await?;
-    let (wait, already) = (settle(&plan, changed), format!("what {name} says is in force already"));
+    let wait = settle(&plan, changed);
+    let already = format!("what {name} says is in force already");
     let done = in_force(&name, changed);
     let printed = ResultText { output: args.change.output, done: &done, already: &already };
     operation.finish(changed, &wait, args.wait.limit(), printed, out).await

@@ -16,7 +16,8 @@ pub(crate) async fn cordon(args: &CordonArgs, cordoned: bool, out: &mut Output) 
     let operation = Operation::open(&args.change.node).await?;
     let name = &args.name;
     let node = names::node(&operation.before, name)?;
-    let (modules, drained) = (count(node.modules.len(), "module"), node.drained);
+    let modules = count(node.modules.len(), "module");
+    let drained = node.drained;
     let request = CordonRequest { node: name.clone(), cordoned, by: by(&args.change) };
     let changed = operation.admin.ask("the request to cordon", operation.admin.client().cordon(request)).await?;
     let (done, already) = match cordoned {
@@ -45,7 +46,8 @@ pub(crate) async fn forget(args: &ForgetArgs, out: &mut Output) -> Result<(), Cl
         opening: None,
         goes_on: goes_on("outpost nodes"),
     };
-    let (done, already) = (format!("{name} is forgotten"), format!("{name} is forgotten already"));
+    let done = format!("{name} is forgotten");
+    let already = format!("{name} is forgotten already");
     let printed = ResultText { output: args.change.output, done: &done, already: &already };
     operation.finish(changed, &wait, args.wait.limit(), printed, out).await
 }

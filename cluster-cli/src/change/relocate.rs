@@ -41,8 +41,8 @@ pub(crate) async fn run(args: &MoveArgs, out: &mut Output) -> Result<(), CliErro
     match &args.to {
         Some(to) => begin(args, to, operation, module, out).await,
         None if is_switching(&module) && args.abort => {
-            let (name, stays) =
-                (&module.name, if module.kind == TARGET { TARGET.to_owned() } else { host_names(&module) });
+            let name = &module.name;
+            let stays = if module.kind == TARGET { TARGET.to_owned() } else { host_names(&module) };
             Err(CliError::Failed(format!(
                 "the move of {name} to {} is a change of the placement; `outpost move {name} --to {stays}` or `outpost rollback` \
                  gives it up",
@@ -131,7 +131,9 @@ async fn follow_external(
     changed: Changed,
     out: &mut Output,
 ) -> Result<(), CliError> {
-    let (module, output, began) = (&before.name, args.change.output, Instant::now());
+    let module = &before.name;
+    let output = args.change.output;
+    let began = Instant::now();
     let course = Course::new(before, &host_names(before), to, changed);
     if !changed.changed && !is_switching(before) {
         return course.is_there(output, before.epoch, out).await;
@@ -170,9 +172,11 @@ async fn follow_shards(
     changed: Changed,
     out: &mut Output,
 ) -> Result<(), CliError> {
-    let (module, limit) = (args.module.clone(), args.wait.limit());
+    let module = args.module.clone();
+    let limit = args.wait.limit();
     let done = format!("all shards of {module} {} {to}", if limit.is_some() { "are on" } else { "go to" });
-    let (what, goes_on) = (format!("the move of {module} to {to}"), "it goes on: see `outpost moves`".to_owned());
+    let what = format!("the move of {module} to {to}");
+    let goes_on = "it goes on: see `outpost moves`".to_owned();
     let wait =
         Wait { what, goal: Goal::Gathered { module, to: to.to_owned() }, index: changed.index, opening: None, goes_on };
     operation
@@ -257,7 +261,9 @@ async fn follow(
 ) -> Result<(), CliError> {
     let output = args.change.output;
     let Some(limit) = args.wait.limit() else { return course.is_under_way(output, out).await };
-    let (module, to, id) = (course.module.clone(), course.to.clone(), course.id());
+    let module = course.module.clone();
+    let to = course.to.clone();
+    let id = course.id();
     let again = format!("`outpost move {module} --id {id}` follows it again");
     let wait = Wait {
         what: format!("the move of {module} to {to}"),

@@ -27,8 +27,8 @@ pub(crate) async fn scale(args: &ScaleArgs, out: &mut Output) -> Result<(), CliE
         1 => "1 node".to_owned(),
         count => format!("{count} nodes"),
     };
-    let (done, already) =
-        (format!("{} runs on {nodes}", args.module), format!("{} runs on {nodes} already", args.module));
+    let done = format!("{} runs on {nodes}", args.module);
+    let already = format!("{} runs on {nodes} already", args.module);
     let begun = format!("{} will run on {nodes}", args.module);
     let limit = args.wait.limit();
     let done = if limit.is_some() { done } else { begun };

@@ -65,7 +65,9 @@ impl Api {
         node: &str,
         check_index: Option<u64>,
     ) -> Result<Changed, CliError> {
-        let (module, node, why) = (module.to_owned(), node.to_owned(), "asked for in the dashboard".to_owned());
+        let module = module.to_owned();
+        let node = node.to_owned();
+        let why = "asked for in the dashboard".to_owned();
         let request =
             MoveRequest { address: String::new(), module, node, check_index, lose_state: false, by: asker(None), why };
         self.admin.ask("the request to move", self.admin.client().r#move(request)).await

@@ -29,7 +29,8 @@ pub(super) enum BadCommand {
 pub(super) fn parse(line: &str) -> Result<Option<Command>, BadCommand> {
     let mut words = line.split_whitespace();
     let Some(verb) = words.next() else { return Ok(None) };
-    let (node, rest) = (words.next(), words.next());
+    let node = words.next();
+    let rest = words.next();
     let of_node: fn(usize) -> Command = match (verb, node) {
         ("add", None) => return Ok(Some(Command::Add)),
         ("q" | "quit" | "exit", None) => return Ok(Some(Command::Quit)),

@@ -183,7 +183,8 @@ impl Fleet {
 
     fn exited(&mut self, node: usize, how: &str) -> Vec<Action> {
         let phase = std::mem::replace(&mut self.nodes[node].phase, Phase::Down);
-        let (name, number) = (name(node), node + 1);
+        let name = name(node);
+        let number = node + 1;
         match phase {
             Phase::Stopping { again: true } => {
                 let mut actions = vec![Action::Say(format!("{name} has stopped: {how}"))];

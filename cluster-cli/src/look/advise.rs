@@ -18,13 +18,17 @@ const TRIED: usize = 16;
 
 pub(crate) async fn run(args: &AdviseArgs, out: &mut Output) -> Result<(), CliError> {
     let admin = Admin::connect(&args.node).await?;
-    let (rates, cluster) = (traffic::measure(&admin, args.price.window).await?, admin.cluster().await?);
+    let rates = traffic::measure(&admin, args.price.window).await?;
+    let cluster = admin.cluster().await?;
     let current = history(&admin).await?.into_iter().next().unwrap_or_default();
     let unreadable = |error| {
         CliError::Failed(format!("can't read the placement in force: {error}; use the tool of the cluster's version"))
     };
-    let (mut document, mut price): (Table, _) = (current.document.parse().map_err(unreadable)?, Price::default());
-    let (min_rate, mut advised, mut left) = (f64::from(args.min_rate), Vec::new(), Vec::new());
+    let mut document: Table = current.document.parse().map_err(unreadable)?;
+    let mut price = Price::default();
+    let min_rate = f64::from(args.min_rate);
+    let mut advised = Vec::new();
+    let mut left = Vec::new();
     for pair in advice::pairs(&cluster, &rates, min_rate).iter().take(TRIED) {
         let Some(next) = pair.joined_in(document.clone()) else {
             left.push(format!("{}; one of them is on several nodes", pair.describe()));
@@ -33,7 +37,8 @@ pub(crate) async fn run(args: &AdviseArgs, out: &mut Output) -> Result<(), CliEr
         match try_out(&admin, &next, &cluster, &rates, args).await? {
             Ok(lower) if price.remote_per_second - lower.remote_per_second > min_rate => {
                 advised.push(format!("{}; {}", pair.describe(), pair.saving(&price, &lower)));
-                (document, price) = (next, lower);
+                document = next;
+                price = lower;
             }
             Ok(_) => left.push(format!("{}; a rule for them would save too little in all", pair.describe())),
             Err(objection) => left.push(format!("{}; {objection}", pair.describe())),

@@ -130,7 +130,8 @@ mod tests {
             ("fixed", "exclusive, fixed"),
             ("a later release's", "exclusive, a later release's"),
         ] {
-            let (kind, state_class) = ("exclusive".to_owned(), class.to_owned());
+            let kind = "exclusive".to_owned();
+            let state_class = class.to_owned();
             assert_eq!(super::kind(&ClusterModule { kind, state_class, ..ClusterModule::default() }), shown);
         }
     }

@@ -25,7 +25,8 @@ pub(crate) async fn run(args: &TreeArgs, out: &mut Output) -> Result<(), CliErro
         names::module(&admin.cluster().await?, module)?;
     }
     let redraws = args.follow && args.output == TreeOutput::Text && std::io::stdout().is_terminal();
-    let (mut last, mut closed) = (None, std::pin::pin!(output::closed()));
+    let mut last = None;
+    let mut closed = std::pin::pin!(output::closed());
     loop {
         let tree = admin.ask("the question for the tree", admin.client().tree(TreeRequest {})).await?;
         let shown = render(tree, args);
@@ -49,7 +50,9 @@ pub(crate) async fn run(args: &TreeArgs, out: &mut Output) -> Result<(), CliErro
 
 fn render(mut tree: TreeResponse, args: &TreeArgs) -> String {
     if let Some(module) = &args.module {
-        tree.nodes.iter_mut().for_each(|node| node.modules.retain(|it| it.name == *module));
+        for node in tree.nodes.iter_mut() {
+            node.modules.retain(|it| it.name == *module);
+        }
         tree.nodes.retain(|node| !node.modules.is_empty() || !node.error.is_empty());
     }
     let nodes: Vec<Branch> = tree.nodes.iter().map(|it| node(it, args.module.is_some())).collect();
@@ -91,7 +94,8 @@ fn module(module: &SupervisedModule, history: bool) -> Branch {
         (module.refused + module.shed, "refused call"),
     ];
     let stalls = module.stalls.iter().map(|stall| {
-        let (stalls, longest) = (count(stall.count as usize, "stall"), Duration::from_millis(stall.longest_ms));
+        let stalls = count(stall.count as usize, "stall");
+        let longest = Duration::from_millis(stall.longest_ms);
         format!("{stalls} of a shared thread, up to {longest:.1?}: {}", stall.by)
     });
     let present = module.problems.iter().filter(|problem| problem.shards > 0);
@@ -147,7 +151,9 @@ fn text(nodes: &[Branch]) -> String {
         }
     }
     let mut rows = Vec::new();
-    nodes.iter().for_each(|node| add(node, "", "", &mut rows));
+    for node in nodes.iter() {
+        add(node, "", "", &mut rows);
+    }
     let width = rows.iter().map(|(left, _)| left.chars().count()).max().unwrap_or_default();
     rows.iter().map(|(left, right)| format!("{left:width$}  {right}").trim_end().to_owned() + "\n").collect()
 }
@@ -155,7 +161,8 @@ fn text(nodes: &[Branch]) -> String {
 fn mermaid(nodes: &[Branch]) -> String {
     fn add(branches: &[Branch], parent: Option<&str>, chart: &mut String) {
         for (index, branch) in branches.iter().enumerate() {
-            let (id, facts) = (format!("{}_{index}", parent.unwrap_or("n")), branch.facts.join(", "));
+            let id = format!("{}_{index}", parent.unwrap_or("n"));
+            let facts = branch.facts.join(", ");
             let lines = [&branch.name, &facts].into_iter().chain(&branch.notes).filter(|line| !line.is_empty());
             let label = lines.map(|line| escape(line)).collect::<Vec<_>>().join("<br>");
             let from = parent.map(|parent| format!("{parent} --> ")).unwrap_or_default();

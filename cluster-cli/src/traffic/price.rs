@@ -53,8 +53,12 @@ impl<'a> HostShares<'a> {
 
     fn change(&mut self, change: &'a PlannedChange) {
         let count = f64::from(change.count.max(1));
-        change.from.iter().for_each(|node| *self.shards.entry(node).or_default() -= count);
-        change.to.iter().for_each(|node| *self.shards.entry(node).or_default() += count);
+        for node in change.from.iter() {
+            *self.shards.entry(node).or_default() -= count;
+        }
+        for node in change.to.iter() {
+            *self.shards.entry(node).or_default() += count;
+        }
         self.shards.retain(|_, shards| *shards > 0.0);
     }
 
@@ -120,7 +124,8 @@ pub(crate) fn cores(cores: f64) -> String {
 impl fmt::Display for Price {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let words = |more: f64| if more < 0.0 { ["fewer", "saves", "faster"] } else { ["more", "costs", "slower"] };
-        let ([more, costs, _], calls) = (words(self.remote_per_second), self.remote_per_second.abs());
+        let [more, costs, _] = words(self.remote_per_second);
+        let calls = self.remote_per_second.abs();
         match (self.measured_per_second > 0.0, calls > NOTHING) {
             (false, _) => write!(f, "unknown, since the cluster had no calls")?,
             (true, false) => write!(f, "as many calls between nodes as now")?,

@@ -50,7 +50,9 @@ pub(crate) struct Sum {
 impl Rates {
     /// Returns the rates since `before`. A node that is new or has restarted counts since its start.
     pub(crate) fn between(before: &TrafficResponse, after: &TrafficResponse) -> Self {
-        let (mut rates, start, mut served) = (Self::default(), NodeTraffic::default(), BTreeMap::<&str, Sum>::new());
+        let mut rates = Self::default();
+        let start = NodeTraffic::default();
+        let mut served = BTreeMap::<&str, Sum>::new();
         for node in &after.nodes {
             let earlier = before
                 .nodes
@@ -58,17 +60,17 @@ impl Rates {
                 .find(|it| it.name == node.name && it.started_ms == node.started_ms)
                 .unwrap_or(&start);
             let window = node.uptime_us.saturating_sub(earlier.uptime_us).max(1) as f64;
-            let (known, none): (HashMap<_, _>, _) = (
-                earlier.calls.iter().chain(&earlier.served).map(|it| (key(it), it)).collect(),
-                MethodTraffic::default(),
-            );
+            let known: HashMap<_, _> = earlier.calls.iter().chain(&earlier.served).map(|it| (key(it), it)).collect();
+            let none = MethodTraffic::default();
             let sum =
                 |now| Sum::between(known.get(&key(now)).copied().unwrap_or(&none), now, &node.bounds_us, window / 1e6);
             for (calls, sum) in node.calls.iter().map(|it| (it, sum(it))).filter(|(_, sum)| sum.calls() > 0.0) {
                 let MethodTraffic { from, module, method, trace_id, .. } = calls.clone();
                 rates.flows.push(Flow { node: node.name.clone(), from, module, method, trace_id, sum });
             }
-            node.served.iter().for_each(|it| served.entry(&it.module).or_default().add(&sum(it)));
+            for it in node.served.iter() {
+                served.entry(&it.module).or_default().add(&sum(it));
+            }
             let cpu = node.cpu_us.saturating_sub(earlier.cpu_us) as f64 / window / f64::from(node.cores.max(1));
             rates.cpu.insert(node.name.clone(), cpu);
             for module in &node.modules {
@@ -130,8 +132,12 @@ impl Sum {
     }
 
     fn add(&mut self, other: &Self) {
-        self.codes.iter_mut().zip(other.codes).for_each(|(own, other)| *own += other);
-        other.buckets.iter().for_each(|(range, rate)| *self.buckets.entry(*range).or_default() += rate);
+        for (own, other) in self.codes.iter_mut().zip(other.codes) {
+            *own += other;
+        }
+        for (range, rate) in other.buckets.iter() {
+            *self.buckets.entry(*range).or_default() += rate;
+        }
         self.remote += other.remote;
         self.busy += other.busy;
         self.is_estimated |= other.is_estimated;

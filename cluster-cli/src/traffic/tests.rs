@@ -62,7 +62,9 @@ fn change(module: &str, from: &str, to: &str, count: u32) -> PlannedChange {
 #[test]
 fn rates_hold_for_a_running_a_new_and_a_restarted_node() {
     let mut old = counters(100);
-    old.nodes.iter_mut().for_each(|node| node.started_ms += 1);
+    for node in old.nodes.iter_mut() {
+        node.started_ms += 1;
+    }
     for before in [counters(5), TrafficResponse::default(), old] {
         let it = Rates::between(&before, &counters(8)).edges()[&("front", "back")].measured();
         assert_eq!((it.calls_per_second, it.errors_per_second, it.remote_per_second), (4000.0, 1.0, 4000.0));
@@ -97,7 +99,8 @@ fn advice_adds_one_rule_and_keeps_the_others() {
 
 #[test]
 fn advice_loses_no_state_and_spares_busy_nodes() {
-    let (mut cluster, mut rates) = (cluster("exclusive"), rates());
+    let mut cluster = cluster("exclusive");
+    let mut rates = rates();
     let plan = PlanResponse { changes: vec![change("back", "b", "a", 1)], ..PlanResponse::default() };
     assert_eq!(advice::objection(&plan, &cluster, &rates), None);
     rates.cpu.insert("a".to_owned(), 0.9);

@@ -78,11 +78,13 @@ pub(crate) async fn follow(
                             false => screen.step(began.elapsed(), &text),
                         }
                         reached = phase;
-                        (now, live) = (text.clone(), text);
+                        now = text.clone();
+                        live = text;
                     }
                     Progress::Going(text) => {
                         screen.now(began.elapsed(), &text);
-                        (now, live) = (text.clone(), text);
+                        now = text.clone();
+                        live = text;
                     }
                     Progress::Quiet(text) => {
                         quiet_until = Some(Instant::now() + QUIET);

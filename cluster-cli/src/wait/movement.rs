@@ -33,7 +33,8 @@ pub(super) fn gathered(cluster: &Cluster, module: &str, to: &str) -> Progress {
     let Some(module) = cluster.module(module) else {
         return Progress::Failed(format!("{module} is not in the cluster any more"));
     };
-    let (there, all) = (module.shards_on(to).count(), module.shards.len());
+    let there = module.shards_on(to).count();
+    let all = module.shards.len();
     let text = format!("{there} of {all} shards are on {to}");
     match module.shards.iter().any(|shard| shard.moving_to == to) {
         true => Progress::Going(text),

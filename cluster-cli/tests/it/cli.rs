@@ -99,7 +99,8 @@ async fn server_stream_prints_one_message_per_line() {
 async fn client_stream_with_an_invalid_message_sends_nothing() {
     let shop = Shop::start().await;
     let review = |rating: &str| format!(r#"{{"review": {{"product_id": "mug", "user_id": "a", "rating": {rating}}}}}"#);
-    let (good, bad) = (format!("{}{}", review("5"), review("4")), format!("{}\n{}", review("5"), review("\"x\"")));
+    let good = format!("{}{}", review("5"), review("4"));
+    let bad = format!("{}\n{}", review("5"), review("\"x\""));
 
     let broken = shop.run_with_stdin(&["call", "Reviews/Upload", "-d", "-"], &bad).await.failed(2);
     assert!(broken.contains("bad JSON at line 2") && broken.contains("field `review.rating`"), "{broken}");
@@ -314,7 +315,8 @@ fn kubectl(folder: &std::path::Path, body: &str) -> String {
 async fn context_reaches_cluster_by_kubectl_port_forward() {
     let shop = Shop::start().await;
     let folder = tempfile::tempdir().unwrap();
-    let (admin, ingress) = (shop.node.admin_address().unwrap().port(), shop.node.ingress_address().port());
+    let admin = shop.node.admin_address().unwrap().port();
+    let ingress = shop.node.ingress_address().port();
     let forward = format!(
         "case $last in :7001) port={admin};; :{ingress}) port={ingress};; *) exit 9;; esac\n\
          echo \"Forwarding from 127.0.0.1:$port -> ${{last#:}}\"\nexec sleep 600"
@@ -419,7 +421,8 @@ async fn certificates_are_revoked_by_name_or_by_file() {
         (&list["number"], &list["entries"], &list["list"]),
         (&2.into(), &2.into(), &"trust/revocations.pem".into())
     );
-    let (first, second) = (&list["revoked"][0], &list["revoked"][1]);
+    let first = &list["revoked"][0];
+    let second = &list["revoked"][1];
     assert_eq!(
         (&first["name"], &first["was_revoked"], &second["was_revoked"]),
         (&name.into(), &true.into(), &false.into())
@@ -488,7 +491,9 @@ async fn token_is_sent_only_to_the_intended_cluster() {
     };
     run(&["ca", "init"]).await.ok();
     run(&["ca", "issue", "node-1", "--cluster", "shop"]).await.ok();
-    let (certificate, key, authorities) = (file("node-1.pem"), file("node-1.key"), file("ca.pem"));
+    let certificate = file("node-1.pem");
+    let key = file("node-1.key");
+    let authorities = file("ca.pem");
     let trust = [("trust.certificate", &certificate), ("trust.key", &key), ("trust.authorities", &authorities)];
     let (shop, token, _) = with_token(folder.path(), "operate", &trust.map(|(key, value)| (key, value.as_str()))).await;
     let admin = shop.admin();

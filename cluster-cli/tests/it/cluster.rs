@@ -120,7 +120,9 @@ async fn apply_waits_until_modules_serve_on_planned_nodes() {
     });
     line_with(&mut stderr, "1 of 3 modules not there yet: cart moving to node-2").await;
     fake.change_module("cart", |cart| {
-        (cart.state, cart.moving_to, cart.epoch) = ("serving".to_owned(), String::new(), 3);
+        cart.state = "serving".to_owned();
+        cart.moving_to = String::new();
+        cart.epoch = 3;
         cart.hosts = vec![host("node-2", "serving")];
     });
     let out = ran(child).await;

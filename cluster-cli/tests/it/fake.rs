@@ -196,7 +196,8 @@ impl Operators {
         self.cluster.send_modify(|cluster| {
             cluster.index += 1;
             change(cluster);
-            (changed.index, changed.placement) = (cluster.index, cluster.placement);
+            changed.index = cluster.index;
+            changed.placement = cluster.placement;
         });
         Ok(Response::new(changed))
     }
@@ -244,7 +245,9 @@ pub(crate) fn begin_move(cluster: &mut Cluster, name: &str, to: &str, by: &str) 
 
 /// The module stays where it is.
 pub(crate) fn end_move(module: &mut ClusterModule) {
-    (module.state, module.moving_to, module.movement) = ("serving".to_owned(), String::new(), None);
+    module.state = "serving".to_owned();
+    module.moving_to = String::new();
+    module.movement = None;
 }
 
 #[tonic::async_trait]
@@ -459,7 +462,8 @@ impl Admin for Operators {
         self.log(format!("drain {node} by {by}: {why}, lose_state {lose_state}"));
         self.commit(|cluster| {
             let node = cluster.nodes.iter_mut().find(|it| it.name == node).unwrap();
-            (node.cordoned, node.drained) = (true, true);
+            node.cordoned = true;
+            node.drained = true;
         })
     }
 

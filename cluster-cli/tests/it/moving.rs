@@ -288,7 +288,9 @@ async fn drain_waits_until_node_has_no_module_and_no_vote() {
         cluster.voters.remove(0);
         let others =
             cluster.modules.iter_mut().filter(|module| ["catalog", "checkout"].contains(&module.name.as_str()));
-        others.for_each(|module| module.hosts = vec![host("node-3", "serving")]);
+        for module in others {
+            module.hosts = vec![host("node-3", "serving")];
+        }
     });
     line_with(&mut stderr, "still there: cart (starting to node-2)").await;
     fake.hand_cart_over();

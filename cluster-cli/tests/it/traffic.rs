@@ -77,7 +77,8 @@ async fn dashboard_needs_its_key_and_has_the_rights_of_its_operator() {
         ("GET /api/move/cart/a", key, 404, "no such page"),
         ("POST /api/move/cart/a", key, 502, "PERMISSION_DENIED"),
     ] {
-        let (mut stream, mut answer) = (TcpStream::connect(address).await.unwrap(), String::new());
+        let mut stream = TcpStream::connect(address).await.unwrap();
+        let mut answer = String::new();
         stream
             .write_all(format!("{request} HTTP/1.0\r\nauthorization: Bearer {key}\r\n\r\n").as_bytes())
             .await

@@ -129,7 +129,8 @@ impl Shop {
         T: Clone,
         F: Future<Output = Result<Response<U>, Status>>,
     {
-        let (number, began) = (self.record.tally().begin(), Instant::now());
+        let number = self.record.tally().begin();
+        let began = Instant::now();
         let first = self.next.fetch_add(1, Ordering::Relaxed);
         let mut result = Err(Status::unavailable("there is no node"));
         for node in (first..).map(|index| &self.nodes[index % self.nodes.len()]).take(2 * self.nodes.len()) {

@@ -160,7 +160,9 @@ async fn play(
         // The calls before the first step serve as a comparison.
         lines(record, Duration::from_secs(2)).await;
         let report = operator.take(*step).await?;
-        report.lines().iter().for_each(|line| println!("{line}"));
+        for line in report.lines().iter() {
+            println!("{line}");
+        }
         reports.push(report);
     }
     lines(record, Duration::from_secs(2)).await;
@@ -188,8 +190,10 @@ async fn lines(record: &Record, limit: Duration) {
 
 async fn by_keys(operator: &mut Operator, record: &Arc<Record>, reports: &mut Vec<Report>) -> Result<(), DemoError> {
     let screen = Screen::open()?;
-    let (mut keys, mut frames) = (EventStream::new(), interval(Duration::from_millis(200)));
-    let (view, down) = (operator.view(), operator.down());
+    let mut keys = EventStream::new();
+    let mut frames = interval(Duration::from_millis(200));
+    let view = operator.view();
+    let down = operator.down();
     let mut picture = Picture { hints: operator.nodes.hints(), ..Picture::default() };
     // Only one step runs at a time: a second one would hide the cost of the first.
     let (steps, mut asked) = mpsc::channel::<Step>(1);

@@ -152,7 +152,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn calls_are_counted_by_their_outcome() {
-        let (mut tally, now) = (Tally::default(), Instant::now());
+        let mut tally = Tally::default();
+        let now = Instant::now();
         let ends = [(MS, Outcome::Answered), (WAITED, Outcome::Answered), (MS, Outcome::NotExecuted)];
         for (took, outcome) in ends {
             let call = tally.begin();
@@ -168,7 +169,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn rate_and_latency_cover_only_the_last_seconds() {
-        let (mut tally, start) = (Tally::default(), Instant::now());
+        let mut tally = Tally::default();
+        let start = Instant::now();
         for number in 1..=100 {
             let call = tally.begin();
             tally.end(call, start, MS * number, Outcome::Answered);
@@ -181,7 +183,8 @@ mod tests {
     #[test]
     fn have_ended_waits_for_every_earlier_call() {
         let mut tally = Tally::default();
-        let (first, second) = (tally.begin(), tally.begin());
+        let first = tally.begin();
+        let second = tally.begin();
         let newest = tally.newest();
         let later = tally.begin();
         tally.under_way.remove(&second);

@@ -100,13 +100,15 @@ impl ledger_server::Ledger for Ledger {
     }
 
     async fn balance(&self, request: Request<BalanceRequest>) -> Result<Response<BalanceResponse>, Status> {
-        let (store, account) = (Arc::clone(&self.store), request.into_inner().account);
+        let store = Arc::clone(&self.store);
+        let account = request.into_inner().account;
         let balance = blocking(move || store.balance(&account)).await??;
         Ok(Response::new(BalanceResponse { balance }))
     }
 
     async fn entries(&self, request: Request<EntriesRequest>) -> Result<Response<EntriesResponse>, Status> {
-        let (store, account) = (Arc::clone(&self.store), request.into_inner().account);
+        let store = Arc::clone(&self.store);
+        let account = request.into_inner().account;
         let ids = blocking(move || store.ids(&account)).await??;
         Ok(Response::new(EntriesResponse { ids }))
     }

@@ -26,7 +26,8 @@ impl Month {
     /// of 400 such years always has 146,097 days.
     pub(crate) fn of(unix_ms: i64) -> Self {
         let days = unix_ms.div_euclid(MS_PER_DAY) + 719_468;
-        let (era, day) = (days.div_euclid(146_097), days.rem_euclid(146_097));
+        let era = days.div_euclid(146_097);
+        let day = days.rem_euclid(146_097);
         let year_of_era = (day - day / 1_460 + day / 36_524 - day / 146_096) / 365;
         let day_of_year = day - (365 * year_of_era + year_of_era / 4 - year_of_era / 100);
         let months_since_march = (5 * day_of_year + 2) / 153;

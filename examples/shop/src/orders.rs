@@ -103,7 +103,8 @@ impl orders_server::Orders for Orders {
             tracking_id: None,
             created_at_unix_ms: clock::unix_ms(),
         };
-        let (key, tracking_id) = (request.idempotency_key, request.tracking_id);
+        let key = request.idempotency_key;
+        let tracking_id = request.tracking_id;
         let created = self.book.with(|book| book.create(key, order, tracking_id, self.max_orders))?;
         Ok(Response::new(OrdersCreateResponse { order: Some(created) }))
     }
@@ -321,7 +322,9 @@ mod tests {
         let mut book = book_with(2, &["1", "2"]);
         let refused = book.create("key".into(), order("3"), String::new(), 2).unwrap_err();
         assert_eq!(refused.code(), tonic::Code::ResourceExhausted);
-        (0..4).for_each(|_| book.advance());
+        for _ in 0..4 {
+            book.advance();
+        }
         book.create("key".into(), order("3"), String::new(), 2).unwrap();
         assert_eq!(["1", "2", "3"].map(|id| get(&book, id).is_some()), [false, true, true]);
         assert_eq!(book.ids_by_key.len(), 2);
@@ -332,7 +335,9 @@ mod tests {
         let mut book = book_with(1, &["1"]);
         let status = book.entry(&Selector::OrderId("1".into())).unwrap().status.subscribe();
         let watcher = statuses("1".into(), status);
-        (0..4).for_each(|_| book.advance());
+        for _ in 0..4 {
+            book.advance();
+        }
         let seen: Vec<i32> = watcher.map(|update| update.unwrap().status).collect().await;
         assert_eq!(seen, [1, 2, 3, 4, 5]);
     }
@@ -350,14 +355,18 @@ mod tests {
     #[test]
     fn orders_continue_where_they_were_after_a_move() {
         let mut source = book_with(3, &["1", "2"]);
-        (0..3).for_each(|_| source.advance());
+        for _ in 0..3 {
+            source.advance();
+        }
         source.create("key of 3".into(), order("3"), "PARCEL-3".into(), 3).unwrap();
         source.advance();
         let mut target = Book::read(source.written()).unwrap();
         assert_eq!(target.written(), source.written());
         let again = target.create("key of 3".into(), order("4"), String::new(), 3).unwrap();
         assert_eq!((again.id.as_str(), again.status()), ("3", OrderStatus::Paid));
-        (0..2).for_each(|_| target.advance());
+        for _ in 0..2 {
+            target.advance();
+        }
         assert_eq!(get(&target, "3").unwrap().tracking_id.unwrap(), "PARCEL-3");
         // The target has a lower limit, so the two delivered orders are forgotten.
         target.create("key of 4".into(), order("4"), String::new(), 2).unwrap();

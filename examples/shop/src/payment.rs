@@ -57,7 +57,8 @@ pub async fn new(
     if test_mode {
         tracing::info!("no merchant key: payments are in test mode");
     }
-    let (max_charges, bank_delay) = (config.max_charges, Duration::from_millis(config.bank_delay_ms));
+    let max_charges = config.max_charges;
+    let bank_delay = Duration::from_millis(config.bank_delay_ms);
     Ok(PaymentServer::new(Payment { test_mode, max_charges, bank_delay, ids: Ids::new("CHARGE", ctx), ledger }))
 }
 
@@ -284,7 +285,8 @@ mod tests {
 
     #[test]
     fn idempotency_key_stands_for_one_charge() {
-        let (card, amount) = (card(GOOD, 2030, 1).unwrap(), Money::us_cents(500));
+        let card = card(GOOD, 2030, 1).unwrap();
+        let amount = Money::us_cents(500);
         let mut ledger = Ledger::default();
         let charge = Charge {
             id: "C1".into(),
@@ -303,14 +305,16 @@ mod tests {
     }
     #[tokio::test]
     async fn idempotency_keys_keep_their_charges_after_a_move() {
-        let (card, amount) = (card(GOOD, 2030, 1).unwrap(), Money::us_cents(500));
+        let card = card(GOOD, 2030, 1).unwrap();
+        let amount = Money::us_cents(500);
         let charge = |id: &str| Charge {
             id: id.into(),
             amount: Some(amount.clone()),
             card_last_four: card.last_four.clone(),
             ..Charge::default()
         };
-        let (source, target) = (State::new(Locked::default()), State::new(Locked::default()));
+        let source = State::new(Locked::default());
+        let target = State::new(Locked::default());
         source.with(|source: &mut Ledger| {
             for number in ["2", "1", "3"] {
                 source.record(format!("key {number}"), charge(number), 10);

@@ -139,7 +139,8 @@ impl Pricing {
         if amount.minor_units < 0 {
             return Err(Status::invalid_argument("an amount is negative"));
         }
-        let (from, to) = (self.currency(&amount.currency_code)?, self.currency(code)?);
+        let from = self.currency(&amount.currency_code)?;
+        let to = self.currency(code)?;
         let scale = |currency: Currency| i128::from(currency.per_usd_micros) * 10_i128.pow(currency.decimals);
         let converted = divide_half_even(i128::from(amount.minor_units) * scale(to), scale(from));
         i64::try_from(converted).map_err(|_| too_much())
@@ -160,7 +161,8 @@ fn too_much() -> Status {
 /// Divides by a positive number, and rounds to the nearest integer. A half is rounded to the even neighbour, so that
 /// rounding errors do not add up.
 fn divide_half_even(dividend: i128, divisor: i128) -> i128 {
-    let (quotient, rest) = (dividend.div_euclid(divisor), dividend.rem_euclid(divisor));
+    let quotient = dividend.div_euclid(divisor);
+    let rest = dividend.rem_euclid(divisor);
     match rest.cmp(&(divisor - rest)) {
         Ordering::Less => quotient,
         Ordering::Equal => quotient + (quotient & 1),

@@ -124,7 +124,8 @@ fn only_revoked_certificates_are_refused_on_both_ends() {
 
 #[test]
 fn an_authority_without_a_list_has_revoked_nothing() {
-    let (one, two) = (Authority::named("one"), Authority::named("two"));
+    let one = Authority::named("one");
+    let two = Authority::named("two");
     let both = format!("{}{}", one.pem, two.pem);
     let lists = one.list(&[7]);
     let own = credentials(&one.issue(1), &both, lists.clone()).unwrap();
@@ -139,7 +140,8 @@ fn an_authority_without_a_list_has_revoked_nothing() {
 #[test]
 fn revoking_intermediate_authority_revokes_its_chain() {
     let root = Authority::named("one");
-    let (below, other) = (root.below(8), root.below(9));
+    let below = root.below(8);
+    let other = root.below(9);
     let chain = |of: &Authority| of.issue(1)[0].clone() + &of.pem;
     let lists = root.list(&[8]);
     let own = credentials(&root.issue(1), &root.pem, lists.clone()).unwrap();
@@ -164,7 +166,8 @@ fn outdated_revocation_list_stays_in_force() {
 fn unusable_revocation_lists_are_rejected_with_reason() {
     let authority = Authority::named("one");
     let own = authority.issue(1);
-    let (stranger, twin) = (Authority::named("two"), Authority::named("one"));
+    let stranger = Authority::named("two");
+    let twin = Authority::named("one");
     let weak = Authority::new("weak", &[KeyUsagePurpose::KeyCertSign]);
     // The list has a valid signature, but the authority's certificate does not allow it to sign lists.
     let of_weak = Authority { pem: String::new(), issuer: unrestricted(&weak) }.list(&[1]);

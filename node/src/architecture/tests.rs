@@ -17,7 +17,8 @@ fn program(edges: &str) -> Structure {
 }
 
 fn check(rules: &str, program: &Structure, today: &str, earlier: Option<&str>) -> String {
-    let (rules, earlier) = (Rules::parse(rules).unwrap(), earlier.map(|it| Rules::parse(it).unwrap()));
+    let rules = Rules::parse(rules).unwrap();
+    let earlier = earlier.map(|it| Rules::parse(it).unwrap());
     let found = rules.findings(&rules.violations(program).unwrap(), today.parse().unwrap(), earlier.as_ref());
     found.iter().map(|it| format!("{} {}", it.rule, it.at)).collect::<Vec<_>>().join("; ")
 }

@@ -146,7 +146,7 @@ impl<'a> FastPath<'a> {
     /// Returns the call without its body.
     fn head(&self, path: Bytes, fields: &HeaderMap) -> MuxCall {
         let way = Arrival::default().next(self.epoch, &self.context);
-        probes::hops(self.slot.module(), &self.link.node, (0, 0), way.way(), fields);
+        probes::hops(self.slot.module(), &self.link.node, probes::Leg::default(), way.leg(), fields);
         let left = self.context.deadline.map(|deadline| deadline.saturating_duration_since(Instant::now()));
         MuxCall { path, fields: frame::fields(fields), head: Some(frame::head(way, left)), ..MuxCall::default() }
     }

@@ -325,8 +325,10 @@ mod tests {
 
     #[tokio::test]
     async fn call_to_local_module_leaves_its_connection_task() {
-        let (slot, streams) = (Arc::new(Slot::built_in("a.B", Box::new(Here))), StreamExecutor::staying());
-        let (stays, (answer, answered)) = (Some(streams.clone()), oneshot::channel());
+        let slot = Arc::new(Slot::built_in("a.B", Box::new(Here)));
+        let streams = StreamExecutor::staying();
+        let stays = Some(streams.clone());
+        let (answer, answered) = oneshot::channel();
         let call = IncomingCall { streams: stays, ..IncomingCall::new(slot, Request::default()) };
         streams.execute(call.serve().map(|response| drop(answer.send(response))));
         let mut together = ConnectionTask::new(pending::<()>(), streams);

@@ -18,7 +18,7 @@ use crate::{
     },
     machine::Lag,
     observe::{interceptor::Interceptors, module::ModuleObserver},
-    security::{CallPolicy, Exposed},
+    security::{CallPolicy, Exposure},
 };
 
 /// The facts that the calls of a module need before they have found an instance.
@@ -30,7 +30,7 @@ pub(crate) struct ModuleFacts {
     /// Whether the answers that an instance keeps move with the module.
     pub(super) answers_travel: bool,
     /// Whether clients may call the module.
-    pub(crate) exposed: Exposed,
+    pub(crate) exposed: Exposure,
     pub(super) callers: CallPolicy,
     /// The module as one shard, from which all others are split.
     pub(crate) whole: Arc<Shard>,
@@ -49,7 +49,7 @@ pub(crate) struct ModuleFacts {
 /// The values that the program and the node's settings give to a module.
 pub(crate) struct ModuleTerms {
     pub(crate) answers_travel: bool,
-    pub(crate) exposed: Exposed,
+    pub(crate) exposed: Exposure,
     pub(crate) callers: CallPolicy,
     pub(crate) queue_limits: QueueLimits,
     /// Notified when another node reports where the module is.
@@ -68,7 +68,7 @@ impl ModuleFacts {
     pub(crate) fn plain(name: ModuleName) -> Arc<Self> {
         let terms = ModuleTerms {
             answers_travel: false,
-            exposed: Exposed::Public,
+            exposed: Exposure::Public,
             callers: CallPolicy::default(),
             queue_limits: QueueLimits::default(),
             hinted: Arc::default(),

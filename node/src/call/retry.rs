@@ -186,9 +186,13 @@ mod tests {
         assert_eq!(allowed, 499);
         // No token is left. 5,020 answers bring back 502 of 1,000. The first failure leaves 501, which is more than
         // half. The second leaves 500.
-        (0..5_020).for_each(|_| budget.answered());
+        for _ in 0..5_020 {
+            budget.answered();
+        }
         assert_eq!((0..10).filter(|_| budget.failed()).count(), 1);
-        (0..100_000).for_each(|_| budget.answered());
+        for _ in 0..100_000 {
+            budget.answered();
+        }
         assert_eq!(budget.tokens.load(Ordering::Relaxed), FULL);
     }
 }

@@ -13,7 +13,7 @@ use crate::{
     architecture::{Day, Finding, Rules, Structure, excuses},
     config::{CallersMode, UnmarkedModules},
     machine::clock,
-    security::{Exposed, caller_policy::Policy, callers::fits},
+    security::{Exposure, caller_policy::Policy, callers::fits},
 };
 
 pub(super) const EXAMPLES: &str = "\
@@ -70,7 +70,8 @@ pub(super) fn run(args: &CheckArgs, app: &App, program: &Program, settings: &Set
     let earlier = args.since.as_deref().map(|path| read(path, Rules::parse)).transpose()?;
     let findings = rules.findings(&violations, today, earlier.as_ref());
     let policy = settings.callers.policy.as_ref().map(|path| path.display().to_string());
-    let (modules, exceptions) = (program.calls.len(), rules.exceptions());
+    let modules = program.calls.len();
+    let exceptions = rules.exceptions();
     let printed = print(&match args.output {
         Output::Json => json(&serde_json::json!({"findings": findings, "exceptions": exceptions, "policy": policy})),
         Output::Text => format!(
@@ -103,9 +104,10 @@ pub(super) fn structure(app: &App, program: &Program, settings: &Settings) -> Re
     let edges = program.calls.iter().flat_map(|(from, callees)| callees.iter().map(|to| (from.clone(), to.clone())));
     let open = app.modules.iter().zip(&program.names).filter(|(module, name)| {
         let by_default =
-            module.exposed == Exposed::Public || settings.ingress.unmarked_modules != UnmarkedModules::Refuse;
+            module.exposed == Exposure::Public || settings.ingress.unmarked_modules != UnmarkedModules::Refuse;
         let is_audited = settings.callers.mode == CallersMode::Audit;
-        module.exposed != Exposed::Internal && (policy.admits_some_client(name, by_default) || is_audited && by_default)
+        module.exposed != Exposure::Internal
+            && (policy.admits_some_client(name, by_default) || is_audited && by_default)
     });
     Ok(Structure {
         calls: program.calls.clone(),

@@ -5,7 +5,9 @@
 
 use std::path::Path;
 
-use crate::{App, config::Settings, membership::identity, placement::StateClass};
+use outpost_placement::StateClass;
+
+use crate::{App, config::Settings, membership::identity};
 
 /// The folder of such directories, in the working directory.
 const FOLDER: &str = ".outpost-data";

@@ -14,7 +14,8 @@ use crate::{
 const QUIET_TARGETS: &str = "openraft=off,chitchat=warn,h2=warn,hyper=warn";
 
 pub(super) fn to_stderr(settings: &LogSettings, exports_spans: bool) {
-    let (filter, format) = (EnvFilter::new(format!("{QUIET_TARGETS},{}", settings.filter)), settings.format);
+    let filter = EnvFilter::new(format!("{QUIET_TARGETS},{}", settings.filter));
+    let format = settings.format;
     // `outpost dev` reads the log through a pipe and shows it on a terminal, so the variable can force colours:
     // https://bixense.com/clicolors
     let forced = std::env::var_os("CLICOLOR_FORCE").is_some_and(|forced| forced != "0");

@@ -21,6 +21,8 @@ pub(super) fn run(app: &App, program: &Program, settings: &Settings) -> Result<E
         }
     }
     let api = Api::new(&known, outpost_proto::descriptors::decode);
-    api.problems.iter().for_each(|problem| warn(problem));
+    for problem in api.problems.iter() {
+        warn(problem);
+    }
     Ok(print(&json(&openapi(&api, &app.name, &app.version))))
 }

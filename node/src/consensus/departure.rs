@@ -2,14 +2,12 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
+use outpost_placement::State;
 use outpost_proto::id::NodeId;
 use tokio::sync::watch;
 
 use super::log::{Log, leadership::Leadership};
-use crate::{
-    membership::{Lifecycle, Member, Members},
-    placement::State,
-};
+use crate::membership::{Lifecycle, Member, Members};
 
 /// The stop of this node, as the consensus sees it.
 #[derive(Debug)]

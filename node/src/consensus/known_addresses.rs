@@ -9,13 +9,13 @@ use std::{
     time::Duration,
 };
 
+use outpost_placement::State;
 use outpost_proto::id::NodeId;
 use tokio::{sync::watch, time::sleep};
 
 use crate::{
     machine::disk,
     membership::{Members, identity},
-    placement::State,
 };
 
 const FILE: &str = "members.json";

@@ -7,6 +7,9 @@ use std::{
 };
 
 use futures_util::{StreamExt as _, stream};
+use outpost_placement::{
+    AssignmentChange, Command, Facts, Hosting, Limits, Plan, Proposal, State, Versions, scheduler,
+};
 use outpost_proto::id::{Incarnation, ModuleName, NodeId};
 use tokio::{
     sync::watch,
@@ -17,10 +20,7 @@ use super::{
     log::{Log, requests::ProposeError},
     view::{self, LeaseView},
 };
-use crate::{
-    membership::{Lifecycle, Members, Stage},
-    placement::{AssignmentChange, Command, Facts, Hosting, Limits, Plan, Proposal, State, Versions, scheduler},
-};
+use crate::membership::{Lifecycle, Members, Stage};
 
 /// The interval at which the leader looks when nothing has changed, since leases end without a sign.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -119,12 +119,13 @@ impl Leader {
         for (owner, term) in std::mem::take(undecided) {
             // This proposal changes nothing, since no assignment has this version. Once it is answered, all earlier
             // proposals of the same term are decided, too.
-            let (expect, change) = (u64::MAX, AssignmentChange::AbortMove);
+            let expect = u64::MAX;
+            let change = AssignmentChange::AbortMove;
             let Some(module) = state.assignments.keys().next().cloned() else { continue };
             let command = Command::Assignment { module, expect, change, why: String::new() };
             match self.propose_one(command, Some(term)).await {
-                Decided::Yes => self.log.leases().release(&owner),
-                Decided::Unknown => {
+                ProposalFate::Yes => self.log.leases().release(&owner),
+                ProposalFate::Unknown => {
                     undecided.insert(owner, term);
                 }
             }
@@ -240,7 +241,7 @@ impl Leader {
         });
         let proposed: Vec<_> = proposed.buffer_unordered(IN_FLIGHT).collect().await;
         // With a lease, these nodes would serve until they hear of an entry that may still come.
-        let unknown = proposed.into_iter().filter(|(decided, _)| *decided == Decided::Unknown);
+        let unknown = proposed.into_iter().filter(|(decided, _)| *decided == ProposalFate::Unknown);
         let unknown: BTreeSet<Incarnation> = unknown.flat_map(|(_, silent)| silent).collect();
         for node in held.keys().filter(|node| !unknown.contains(*node)) {
             self.log.leases().release(node);
@@ -248,11 +249,11 @@ impl Leader {
         held.into_iter().filter(|(node, _)| unknown.contains(node)).collect()
     }
 
-    async fn propose_one(&self, command: Command, term: Option<u64>) -> Decided {
+    async fn propose_one(&self, command: Command, term: Option<u64>) -> ProposalFate {
         let (module, text) = match command.members().first() {
             Some(Command::Assignment { module, change, .. }) => (module.clone(), change.to_string()),
             Some(Command::Split(split)) => (split.module.clone(), "split".to_owned()),
-            _ => return Decided::Yes,
+            _ => return ProposalFate::Yes,
         };
         let proposal = Proposal::new(self.log.clock().now(), self.me.to_string(), command);
         let proposed = match term {
@@ -268,11 +269,11 @@ impl Leader {
             Err(error) => {
                 tracing::warn!(%module, %error, "the placement log did not take a change");
                 if matches!(error, ProposeError::Unknown { .. }) {
-                    return Decided::Unknown;
+                    return ProposalFate::Unknown;
                 }
             }
         }
-        Decided::Yes
+        ProposalFate::Yes
     }
 }
 
@@ -280,14 +281,14 @@ impl Leader {
 #[derive(Debug, Default)]
 struct Moves {
     /// The moves in progress.
-    seen: BTreeMap<(ModuleName, u64), Seen>,
+    seen: BTreeMap<(ModuleName, u64), MoveInProgress>,
     /// The modules whose last move was given up.
-    given_up: BTreeMap<ModuleName, GivenUp>,
+    given_up: BTreeMap<ModuleName, AbandonedMove>,
 }
 
 /// A move in progress.
 #[derive(Debug, Clone)]
-struct Seen {
+struct MoveInProgress {
     since: Instant,
     from: NodeId,
     to: NodeId,
@@ -296,7 +297,7 @@ struct Seen {
 }
 
 #[derive(Debug, Clone)]
-struct GivenUp {
+struct AbandonedMove {
     /// The number of moves in a row that were given up.
     times: u32,
     /// Until this time, the module is moved only by an operator, or off a node that stops.
@@ -331,21 +332,23 @@ impl Moves {
                     .source()
                     .map_or_else(|| assignment.hosts().into_iter().next(), |from| Some(&from.who.node));
                 let Some(from) = from.cloned() else { continue };
-                let begun = Seen { since: now, from, to: moving.to.node.clone(), handed_over: false };
+                let begun = MoveInProgress { since: now, from, to: moving.to.node.clone(), handed_over: false };
                 let mut seen = self.seen.remove(&key).unwrap_or(begun);
                 seen.handed_over |= assignment.source().is_some();
                 under_way.insert(key, seen);
             }
         }
-        for ((module, _), Seen { from, to, handed_over, .. }) in std::mem::replace(&mut self.seen, under_way) {
+        for ((module, _), MoveInProgress { from, to, handed_over, .. }) in std::mem::replace(&mut self.seen, under_way)
+        {
             match state.assignments.get(&module) {
                 // The module is where it was.
                 Some(assignment) if assignment.hosts() == [&from] => {
                     let times = self.given_up.get(&module).map_or(0, |given_up| given_up.times);
                     let longest = if handed_over { MAX_PAUSE_OF_CALLERS } else { MAX_PAUSE };
                     let pause = (FIRST_PAUSE * 2_u32.pow(times.min(12))).min(longest);
-                    let (times, until) = (times + 1, now + pause);
-                    self.given_up.insert(module, GivenUp { times, until, avoid: (to, until + pause) });
+                    let times = times + 1;
+                    let until = now + pause;
+                    self.given_up.insert(module, AbandonedMove { times, until, avoid: (to, until + pause) });
                 }
                 _ => {
                     self.given_up.remove(&module);
@@ -363,7 +366,7 @@ impl Moves {
         let mut again = BTreeSet::new();
         for planned in changes.iter() {
             if let Some(to) = target(planned)
-                && let Some(GivenUp { avoid: (avoided, until), .. }) = self.given_up.get(&planned.module)
+                && let Some(AbandonedMove { avoid: (avoided, until), .. }) = self.given_up.get(&planned.module)
                 && to == avoided
                 && now < *until
                 && let Some(node) = facts.nodes.get_mut(to)
@@ -388,7 +391,7 @@ impl Moves {
 
 /// The fate of a proposal, as far as it is known.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Decided {
+enum ProposalFate {
     Yes,
     /// The change may still be applied.
     Unknown,
@@ -425,7 +428,8 @@ fn incarnations(state: &State) -> impl Iterator<Item = Incarnation> {
 
 /// Returns what the leases say. Only the leader knows leases; elsewhere the view has none.
 pub(crate) fn heard(log: &Log, state: &State) -> LeaseView {
-    let (now, mut leases) = (Instant::now(), log.leases());
+    let now = Instant::now();
+    let mut leases = log.leases();
     // If nodes differ in their settings, the longest lease counts.
     leases.at_least(Duration::from_millis(state.nodes.values().map(|node| node.lease_ms).max().unwrap_or_default()));
     LeaseView {

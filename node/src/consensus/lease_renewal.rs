@@ -12,22 +12,20 @@ use std::{
     time::Duration,
 };
 
+use outpost_placement::State;
 use tokio::{
     sync::watch,
     time::{Instant, sleep, timeout_at},
 };
 
 use super::log::{Log, leadership::Leadership, requests::Renewal};
-use crate::{
-    machine::{Coarse, LeaseEnd},
-    placement::State,
-};
+use crate::machine::{Coarse, LeaseEnd};
 
 /// How often a node without a lease logs what it waits for.
 const REPORT_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The result of a renewal.
-enum Answer {
+enum RenewalOutcome {
     Granted,
     Superseded(u64),
     /// The leader granted no lease, or nobody answered.
@@ -48,8 +46,10 @@ pub(crate) async fn keep(
     end: Arc<LeaseEnd>,
     obeyed: Arc<AtomicU64>,
 ) -> u64 {
-    let (every, usable) = (lease / 8, lease * 5 / 8);
-    let (mut state, mut leadership) = (log.state(), log.leadership());
+    let every = lease / 8;
+    let usable = lease * 5 / 8;
+    let mut state = log.state();
+    let mut leadership = log.leadership();
     let mut until: Option<Instant> = None;
     let mut reported = Instant::now();
     loop {
@@ -65,14 +65,16 @@ pub(crate) async fn keep(
         }
         // A new leader is asked at once, whatever became of the last request.
         leadership.mark_unchanged();
-        let (asked, asked_at, revocations) = (Instant::now(), Coarse::now(), end.revocations());
+        let asked = Instant::now();
+        let asked_at = Coarse::now();
+        let revocations = end.revocations();
         // The previous lease may end during this renewal.
         let answer = {
             let renewal = async {
                 tokio::select! {
                     biased;
                     answer = renew(&log, &mut state, obeyed.load(Ordering::SeqCst)) => answer,
-                    Ok(()) = leadership.changed() => Answer::Elsewhere,
+                    Ok(()) = leadership.changed() => RenewalOutcome::Elsewhere,
                 }
             };
             let mut renewal = std::pin::pin!(renewal);
@@ -90,19 +92,19 @@ pub(crate) async fn keep(
         };
         let granted = match answer {
             // The lease counts from the request, and the answer may have taken longer than the lease lasts.
-            Answer::Granted if asked.elapsed() < usable => {
+            RenewalOutcome::Granted if asked.elapsed() < usable => {
                 if let Some(term) = end.grant(asked_at + usable, revocations) {
                     until = Some(asked + usable);
                     held.send_if_modified(|held| held.replace(term) != Some(term));
                 }
                 true
             }
-            Answer::Superseded(generation) => {
+            RenewalOutcome::Superseded(generation) => {
                 held.send_replace(None);
                 return generation;
             }
-            Answer::Elsewhere => continue,
-            Answer::Granted | Answer::None => false,
+            RenewalOutcome::Elsewhere => continue,
+            RenewalOutcome::Granted | RenewalOutcome::None => false,
         };
         let left = until.map(|over| over.saturating_duration_since(Instant::now()));
         pause(&end, &mut leadership, until_next(granted, every, left)).await;
@@ -132,19 +134,19 @@ pub(crate) fn lost(held: &watch::Sender<Option<u64>>) {
     }
 }
 
-async fn renew(log: &Log, state: &mut watch::Receiver<Arc<State>>, obeyed: u64) -> Answer {
+async fn renew(log: &Log, state: &mut watch::Receiver<Arc<State>>, obeyed: u64) -> RenewalOutcome {
     let applied = state.borrow().index.min(obeyed);
     match log.renew(applied).await {
         // Before this node goes on, it must know what was decided while it was cut off.
         Ok(Renewal::Granted { must_apply }) => match state.wait_for(|state| state.index >= must_apply).await {
-            Ok(_) => Answer::Granted,
-            Err(_) => Answer::None,
+            Ok(_) => RenewalOutcome::Granted,
+            Err(_) => RenewalOutcome::None,
         },
-        Ok(Renewal::Superseded { by }) => Answer::Superseded(by),
-        Ok(Renewal::Unknown | Renewal::Held) => Answer::None,
+        Ok(Renewal::Superseded { by }) => RenewalOutcome::Superseded(by),
+        Ok(Renewal::Unknown | Renewal::Held) => RenewalOutcome::None,
         Err(error) => {
             tracing::debug!(%error, "the lease was not renewed");
-            Answer::None
+            RenewalOutcome::None
         }
     }
 }

@@ -55,6 +55,7 @@ use std::{
 
 use futures_util::FutureExt as _;
 use openraft::Raft;
+use outpost_placement::{AssignmentChange, Command, Outcome, Proposal, State};
 use outpost_proto::{cluster::v1 as wire, id::NodeId};
 use tokio::{
     sync::{Mutex as AsyncMutex, watch},
@@ -68,7 +69,6 @@ use wire::{consensus_server::ConsensusServer, placement_server::PlacementServer}
 use crate::{
     machine::{ClusterClock, Opaque, disk},
     membership::{Identity, Members},
-    placement::{AssignmentChange, Command, Outcome, Proposal, State},
     security::{Datagrams, NodeTls},
 };
 use contact::LeaderContact;
@@ -80,7 +80,7 @@ use peers::Peers;
 use raft_service::RaftService;
 use recent::Recent;
 use requests::{ProposeError, RenewError, Renewal, WriteOutcome};
-use shared::{Lost, Shared};
+use shared::{LogLoss, Shared};
 use store::{Owner, Store, StoreError};
 use timing::Timing;
 use types::Request;
@@ -194,7 +194,8 @@ impl Log {
         let states = watch::Sender::new(Arc::new(State::default()));
         let recent = Arc::new(Recent::default());
         let opening = {
-            let (states, recent) = (states.clone(), recent.clone());
+            let states = states.clone();
+            let recent = recent.clone();
             disk::blocking(move || -> Result<_, StoreError> {
                 let store = Store::open(data_dir.as_deref(), &owner)?;
                 let bound = store.cluster()?;
@@ -259,7 +260,8 @@ impl Log {
         tasks.spawn(until(stop.clone(), autopilot::run(shared.clone())).boxed());
         tasks.spawn(until(stop.clone(), lost_log::run(shared.clone())).boxed());
         tasks.spawn(until(stop.clone(), clocks::run(shared.clone())).boxed());
-        let (tasks, changed) = (AsyncMutex::new(tasks), Default::default());
+        let tasks = AsyncMutex::new(tasks);
+        let changed = Default::default();
         Ok(Self { inner: Opaque::new(Inner { shared, tasks, changed }) })
     }
 
@@ -292,7 +294,7 @@ impl Log {
 
     /// Returns the report on the log's loss, if the log is gone for good. Then nobody will ever lead again, and this node
     /// has to start anew.
-    pub(crate) fn lost(&self) -> watch::Receiver<Option<Lost>> {
+    pub(crate) fn lost(&self) -> watch::Receiver<Option<LogLoss>> {
         self.inner.shared.lost.subscribe()
     }
 
@@ -368,7 +370,8 @@ impl Log {
         if !is_me || current != term {
             return Err(ProposeError::LostLead);
         }
-        let (waited, kinds) = (shared.timing.propose, kinds(&proposal));
+        let waited = shared.timing.propose;
+        let kinds = kinds(&proposal);
         let proposed = match shared.write(Request { proposal: Some(proposal), term: Some(term) }, waited).await {
             WriteOutcome::Applied(_, outcome) => Ok(outcome),
             WriteOutcome::NotLeader(_) => Err(ProposeError::LostLead),

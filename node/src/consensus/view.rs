@@ -2,16 +2,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use outpost_placement::{
+    AssignmentChange, Command, Facts, Hosting, Kind, Limits, NodeReport, Proposal, ShardLoad, Spec, Standing, State,
+    Versions,
+    scheduler::{self, Reports},
+};
 use outpost_proto::id::{Incarnation, ModuleName, NodeId, Timestamp};
 
-use crate::{
-    membership::{Lifecycle, Member, Members, Stage},
-    placement::{
-        AssignmentChange, Command, Facts, Hosting, Kind, Limits, NodeReport, Proposal, ShardLoad, Spec, Standing,
-        State, Versions,
-        scheduler::{self, Reports},
-    },
-};
+use crate::membership::{Lifecycle, Member, Members, Stage};
 
 /// The most rounds of changes that are foreseen. Each round changes at least one assignment, and no plan takes nearly as
 /// many.
@@ -64,7 +62,8 @@ pub(crate) fn facts<'a>(
     for (node, record) in &*state.nodes {
         let incarnation = Incarnation { node: node.clone(), generation: record.generation };
         let member = members.get(node).map(AsRef::as_ref).filter(|it: &&Member| it.generation == record.generation);
-        let (standing, ends) = (standing(&incarnation, member, heard), member.is_some_and(|member| member.ends));
+        let standing = standing(&incarnation, member, heard);
+        let ends = member.is_some_and(|member| member.ends);
         let hosts = |stage: Stage| {
             let hosting = member.into_iter().flat_map(|member| &member.hosting);
             hosting.filter(move |(_, hosted)| hosted.state == stage)
@@ -214,7 +213,8 @@ pub(crate) fn foresee(
             Some(assignment) if let Some(address) = assignment.address() => vec![address.clone()],
             other => other.iter().flat_map(|assignment| assignment.hosts()).map(ToString::to_string).collect(),
         };
-        let (from, to) = (places(state), places(&future));
+        let from = places(state);
+        let to = places(&future);
         if from != to {
             let reason = reasons.remove(module).unwrap_or_default();
             foreseen.push(Foreseen { module: module.clone(), from, to, reason });
@@ -249,7 +249,8 @@ mod tests {
     fn lease_decides_liveness_and_gossip_only_without_lease() {
         let a = Incarnation { node: NodeId::parse("a").unwrap(), generation: 1 };
         let member = |alive| Member { alive, ..Member::new(1, "127.0.0.1:1".parse().unwrap()) };
-        let (alive, dead) = (member(true), member(false));
+        let alive = member(true);
+        let dead = member(false);
         let these = BTreeSet::from([a.clone()]);
         let nothing = LeaseView::default();
         let renews = LeaseView { renewing: these.clone(), ..LeaseView::default() };

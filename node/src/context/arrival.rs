@@ -6,6 +6,7 @@ use super::{
     caller::{BaggageGuard, BaggageId},
     headers::{CHAIN, CLIENT, DEPTH, EPOCH, HOPS, number, strip_request},
 };
+use crate::machine::probes::Leg;
 use bytes::Bytes;
 use http::{HeaderMap, HeaderName, HeaderValue};
 use outpost_proto::{id::Epoch, keys::metadata as keys, shard::HashRange};
@@ -43,8 +44,8 @@ impl Arrival {
     }
 
     /// Returns hops and epoch, for the simulation.
-    pub(crate) fn way(&self) -> (u8, u64) {
-        (self.hops, self.epoch.0)
+    pub(crate) fn leg(&self) -> Leg {
+        Leg { hops: self.hops, epoch: self.epoch.0 }
     }
 
     /// Removes what another node wrote into a request, and returns it. The client has to be held for as long as the call

@@ -131,7 +131,8 @@ mod tests {
     #[test]
     fn call_id_is_generated_only_if_needed_and_missing() {
         assert_eq!(identified(&[], false).unwrap(), None);
-        let (one, two) = (identified(&[], true).unwrap().unwrap(), identified(&[], true).unwrap().unwrap());
+        let one = identified(&[], true).unwrap().unwrap();
+        let two = identified(&[], true).unwrap().unwrap();
         assert!(one != two && one.len() == 32, "{one} {two}");
         assert_eq!(identified(&["mine"], true).unwrap().as_deref(), Some("mine"));
         assert_eq!(identified(&["mine"], false).unwrap().as_deref(), Some("mine"));

@@ -341,7 +341,8 @@ mod tests {
     fn every_call_error_is_documented_in_errors_md() {
         let page = include_str!("../../../docs/errors.md");
         for error in all() {
-            let ((_, _, reason), epoch) = (error.row(), error.epoch());
+            let (_, _, reason) = error.row();
+            let epoch = error.epoch();
             let status = Status::from(error);
             let told = |key| status.metadata().get(key).map(|value| value.to_str().unwrap().to_owned());
             let code = format!("{:?}", status.code());

@@ -64,9 +64,9 @@ pub(crate) fn strip(headers: &mut HeaderMap) {
     }
     let left: Vec<HeaderName> =
         headers.keys().filter(|name| name.as_str().starts_with(keys::PREFIX)).cloned().collect();
-    left.iter().for_each(|name| {
+    for name in left.iter() {
         headers.remove(name);
-    });
+    }
 }
 
 /// Returns whether the module did not run, and another try may find it running. Any status but UNAVAILABLE, such as that of

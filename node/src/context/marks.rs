@@ -70,7 +70,8 @@ static MARKS: Mutex<Vec<Weak<Mark>>> = Mutex::new(Vec::new());
 
 thread_local! {
     static MARK: Arc<Mark> = {
-        let (mark, mut marks) = (Arc::default(), MARKS.lock().unwrap_or_else(PoisonError::into_inner));
+        let mark = Arc::default();
+        let mut marks = MARKS.lock().unwrap_or_else(PoisonError::into_inner);
         marks.retain(|mark| mark.strong_count() > 0);
         marks.push(Arc::downgrade(&mark));
         mark
@@ -104,7 +105,8 @@ pub(crate) fn sample(number: u64, ours: impl Fn(Site) -> bool) -> Vec<Hold> {
     let now = number % STAMP + 1;
     let look = |mark: Arc<Mark>| {
         let seen = mark.0.load(Ordering::Relaxed);
-        let (site, stamp) = (Site(seen & !STAMP), seen & STAMP);
+        let site = Site(seen & !STAMP);
+        let stamp = seen & STAMP;
         if !ours(site.module()) {
             return None;
         }

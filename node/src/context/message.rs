@@ -87,7 +87,8 @@ pub(crate) fn put_prefix(size: usize, to: &mut impl BufMut) {
 
 /// Returns the message in a body, if the body is exactly one message without compression.
 pub(crate) fn message_of(body: &Bytes) -> Option<Bytes> {
-    let (mut prefix, length) = (body.get(..PREFIX)?, body.len() - PREFIX);
+    let mut prefix = body.get(..PREFIX)?;
+    let length = body.len() - PREFIX;
     let plain = prefix.get_u8() == 0 && prefix.get_u32() as usize == length;
     plain.then(|| body.slice(PREFIX..))
 }

@@ -89,7 +89,8 @@ impl Trace {
         outer: Option<Self>,
         headers: &HeaderMap,
     ) -> Option<Self> {
-        let (named, edge) = (Parent::read(headers), tracer.filter(|_| origin == Origin::Client));
+        let named = Parent::read(headers);
+        let edge = tracer.filter(|_| origin == Origin::Client);
         let parent = match (named, &outer) {
             // A module may hand on its own request, with the header that this node has written.
             (_, Some(outer)) if named.is_none_or(|named| named == outer.parent) => return Some(outer.clone()),
@@ -105,7 +106,8 @@ impl Trace {
 
     /// Starts the span of a call if the trace is recorded, and makes the span the parent of what follows.
     pub(crate) fn start(&mut self, span: impl FnOnce() -> SpanBuilder) -> Option<Context> {
-        let (tracer, active) = (self.tracer.as_ref()?, Context::current());
+        let tracer = self.tracer.as_ref()?;
+        let active = Context::current();
         let started = Context::new().with_span(tracer.start(span(), &self.context(&active)));
         let own = started.span().span_context().clone();
         self.parent = Parent { trace: own.trace_id(), span: own.span_id(), ..self.parent };
@@ -131,7 +133,8 @@ impl Trace {
     /// Returns the application's active span if that is inside the call, and else the span of the call.
     fn innermost(&self, active: &Context) -> Parent {
         let span = active.span();
-        let (trace, span) = (span.span_context().trace_id(), span.span_context().span_id());
+        let trace = span.span_context().trace_id();
+        let span = span.span_context().span_id();
         if trace == self.parent.trace && span != self.outside { Parent { span, ..self.parent } } else { self.parent }
     }
 

@@ -230,8 +230,11 @@ impl Dedupe {
 
     /// Takes the answers for a range of keys from the shard that this one was split from.
     pub(crate) fn inherit(&self, parent: &Self, range: outpost_proto::shard::HashRange) {
-        let (answers, mut book) = (parent.book().answers_in(range), self.book());
-        answers.into_iter().for_each(|(key, reply)| book.finish(key, reply));
+        let answers = parent.book().answers_in(range);
+        let mut book = self.book();
+        for (key, reply) in answers {
+            book.finish(key, reply);
+        }
     }
 
     /// Keeps the answer of a run, and gives it to all that wait. Does nothing if the run was cut before.
@@ -349,7 +352,8 @@ mod tests {
 
     #[tokio::test]
     async fn calls_with_same_id_run_once_and_share_an_answer() {
-        let (table, runs) = (table(10, 10_000), Arc::new(AtomicUsize::new(0)));
+        let table = table(10, 10_000);
+        let runs = Arc::new(AtomicUsize::new(0));
         let run = || {
             let runs = Arc::clone(&runs);
             async move {
@@ -451,7 +455,8 @@ mod tests {
 
     #[tokio::test]
     async fn cut_calls_never_rerun_on_source_or_target() {
-        let (from, to) = (table(10, 10_000), table(10, 10_000));
+        let from = table(10, 10_000);
+        let to = table(10, 10_000);
         from.answer(key("a"), EarlierTries::None, || async { said("done") }).await.unwrap();
         let mut call = std::pin::pin!(from.answer(key("b"), EarlierTries::None, std::future::pending::<Reply>));
         assert!(poll!(call.as_mut()).is_pending());
@@ -468,7 +473,8 @@ mod tests {
 
     #[tokio::test]
     async fn call_running_at_snapshot_is_not_rerun_after_restore() {
-        let (from, to) = (table(10, 10_000), table(10, 10_000));
+        let from = table(10, 10_000);
+        let to = table(10, 10_000);
         let mut call = std::pin::pin!(from.answer(key("a"), EarlierTries::None, std::future::pending::<Reply>));
         assert!(poll!(call.as_mut()).is_pending());
         to.decode(&from.encode()).unwrap();

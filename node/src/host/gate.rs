@@ -309,7 +309,9 @@ impl Gate {
     pub(crate) fn cut(&self, cut: Cut) {
         self.cut.fetch_max(cut as u8, Ordering::SeqCst);
         let wakers: Vec<Waker> = self.waiting().iter_mut().filter_map(|(_, waker)| waker.take()).collect();
-        wakers.into_iter().for_each(Waker::wake);
+        for waker in wakers {
+            waker.wake();
+        }
     }
 
     /// Returns whether a call inside was cut off. `streams` says whether the call is streaming responses.
@@ -555,7 +557,8 @@ mod tests {
     async fn gate_being_sealed_admits_nested_calls_of_open_calls() {
         let sealing = Arc::new(SealingModules::default());
         let gate = Arc::new(Gate::closed(Arc::default(), Arc::clone(&sealing)));
-        let (mine, other) = (CallPath::of("cart"), CallPath::of("orders"));
+        let mine = CallPath::of("cart");
+        let other = CallPath::of("orders");
         gate.open(Epoch(1), 0);
         let pass = gate.pass(CallPath::default(), Origin::Here).expect("it is open");
         sealing.set(mine);
@@ -600,7 +603,9 @@ mod tests {
         let stop = Arc::new(AtomicBool::new(false));
         let callers: Vec<_> = (0..4)
             .map(|_| {
-                let (gate, inside, stop) = (Arc::clone(&gate), Arc::clone(&inside), Arc::clone(&stop));
+                let gate = Arc::clone(&gate);
+                let inside = Arc::clone(&inside);
+                let stop = Arc::clone(&stop);
                 thread::spawn(move || {
                     while !stop.load(Ordering::Relaxed) {
                         if let Some(entered) = gate.enter(CallPath::default(), Origin::Here) {
@@ -621,6 +626,8 @@ mod tests {
             gate.open(Epoch(1), 0);
         }
         stop.store(true, Ordering::Relaxed);
-        callers.into_iter().for_each(|caller| caller.join().expect("a caller panicked"));
+        for caller in callers {
+            caller.join().expect("a caller panicked");
+        }
     }
 }

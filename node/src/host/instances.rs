@@ -25,7 +25,9 @@ impl Gates {
         let Self { there, past, .. } = self;
         there.retain_mut(|gate| match Arc::get_mut(gate) {
             Some(gone) => {
-                past.iter_mut().zip(gone.ended()).for_each(|(past, ended)| *past += ended);
+                for (past, ended) in past.iter_mut().zip(gone.ended()) {
+                    *past += ended;
+                }
                 false
             }
             None => true,
@@ -49,7 +51,9 @@ impl Instances {
     pub(crate) fn fence(&self) {
         let mut gates = self.lock();
         gates.fenced = true;
-        gates.there.iter().for_each(|gate| gate.fence());
+        for gate in gates.there.iter() {
+            gate.fence();
+        }
     }
 
     pub(crate) fn is_fenced(&self) -> bool {
@@ -68,7 +72,9 @@ impl Instances {
         gates.settle();
         let mut ended = gates.past;
         for gate in &gates.there {
-            ended.iter_mut().zip(gate.ended()).for_each(|(all, ended)| *all += ended);
+            for (all, ended) in ended.iter_mut().zip(gate.ended()) {
+                *all += ended;
+            }
         }
         (ended, gates.there.iter().map(|gate| gate.inside()).sum())
     }

@@ -114,12 +114,13 @@ impl Externals {
 
     /// Returns the servers of an address, and begins to watch them unless somebody does.
     pub(crate) fn open(self: &Arc<Self>, module: &ModuleName, address: &str) -> Arc<Upstream> {
-        let (mut open, key) =
-            (self.open.lock().unwrap_or_else(PoisonError::into_inner), (module.clone(), address.to_owned()));
+        let mut open = self.open.lock().unwrap_or_else(PoisonError::into_inner);
+        let key = (module.clone(), address.to_owned());
         if let Some(upstream) = open.get(&key).and_then(Weak::upgrade) {
             return upstream;
         }
-        let ((sender, servers), end) = (watch::channel(Servers::default()), CancellationToken::new());
+        let (sender, servers) = watch::channel(Servers::default());
+        let end = CancellationToken::new();
         let contract = self.contract(module).cloned().unwrap_or_default();
         let watcher =
             Arc::new(Watcher { module: module.clone(), contract, servers: sender, externals: Arc::downgrade(self) });
@@ -155,7 +156,8 @@ impl Watcher {
 impl Upstream {
     /// Chooses the server with the fewest calls. Equal servers take turns.
     pub(crate) fn choose(&self, tried: &[SocketAddr]) -> Option<Arc<Connection>> {
-        let (servers, turn) = (self.servers.borrow(), self.turn.fetch_add(1, Ordering::Relaxed));
+        let servers = self.servers.borrow();
+        let turn = self.turn.fetch_add(1, Ordering::Relaxed);
         let untried = || servers.all.iter().filter(|(address, _)| !tried.contains(address));
         let up = || untried().filter_map(|(_, server)| Some((server, server.connection.as_ref()?)));
         let first = turn.checked_rem(up().count())?;

@@ -129,7 +129,8 @@ impl MuxClient {
 
     /// Handles answers until there are no more, and returns why.
     pub(crate) async fn take(&self, mut answers: impl Stream<Item = Result<CarryResponse, Status>> + Unpin) -> String {
-        let (mut arrived, mut last) = (Vec::new(), None);
+        let mut arrived = Vec::new();
+        let mut last = None;
         let why = 'taking: loop {
             // Other tasks get their turn, however many answers there are.
             consume_budget().await;
@@ -444,7 +445,8 @@ mod tests {
     async fn sent_call_may_have_run_when_stream_breaks() {
         let carrier = MuxClient::default();
         let mut connection = Connection::of(&carrier);
-        let (mut sent, mut left) = (pin!(made(&carrier, "cart", call())), pin!(made(&carrier, "cart", call())));
+        let mut sent = pin!(made(&carrier, "cart", call()));
+        let mut left = pin!(made(&carrier, "cart", call()));
         assert!(poll!(sent.as_mut()).is_pending());
         assert_eq!(connection.id().await, 1);
         assert!(poll!(left.as_mut()).is_pending());

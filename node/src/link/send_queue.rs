@@ -108,7 +108,8 @@ impl Chunk {
             return self.bytes.freeze();
         }
         self.withdrawn.sort_unstable_by_key(|frame| frame.start);
-        let (mut left, mut from) = (BytesMut::with_capacity(self.bytes.len()), 0);
+        let mut left = BytesMut::with_capacity(self.bytes.len());
+        let mut from = 0;
         for frame in self.withdrawn {
             left.extend_from_slice(&self.bytes[from..frame.start]);
             from = frame.end;
@@ -145,7 +146,8 @@ mod tests {
             steps in proptest::collection::vec((0..4_u8, 1..2 * CHUNK, any::<prop::sample::Index>()), 1..60),
         ) {
             let mut outbox = Outbox::default();
-            let (mut sent, mut expected) = (Vec::new(), Vec::<Vec<u8>>::new());
+            let mut sent = Vec::new();
+            let mut expected = Vec::<Vec<u8>>::new();
             let mut waiting: Vec<(usize, Place)> = Vec::new();
             for (number, (step, size, which)) in steps.into_iter().enumerate() {
                 match step {

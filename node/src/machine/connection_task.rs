@@ -206,7 +206,9 @@ impl StreamExecutor {
 
     /// Moves the connection to the workers before its next stream begins, unless it is there already.
     pub(crate) fn leave_control(&self) {
-        self.0.relocation.iter().for_each(|relocation| relocation.request());
+        for relocation in self.0.relocation.iter() {
+            relocation.request();
+        }
     }
 
     fn destination(&self) -> Option<&Threads> {
@@ -361,7 +363,8 @@ pub(crate) mod tests {
     #[test]
     fn self_waking_future_is_repolled_without_waking_task() {
         let (woken, waker) = task();
-        let (inward, mut polls) = (PollLoop::new(), 0);
+        let inward = PollLoop::new();
+        let mut polls = 0;
         let polled = inward.poll(&mut Context::from_waker(&waker), |cx| {
             polls += 1;
             if polls < 3 {
@@ -388,7 +391,8 @@ pub(crate) mod tests {
     #[test]
     fn wakes_between_two_polls_wake_the_task_once() {
         let (woken, waker) = task();
-        let (inward, mut inner) = (PollLoop::new(), None);
+        let inward = PollLoop::new();
+        let mut inner = None;
         let cx = &mut Context::from_waker(&waker);
         let mut poll = |inner: &mut Option<Waker>| {
             let polled = inward.poll(cx, |cx| {
@@ -413,7 +417,8 @@ pub(crate) mod tests {
     fn yield_to_other_tasks_ends_with_the_next_poll() {
         let (woken, waker) = task();
         let turn = YieldOnce::default();
-        let (inward, mut polls) = (PollLoop::with(turn.clone()), 0);
+        let inward = PollLoop::with(turn.clone());
+        let mut polls = 0;
         let mut poll = || {
             let polled = inward.poll(&mut Context::from_waker(&waker), |cx| {
                 polls += 1;
@@ -435,7 +440,8 @@ pub(crate) mod tests {
     #[test]
     fn poll_once_reports_a_wake_without_repolling() {
         let (woken, waker) = task();
-        let (inward, mut polls) = (PollLoop::new(), 0);
+        let inward = PollLoop::new();
+        let mut polls = 0;
         let polled = inward.poll_once(&Context::from_waker(&waker), |cx| {
             polls += 1;
             cx.waker().wake_by_ref();

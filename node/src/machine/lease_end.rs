@@ -66,7 +66,8 @@ impl LeaseEnd {
     /// Whether the lease holds, in any term.
     #[inline]
     pub(crate) fn holds_now(&self) -> bool {
-        let (end, wall_end) = (self.end.load(Ordering::SeqCst), self.wall_end.load(Ordering::SeqCst));
+        let end = self.end.load(Ordering::SeqCst);
+        let wall_end = self.wall_end.load(Ordering::SeqCst);
         let now = Coarse::now();
         now.monotonic < end && now.wall < wall_end
     }

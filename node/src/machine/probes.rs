@@ -6,6 +6,15 @@ pub(crate) use real::{hops, is_broken, passes};
 #[cfg(feature = "simulation")]
 pub(crate) use super::simulated::{hops, is_broken, passes};
 
+/// One step of a call from node to node. The default is that of a call which begins here.
+#[derive(Debug, Clone, Copy, Default)]
+#[cfg_attr(not(feature = "simulation"), expect(dead_code, reason = "only the simulation reads it"))]
+pub(crate) struct Leg {
+    /// The hops that the call has made with this step.
+    pub(crate) hops: u8,
+    pub(crate) epoch: u64,
+}
+
 /// A rule that can be broken on purpose, to see whether the simulation notices.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
@@ -58,7 +67,7 @@ mod real {
 
     /// Reports a call that goes to another node: the hops and the epoch by which it came here, and those by which it
     /// goes.
-    pub(crate) const fn hops(_: &ModuleName, _: &NodeId, _: (u8, u64), _: (u8, u64), _: &HeaderMap) {}
+    pub(crate) const fn hops(_: &ModuleName, _: &NodeId, _: super::Leg, _: super::Leg, _: &HeaderMap) {}
 
     /// Reports an answer that leaves its host, or that a node takes from another one.
     pub(crate) const fn passes(_: &ModuleName, _: Epoch, _: Option<&NodeId>, _: Option<&[u8]>) {}

@@ -25,6 +25,7 @@ use tokio::{
     time::Instant,
 };
 
+use super::probes::Leg;
 pub use super::probes::Rule;
 
 /// A computer in the simulation.
@@ -100,7 +101,7 @@ pub trait Datagrams: Send + Sync {
 /// A module's answer that leaves its host, or that a node takes from another one. It is reported once for the message
 /// and once for what follows the message, or once for both.
 #[derive(Debug, Clone, Copy)]
-pub struct Passing<'a> {
+pub struct AnswerSighting<'a> {
     /// The module that answers.
     pub module: &'a str,
     /// The epoch of the gate by which the answer leaves, or the epoch that the other node reports.
@@ -132,7 +133,7 @@ pub struct Watch {
     /// Observes each call that goes to another node, in the turn of its sender.
     pub calls: fn(Hop<'_>),
     /// Observes each answer, in the turn of the node that has it.
-    pub answers: fn(Passing<'_>),
+    pub answers: fn(AnswerSighting<'_>),
 }
 
 thread_local! {
@@ -170,15 +171,22 @@ pub fn watch(watch: Watch) {
     WATCH.set(Some(watch));
 }
 
-pub(crate) fn hops(module: &ModuleName, to: &NodeId, came: (u8, u64), goes: (u8, u64), metadata: &HeaderMap) {
+pub(crate) fn hops(module: &ModuleName, to: &NodeId, came: Leg, goes: Leg, metadata: &HeaderMap) {
     if let Some(watch) = WATCH.get() {
+        let came = (came.hops, came.epoch);
+        let goes = (goes.hops, goes.epoch);
         (watch.calls)(Hop { module: module.as_str(), to: to.as_str(), came, goes, metadata });
     }
 }
 
 pub(crate) fn passes(module: &ModuleName, epoch: Epoch, from: Option<&NodeId>, message: Option<&[u8]>) {
     if let Some(watch) = WATCH.get() {
-        (watch.answers)(Passing { module: module.as_str(), epoch: epoch.0, from: from.map(NodeId::as_str), message });
+        (watch.answers)(AnswerSighting {
+            module: module.as_str(),
+            epoch: epoch.0,
+            from: from.map(NodeId::as_str),
+            message,
+        });
     }
 }
 

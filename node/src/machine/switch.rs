@@ -20,17 +20,17 @@ pub trait Switch: Debug + Send + Sync {
 }
 
 /// A transport of gossip, or one of its sockets, behind a switch.
-pub(crate) struct Switched<T>(pub(crate) T, pub(crate) Arc<dyn Switch>);
+pub(crate) struct SwitchedTransport<T>(pub(crate) T, pub(crate) Arc<dyn Switch>);
 
 #[async_trait::async_trait]
-impl Transport for Switched<Box<dyn Transport>> {
+impl Transport for SwitchedTransport<Box<dyn Transport>> {
     async fn open(&self, address: SocketAddr) -> anyhow::Result<Box<dyn Socket>> {
-        Ok(Box::new(Switched(self.0.open(address).await?, Arc::clone(&self.1))))
+        Ok(Box::new(SwitchedTransport(self.0.open(address).await?, Arc::clone(&self.1))))
     }
 }
 
 #[async_trait::async_trait]
-impl Socket for Switched<Box<dyn Socket>> {
+impl Socket for SwitchedTransport<Box<dyn Socket>> {
     fn local_addr(&self) -> anyhow::Result<SocketAddr> {
         self.0.local_addr()
     }

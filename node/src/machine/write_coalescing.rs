@@ -78,7 +78,9 @@ impl<S: AsyncWrite> CoalescedWrites<S> {
         if this.buffer.len() + size > MAX_BUFFER {
             return None;
         }
-        parts.iter().for_each(|part| this.buffer.extend_from_slice(part));
+        for part in parts.iter() {
+            this.buffer.extend_from_slice(part);
+        }
         Some(size)
     }
 

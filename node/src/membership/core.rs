@@ -119,7 +119,8 @@ pub(crate) fn fit(hosting: &mut BTreeMap<ModuleName, Hosted>) -> Result<(), TooL
     let mut all: Vec<_> = std::mem::take(hosting).into_iter().collect();
     all.sort_by_key(|(_, hosted)| (hosted.error.is_none(), hosted.state != Stage::Serving));
     let share = ERRORS_MAX / all.iter().filter(|(_, hosted)| hosted.error.is_some()).count().max(1);
-    let (mut bytes, mut omitted) = (0, 0);
+    let mut bytes = 0;
+    let mut omitted = 0;
     for (module, mut hosted) in all {
         if let Some(error) = hosted.error.as_mut().filter(|_| share < ERROR_MAX) {
             error.truncate(cut(error, share).len());
@@ -351,7 +352,7 @@ mod tests {
     use proptest::{collection::btree_map, prelude::*};
 
     use super::*;
-    use crate::security::Shown;
+    use crate::security::TrustSummary;
     use outpost_proto::id::{Epoch, Timestamp};
 
     fn address() -> SocketAddr {
@@ -374,7 +375,7 @@ mod tests {
             labels: BTreeMap::from([("zone".to_owned(), "a \"quoted\" ä".to_owned())]),
             hosting: BTreeMap::from([(ModuleName::parse("cart").unwrap(), hosted)]),
             load: Load { calls_in_flight: 5, connections: 6 },
-            trust: Shown {
+            trust: TrustSummary {
                 expires: Timestamp(5),
                 renew: Timestamp(4),
                 problem: None,
@@ -498,7 +499,9 @@ mod tests {
         let labels = (0..20).map(|i| (format!("l{i}"), long(2000))).collect();
         assert!(matches!(encode(&Member { labels, ..full() }), Err(TooLarge::Total { .. })));
         let mut failed = full();
-        failed.hosting.values_mut().for_each(|hosted| hosted.error = Some("ä".repeat(10_000)));
+        for hosted in failed.hosting.values_mut() {
+            hosted.error = Some("ä".repeat(10_000));
+        }
         let said = decoded(&encode(&failed).unwrap()).unwrap().unwrap();
         assert!(said.hosting.values().all(|hosted| hosted.error.as_ref().unwrap().len() <= ERROR_MAX));
     }

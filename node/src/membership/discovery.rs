@@ -210,7 +210,9 @@ impl Services {
         for seed in seeds {
             let Seed::Service(service) = seed else { continue };
             self.tasks.entry(service.clone()).or_insert_with(|| {
-                let (service, own, tell) = (service.clone(), Arc::clone(own), self.tell.clone());
+                let service = service.clone();
+                let own = Arc::clone(own);
+                let tell = self.tell.clone();
                 let mut task = JoinSet::new();
                 task.spawn(async move {
                     let key = service.clone();

@@ -44,8 +44,8 @@ use super::{
     discovery::Seeds,
 };
 use crate::{
-    machine::{Switch, Switched, UdpTransport},
-    security::{GossipKeys, Shown},
+    machine::{Switch, SwitchedTransport, UdpTransport},
+    security::{GossipKeys, TrustSummary},
 };
 
 /// The time for which a dead node is remembered. If it were longer, dead nodes would fill the datagrams of large clusters.
@@ -177,7 +177,7 @@ async fn start_chitchat(options: &Options) -> Result<ChitchatHandle, GossipError
         None => Box::new(UdpTransport),
     };
     let transport = match options.switch.clone() {
-        Some(switch) => Box::new(Switched(transport, switch)),
+        Some(switch) => Box::new(SwitchedTransport(transport, switch)),
         None => transport,
     };
     spawn_chitchat(config, words, &*transport)
@@ -209,7 +209,8 @@ impl Membership {
         });
         let listener = listener.await;
 
-        let (stop, gone) = (CancellationToken::new(), CancellationToken::new());
+        let stop = CancellationToken::new();
+        let gone = CancellationToken::new();
         let lifecycle = own.lifecycle;
         let own = Arc::new(watch::channel(own).0);
         let (members_tx, members) = watch::channel(Arc::new(Members::new()));
@@ -362,7 +363,7 @@ impl Membership {
     ///
     /// # Errors
     /// [`TooLarge`]. Other nodes keep the old value then.
-    pub(crate) fn set_trust(&self, trust: Shown) -> Result<(), TooLarge> {
+    pub(crate) fn set_trust(&self, trust: TrustSummary) -> Result<(), TooLarge> {
         self.change(|own| own.trust = trust)
     }
 
@@ -439,8 +440,9 @@ impl Membership {
     /// Waits until gossip has ended without [`leave`](Self::leave), and returns the reason. The process should end then:
     /// other nodes take it for dead, and it sees none of them.
     pub(crate) fn ended(&self) -> impl Future<Output = String> + Send + use<> {
-        let (watcher, gone, stop) =
-            (self.inner.chitchat.termination_watcher(), self.inner.gone.clone(), self.inner.stop.clone());
+        let watcher = self.inner.chitchat.termination_watcher();
+        let gone = self.inner.gone.clone();
+        let stop = self.inner.stop.clone();
         async move {
             let reason = tokio::select! {
                 result = watcher => match result {
@@ -648,7 +650,8 @@ impl Run {
     /// Publishes the members that chitchat knows now. A change of nothing but load waits for a call `with_load`.
     async fn look(&mut self, with_load: bool) {
         let now = Instant::now();
-        let (known, complaints) = (&mut self.known, &mut self.complaints);
+        let known = &mut self.known;
+        let complaints = &mut self.complaints;
         let (alive, own) = self
             .chitchat
             .with_chitchat(|chitchat| {

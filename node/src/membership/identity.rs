@@ -252,7 +252,8 @@ mod tests {
         assert!(first.persistent);
         assert_eq!((first.generation, first.marker.len()), (1000, 32));
         assert_ne!(first.raft_id, 0);
-        let (marker, raft_id) = (first.marker.clone(), first.raft_id);
+        let marker = first.marker.clone();
+        let raft_id = first.raft_id;
         drop(first);
         for (wall, generation) in [(2000, 2000), (2000, 2001), (5, 2002), (0, 2003), (3000, 3000)] {
             let again = load(&dir, wall).unwrap();

@@ -40,7 +40,7 @@ use crate::{
     machine::{clock, net::UdpSocket},
     security::{
         GossipKeys,
-        gossip_crypto::{Dropped, Opener, PlainMessage, Sealer},
+        gossip_crypto::{DropReason, Opener, PlainMessage, Sealer},
     },
 };
 
@@ -120,7 +120,8 @@ impl Transport for SealedTransport {
         let mut tasks = JoinSet::new();
         tasks.spawn(pump.run().boxed());
         let sealer = Sealer::new(&self.cluster, self.own, rand::random());
-        let (seal, buffer) = (self.seal.clone(), vec![0; MAX_SIZE]);
+        let seal = self.seal.clone();
+        let buffer = vec![0; MAX_SIZE];
         Ok(Box::new(SealingSender { seal, sealer, network, inner, side, buffer, received, _pump: tasks }))
     }
 }
@@ -230,7 +231,7 @@ impl Pump {
                         return;
                     }
                 }
-                None => self.drop(Dropped::NotGossip, from),
+                None => self.drop(DropReason::NotGossip, from),
             }
         }
     }
@@ -244,7 +245,9 @@ impl Pump {
         };
         match made.await {
             Ok((parser, side, own)) => {
-                (self.parser, self.side, self.own) = (parser, side, own);
+                self.parser = parser;
+                self.side = side;
+                self.own = own;
                 true
             }
             Err(error) => {
@@ -254,7 +257,7 @@ impl Pump {
         }
     }
 
-    fn open(&mut self, datagram: &[u8], from: SocketAddr) -> Result<Option<PlainMessage>, Dropped> {
+    fn open(&mut self, datagram: &[u8], from: SocketAddr) -> Result<Option<PlainMessage>, DropReason> {
         if self.seal.plain != PlainGossip::Refuse && datagram.starts_with(&PLAIN) {
             return Ok(Some(PlainMessage { from, message: datagram.to_vec() }));
         }
@@ -278,7 +281,7 @@ impl Pump {
     }
 
     /// Counts a dropped datagram, and logs now and then, so that a sender of garbage can't fill the log.
-    fn drop(&mut self, why: Dropped, from: SocketAddr) {
+    fn drop(&mut self, why: DropReason, from: SocketAddr) {
         self.seal.datagrams.count_dropped(why);
         if let Some(difference) = self.opener.clock.take() {
             self.seal.datagrams.tell_clock(difference);

@@ -30,6 +30,7 @@ use std::{
 use bytes::Bytes;
 use futures_util::{StreamExt as _, TryStreamExt as _};
 use object_store::{ObjectStore, ObjectStoreExt as _, local::LocalFileSystem, memory::InMemory, path::Path};
+use outpost_placement::LastOwner;
 use outpost_proto::{
     id::{Epoch, ModuleName},
     shard::HashRange,
@@ -45,10 +46,9 @@ use crate::{
     BoxError,
     host::dedupe::Dedupe,
     machine::{clock, disk},
-    module::{Held, StartError},
-    placement::LastOwner,
+    module::{ErasedState, StartError},
 };
-use loss::Found;
+use loss::CheckpointRead;
 pub(crate) use writer::Writer;
 
 /// The mark of a checkpoint that was written whole. It stands between the content and the digest of the content.
@@ -112,7 +112,7 @@ pub(crate) struct Recovery {
     pub(crate) is_confirmed: bool,
     /// `None` if nobody has served the module in this cluster.
     pub(crate) last_owner: Option<LastOwner>,
-    pub(crate) state: Held,
+    pub(crate) state: ErasedState,
     pub(crate) replies: Arc<Dedupe>,
 }
 
@@ -196,7 +196,12 @@ impl Checkpoints {
     }
 
     /// Restores the first of the checkpoints of `module` that is whole. Damaged ones are skipped, with a warning in the log.
-    async fn restore(&self, module: &ModuleName, names: &[Name], into: &Recovery) -> Result<Option<Found>, BoxError> {
+    async fn restore(
+        &self,
+        module: &ModuleName,
+        names: &[Name],
+        into: &Recovery,
+    ) -> Result<Option<CheckpointRead>, BoxError> {
         let Some(&newest) = names.first() else {
             tracing::debug!(%module, "the module has no checkpoint, and starts with empty state");
             return Ok(None);
@@ -228,7 +233,7 @@ impl Checkpoints {
             self.bounded("the module's `restore` of its checkpoint", into.state.load(content)).await?;
             let age_ms = u64::try_from(age.as_millis()).unwrap_or(u64::MAX);
             tracing::info!(%module, %checkpoint, bytes, age_ms, "restored");
-            return Ok(Some(Found { epoch: name.epoch, is_final: name.is_final, age }));
+            return Ok(Some(CheckpointRead { epoch: name.epoch, is_final: name.is_final, age }));
         }
         let text = format!(
             "none of the {} checkpoints of module `{module}` is whole, the newest is `{}`; put a whole one in its place, or \
@@ -289,7 +294,8 @@ fn connect(url: &str) -> Result<(Arc<dyn ObjectStore>, Path), StartError> {
 /// Returns the replies and the state in an object, if the object is whole.
 fn content(object: Bytes) -> Option<(Bytes, Bytes)> {
     let split = object.len().checked_sub(TRAILER)?;
-    let (content, trailer) = (object.slice(..split), object.slice(split..));
+    let content = object.slice(..split);
+    let trailer = object.slice(split..);
     let digest = trailer.strip_prefix(MAGIC.as_slice())?;
     if blake3::hash(&content).as_bytes() != digest {
         return None;

@@ -20,6 +20,10 @@ use std::{
 };
 
 use futures_util::FutureExt as _;
+use outpost_placement::{
+    destination::{Own, Preference},
+    migration::{Command, Core, Event, InstanceId, Release, Tick},
+};
 use outpost_proto::{
     id::{Incarnation, ModuleName, Timestamp},
     shard::HashRange,
@@ -33,9 +37,7 @@ use tokio_util::task::TaskTracker;
 
 use super::{
     checkpoint::Checkpoints,
-    core::{Command, Core, Event, InstanceId, Release, Tick},
-    destination::{Own, Preference},
-    transfer::{Installed, Offers},
+    transfer::{Offers, ReleaseRequest},
 };
 pub(crate) use crate::{
     call::{
@@ -58,14 +60,14 @@ pub(crate) use crate::{
         probes::{self, Rule},
     },
     membership::{Hosted, Inside, Members, Membership, Stage},
-    module::{Built, Context, ErasedFactory, Held, Limits, Ownership, StartError, Supply, Throttles, start},
+    module::{Built, Context, ErasedFactory, ErasedState, Limits, Ownership, StartError, Supply, Throttles, start},
     observe::counters::Durations,
-    placement::{Claim, Command as LogCommand, Hosting, State, StateClass},
     routing::{ClusterView, Routes},
     security::NodeTls,
     supervision::Supervisor,
 };
-use instance::{Instance, Opened, Running, finish_calls};
+use instance::{Instance, Opening, Running, finish_calls};
+pub(crate) use outpost_placement::{Claim, Command as LogCommand, Hosting, State, StateClass};
 use program::LocalProgram;
 
 /// The interval at which the core looks at the time.
@@ -81,7 +83,7 @@ const TRANSFERS: usize = 64;
 const GOSSIPED: usize = 32;
 
 /// The index of a module in the program, its factory, the factory's parameters, and what the driver keeps of them.
-type Prepared = Result<(usize, Arc<dyn ErasedFactory>, Supply, Running), StartError>;
+type FactoryCall = Result<(usize, Arc<dyn ErasedFactory>, Supply, Running), StartError>;
 
 /// A module of the program, or a shard of one, as it is run.
 #[derive(Clone)]
@@ -96,7 +98,7 @@ pub(crate) struct Runnable {
     pub(crate) factory: Arc<dyn ErasedFactory>,
     pub(crate) config: Option<ConfigValue>,
     /// Makes the state of a new instance, if the module has one.
-    pub(crate) state: Option<fn() -> Held>,
+    pub(crate) state: Option<fn() -> ErasedState>,
     pub(crate) class: StateClass,
     /// The interval between checkpoints, if the state is checkpointed.
     pub(crate) checkpoint_every: Duration,
@@ -155,7 +157,7 @@ pub(crate) struct Driver {
     /// The modules that move, on any node, and the index of the state that says so.
     moving: (u64, Vec<ModuleName>),
     /// The closed gates of modules that move away.
-    closed: BTreeMap<ModuleName, Closed>,
+    closed: BTreeMap<ModuleName, ClosedGate>,
     /// The times for which gates were closed until the release.
     pauses: Arc<Durations>,
     jobs: JoinSet<Done>,
@@ -176,7 +178,7 @@ pub(crate) struct Driver {
     /// The events that jobs send before they end.
     events: (mpsc::Sender<Event>, mpsc::Receiver<Event>),
     /// The requests of targets that have the state, and ask for the release.
-    installed: (mpsc::Sender<Installed>, mpsc::Receiver<Installed>),
+    installed: (mpsc::Sender<ReleaseRequest>, mpsc::Receiver<ReleaseRequest>),
     /// The senders that answer these requests, by instance.
     asked: HashMap<InstanceId, oneshot::Sender<Release>>,
     /// The size in bytes of the state in each instance that is being filled, when last measured.
@@ -193,7 +195,7 @@ pub(crate) struct Driver {
 
 /// A gate that is closed for a move.
 #[derive(Debug)]
-struct Closed {
+struct ClosedGate {
     since: Instant,
     /// The time of `since` on the wall clock, for people.
     at: Timestamp,
@@ -201,7 +203,7 @@ struct Closed {
     given: Option<Duration>,
 }
 
-impl Closed {
+impl ClosedGate {
     fn now() -> Self {
         Self { since: Instant::now(), at: clock::wall(), given: None }
     }
@@ -311,7 +313,9 @@ impl Driver {
         }
         self.set_slots();
         let deps = &self.deps;
-        let (waits, limits, limit) = (Arc::clone(&deps.waits), deps.limits, deps.start_timeout);
+        let waits = Arc::clone(&deps.waits);
+        let limits = deps.limits;
+        let limit = deps.start_timeout;
         start(&waits, batch, limits, limit, |position, built| {
             let Some((module, id, tasks)) = starting[position].take() else { return };
             let started = self.install(module.clone(), id, tasks, built);
@@ -332,41 +336,45 @@ impl Driver {
         looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             let event = tokio::select! {
-                biased;
-                order = orders.recv() => match order {
-                    None => return,
-                    Some(Order::Drain) => {
-                        self.instances.values().for_each(|instance| instance.running.tasks.drain());
-                        Event::Look
-                    }
-                    Some(Order::Stop { grace, done }) => {
-                        // The node may have stopped waiting for the answer.
-                        let _ = done.send(self.end(grace).await);
-                        return;
-                    }
-                },
-                Ok(()) = self.state.changed() => Event::Look,
-                Some(_) = self.retiring.join_next() => Event::Look,
-                Some(job) = self.jobs.join_next() => self.done(job),
-                Some(event) = self.events.1.recv() => event,
-                Some(installed) = self.installed.1.recv() => self.asks(installed),
-                Ok(()) = self.deps.lease.changed() => {
-                    // Calls that a gate refused for lack of a lease wait for this.
-                    self.modules.values().flat_map(|runnable| &runnable.slots).for_each(|slot| slot.opened());
-                    Event::Lease { term: *self.deps.lease.borrow_and_update() }
-                }
-                Ok(()) = self.members.changed() => Event::Look,
-                () = self.deps.wake.notified() => {
-                    // Any module may have a new hint.
-                    self.routes.review_all();
-                    Event::Look
-                }
-                _ = looks.tick() => {
-                    self.measure();
-                    self.count_panics();
-                    Event::Look
-                }
-            };
+                            biased;
+                            order = orders.recv() => match order {
+                                None => return,
+                                Some(Order::Drain) => {
+                                    for instance in self.instances.values() {
+            instance.running.tasks.drain();
+            }
+                                    Event::Look
+                                }
+                                Some(Order::Stop { grace, done }) => {
+                                    // The node may have stopped waiting for the answer.
+                                    let _ = done.send(self.end(grace).await);
+                                    return;
+                                }
+                            },
+                            Ok(()) = self.state.changed() => Event::Look,
+                            Some(_) = self.retiring.join_next() => Event::Look,
+                            Some(job) = self.jobs.join_next() => self.done(job),
+                            Some(event) = self.events.1.recv() => event,
+                            Some(installed) = self.installed.1.recv() => self.asks(installed),
+                            Ok(()) = self.deps.lease.changed() => {
+                                // Calls that a gate refused for lack of a lease wait for this.
+                                for slot in self.modules.values().flat_map(|runnable| &runnable.slots) {
+            slot.opened();
+            }
+                                Event::Lease { term: *self.deps.lease.borrow_and_update() }
+                            }
+                            Ok(()) = self.members.changed() => Event::Look,
+                            () = self.deps.wake.notified() => {
+                                // Any module may have a new hint.
+                                self.routes.review_all();
+                                Event::Look
+                            }
+                            _ = looks.tick() => {
+                                self.measure();
+                                self.count_panics();
+                                Event::Look
+                            }
+                        };
             self.handle(event);
             // The steps below look at all shards, so events that are ready share them.
             for _ in 0..QUEUE {
@@ -394,14 +402,14 @@ impl Driver {
     }
 
     /// Notes that a target asks for the release.
-    fn asks(&mut self, Installed { module, id, move_id, release }: Installed) -> Event {
+    fn asks(&mut self, ReleaseRequest { module, id, move_id, release }: ReleaseRequest) -> Event {
         self.asked.insert(id, release);
         Event::Installed { module, id, move_id }
     }
 
     fn handle(&mut self, event: Event) {
         if let Event::Closed { module, .. } = &event {
-            self.closed.insert(module.clone(), Closed::now());
+            self.closed.insert(module.clone(), ClosedGate::now());
         }
         let commands = self.decide(event);
         self.carry_out(commands);
@@ -479,7 +487,9 @@ impl Driver {
                 Event::Failed { module, id, error: error.to_string() }
             }
             Done::Asked { modules } => {
-                modules.into_iter().for_each(|module| self.handle(Event::Asked { module }));
+                for module in modules {
+                    self.handle(Event::Asked { module });
+                }
                 Event::Look
             }
             Done::Divided { module, id, move_id, children } => self.divided(module, id, move_id, children),
@@ -538,7 +548,7 @@ impl Driver {
                 Command::Start { module, id } => self.begin(module, id),
                 Command::Fill { module, id, move_id, from } => self.fill(module, id, move_id, &from),
                 Command::Activate { module, id, epoch, restore } => self.activate(module, id, epoch, restore),
-                Command::Open { module, id, epoch, own, term } => self.open(&module, id, Opened { epoch, own, term }),
+                Command::Open { module, id, epoch, own, term } => self.open(&module, id, Opening { epoch, own, term }),
                 Command::Close { module, id } => {
                     if let Some(instance) = self.instances.get_mut(&id) {
                         instance.opened = None;
@@ -562,13 +572,13 @@ impl Driver {
     }
 
     /// Returns what is needed to run the factory of a module once more.
-    fn prepare(&self, module: &ModuleName) -> Prepared {
+    fn prepare(&self, module: &ModuleName) -> FactoryCall {
         // If there is no such module, the placement asks for one that this program lacks.
         let runnable = self.modules.get(module).ok_or_else(|| StartError::NoModule { module: module.clone() })?;
         self.prepare_as(runnable, module, runnable.shard.range)
     }
 
-    fn prepare_as(&self, runnable: &Runnable, module: &ModuleName, range: HashRange) -> Prepared {
+    fn prepare_as(&self, runnable: &Runnable, module: &ModuleName, range: HashRange) -> FactoryCall {
         // The module's own code runs here, and may panic.
         let make = runnable.state;
         let state = panic::catch_unwind(|| make.map(|make| make()));
@@ -581,7 +591,9 @@ impl Driver {
         let running = Running::new(module, &runnable.supervisor, state, gate, ownership);
         let channel = Channel::of_module(Arc::clone(&runnable.declared), Arc::clone(&self.deps.table));
         let context = Context::new(module.clone(), range, channel, running.tasks.clone(), running.ownership.clone());
-        let (table, config, state) = (Arc::clone(&self.deps.table), runnable.config.clone(), running.state.clone());
+        let table = Arc::clone(&self.deps.table);
+        let config = runnable.config.clone();
+        let state = running.state.clone();
         let supply = Supply {
             context,
             table,
@@ -597,12 +609,15 @@ impl Driver {
     /// Runs the factory of a module once more.
     fn run_factory(
         &self,
-        prepared: Prepared,
+        prepared: FactoryCall,
     ) -> impl Future<Output = Result<(Running, Vec<Built>), StartError>> + use<> {
         let deps = &self.deps;
-        let (waits, limits, limit) = (Arc::clone(&deps.waits), deps.limits, deps.start_timeout);
+        let waits = Arc::clone(&deps.waits);
+        let limits = deps.limits;
+        let limit = deps.start_timeout;
         async move {
-            let ((index, factory, supply, running), mut services) = (prepared?, Vec::new());
+            let (index, factory, supply, running) = prepared?;
+            let mut services = Vec::new();
             start(&waits, vec![(index, factory, supply)], limits, limit, |_, built| services = built).await?;
             Ok((running, services))
         }
@@ -631,7 +646,9 @@ impl Driver {
     }
 
     fn stop_work(&mut self, id: InstanceId) {
-        self.doing.remove(&id).into_iter().flatten().for_each(|work| work.abort());
+        for work in self.doing.remove(&id).into_iter().flatten() {
+            work.abort();
+        }
     }
 
     /// Sets the slots of each module whose destination has changed, and tells other nodes what runs here.
@@ -668,7 +685,8 @@ impl Driver {
 
     /// Leaves out most instances that the log describes well enough: shards, and the owners that serve.
     fn gossiped(&self, mut hosting: BTreeMap<ModuleName, Hosted>) -> BTreeMap<ModuleName, Hosted> {
-        let (mut shards, mut owners) = (0..GOSSIPED, 0..GOSSIPED);
+        let mut shards = 0..GOSSIPED;
+        let mut owners = 0..GOSSIPED;
         let is_owner = |module: &ModuleName| {
             let opened = self.core.instance_of(module).and_then(|(id, _)| self.instances.get(&id)?.opened);
             opened.is_some_and(|opened| opened.term.is_some())
@@ -738,7 +756,9 @@ impl Drop for Driver {
     fn drop(&mut self) {
         // Services hold handles on each other, and a target that stays in a slot would keep them alive.
         for runnable in self.modules.values() {
-            runnable.slots.iter().for_each(|slot| slot.set(Target::Stopped));
+            for slot in runnable.slots.iter() {
+                slot.set(Target::Stopped);
+            }
             runnable.shard.usage().served_by(None, None);
         }
     }

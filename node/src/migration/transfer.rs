@@ -28,6 +28,7 @@ use std::{
 
 use bytes::Bytes;
 use futures_util::FutureExt as _;
+use outpost_placement::migration::{Event, InstanceId, Release};
 use outpost_proto::{
     cluster::v1::{
         Copied, SampleRequest, Section, SectionEnd, TransferBegin, TransferRequest, TransferResponse, Whole, Yours,
@@ -49,14 +50,11 @@ use tonic::{
 };
 use twox_hash::xxhash3_128;
 
-use super::{
-    core::{Event, InstanceId, Release},
-    error::{is_move_over, move_over, no_state},
-};
+use super::error::{is_move_over, move_over, no_state};
 use crate::{
     BoxError,
     host::dedupe::Dedupe,
-    module::{Held, Hooks, SnapshotReader, SnapshotWriter},
+    module::{ErasedState, Hooks, SnapshotReader, SnapshotWriter},
     security::{self, NodeTls, Peer},
 };
 
@@ -76,7 +74,7 @@ const MAX_MESSAGE: usize = 4 << 20;
 
 /// The request of a target that has the state, and asks for the release.
 #[derive(Debug)]
-pub(crate) struct Installed {
+pub(crate) struct ReleaseRequest {
     pub(crate) module: ModuleName,
     pub(crate) id: InstanceId,
     pub(crate) move_id: u64,
@@ -86,7 +84,7 @@ pub(crate) struct Installed {
 
 /// The digest and the size of a sealed state that was sent.
 #[derive(Debug, Clone, PartialEq, Eq)]
-struct Sent {
+pub(crate) struct StateDigest {
     /// The digest of all chunks: see [`Checksum`].
     digest: String,
     bytes: u64,
@@ -100,7 +98,7 @@ pub(crate) struct Offer {
     pub(crate) move_id: u64,
     pub(crate) to: Incarnation,
     /// The module's state, and the replies that are kept for calls which may come again. `None` if nothing travels.
-    pub(crate) state: Option<(Option<Held>, Arc<Dedupe>)>,
+    pub(crate) state: Option<(Option<ErasedState>, Arc<Dedupe>)>,
     /// The move for which the instance is empty: no call is inside, and none will be.
     pub(crate) empty: watch::Receiver<u64>,
     /// Cancelled when the move is over.
@@ -108,27 +106,14 @@ pub(crate) struct Offer {
     /// Cancelled when the module has ended here, whatever becomes of the move.
     pub(crate) gone: CancellationToken,
     pub(crate) events: mpsc::Sender<Event>,
-    pub(crate) installed: mpsc::Sender<Installed>,
+    pub(crate) installed: mpsc::Sender<ReleaseRequest>,
     /// The most bytes that the state may have.
     pub(crate) limit: u64,
     /// The digest and the size of the sealed state, once that was sent.
-    sent: Mutex<Option<Sent>>,
+    pub(crate) sent: Mutex<Option<StateDigest>>,
 }
 
 impl Offer {
-    /// Offers an instance of a module, with its state if that travels, to the target of a move.
-    pub(crate) fn new(
-        (module, id): (ModuleName, InstanceId),
-        (move_id, to): (u64, Incarnation),
-        state: Option<(Option<Held>, Arc<Dedupe>)>,
-        empty: watch::Receiver<u64>,
-        (events, installed): (mpsc::Sender<Event>, mpsc::Sender<Installed>),
-        limit: u64,
-    ) -> Self {
-        let (over, gone, sent) = (CancellationToken::new(), CancellationToken::new(), Mutex::default());
-        Self { module, id, move_id, to, state, empty, over, gone, events, installed, limit, sent }
-    }
-
     /// Returns the module's hooks, if it has a state that travels.
     pub(crate) fn hooks(&self) -> Option<&Arc<dyn Hooks>> {
         self.state.as_ref().and_then(|(held, _)| held.as_ref()).map(|held| &held.hooks)
@@ -155,7 +140,7 @@ impl Offers {
     }
 
     /// Lets other nodes have samples of a state, as long as its instance lives.
-    pub(crate) fn serve(&self, module: &ModuleName, state: &Held) {
+    pub(crate) fn serve(&self, module: &ModuleName, state: &ErasedState) {
         self.served.lock().unwrap_or_else(PoisonError::into_inner).insert(module.clone(), Arc::downgrade(&state.hooks));
     }
 
@@ -384,8 +369,9 @@ impl Offer {
             }
             out.step(Step::End(SectionEnd {})).await?;
         }
-        let sent = Sent { digest: out.checksum.told(), bytes: out.bytes };
-        let (digest, bytes) = (sent.digest.clone(), sent.bytes);
+        let sent = StateDigest { digest: out.checksum.told(), bytes: out.bytes };
+        let digest = sent.digest.clone();
+        let bytes = sent.bytes;
         *self.sent.lock().unwrap_or_else(PoisonError::into_inner) = Some(sent);
         out.step(Step::Whole(Whole { digest: digest.clone(), bytes })).await?;
         let answer = timeout(SILENCE, requests.message()).await;
@@ -415,9 +401,11 @@ impl Offer {
     /// Waits until the module is released to the target. Never returns if it is not released: the log will show that.
     async fn release(&self) -> Yours {
         let (release, given) = oneshot::channel();
-        let (module, id, move_id) = (self.module.clone(), self.id, self.move_id);
+        let module = self.module.clone();
+        let id = self.id;
+        let move_id = self.move_id;
         // The driver may have ended.
-        let _ = self.installed.send(Installed { module, id, move_id, release }).await;
+        let _ = self.installed.send(ReleaseRequest { module, id, move_id, release }).await;
         match given.await {
             Ok(Release { waited, cut }) => {
                 Yours { waited_us: u64::try_from(waited.as_micros()).unwrap_or(u64::MAX), cut }
@@ -437,7 +425,7 @@ fn failed(error: &BoxError) -> Status {
 
 /// The reasons why a target has no state.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum NotReceived {
+pub(crate) enum ReceiveError {
     /// The move is over, as this node's log will show. Nothing has failed.
     Over,
     /// The source failed, or the connection to it. The module could have taken the state.
@@ -446,7 +434,7 @@ pub(crate) enum NotReceived {
     CommandRejected(String),
 }
 
-impl From<Status> for NotReceived {
+impl From<Status> for ReceiveError {
     fn from(status: Status) -> Self {
         if is_move_over(&status) { Self::Over } else { Self::Lost(status.message().to_owned()) }
     }
@@ -489,7 +477,7 @@ pub(crate) struct StateReceiver {
     /// The address of the source.
     pub(crate) address: SocketAddr,
     pub(crate) trust: NodeTls,
-    pub(crate) state: Option<Held>,
+    pub(crate) state: Option<ErasedState>,
     pub(crate) replies: Arc<Dedupe>,
     /// The number of bytes that have arrived.
     pub(crate) progress: Arc<AtomicU64>,
@@ -505,7 +493,7 @@ impl StateReceiver {
     /// refuses the state.
     /// # Cancel safety
     /// Dropping the future leaves the instance with an incomplete state, which must not serve.
-    pub(crate) async fn take(&self) -> Result<(u64, Release), NotReceived> {
+    pub(crate) async fn take(&self) -> Result<(u64, Release), ReceiveError> {
         let (digest, bytes, yours) = self.try_take().await?;
         let yours = match yours {
             Some(yours) => yours,
@@ -562,7 +550,7 @@ impl StateReceiver {
     }
 
     /// Takes the state. Returns its digest and its size, and the release unless that was lost on the way.
-    async fn try_take(&self) -> Result<(String, u64, Option<Yours>), NotReceived> {
+    async fn try_take(&self) -> Result<(String, u64, Option<Yours>), ReceiveError> {
         let (to, mut responses) = self.open("").await?;
         let mut checksum = Checksum::default();
         let mut bytes = 0;
@@ -580,7 +568,7 @@ impl StateReceiver {
                     let digest = checksum.told();
                     if (digest.as_str(), bytes) != (whole.digest.as_str(), whole.bytes) {
                         let text = format!("the state arrived with another digest: {bytes} of {} bytes", whole.bytes);
-                        return Err(NotReceived::Lost(text));
+                        return Err(ReceiveError::Lost(text));
                     }
                     let installed = transfer_request::Step::Installed(digest.clone());
                     let sent = to.send(TransferRequest { step: Some(installed) }).await;
@@ -590,7 +578,7 @@ impl StateReceiver {
                     };
                     let yours = match answer {
                         Ok(Some(TransferResponse { step: Some(Step::Yours(yours)) })) => Some(yours),
-                        Err(status) if is_move_over(&status) => return Err(NotReceived::Over),
+                        Err(status) if is_move_over(&status) => return Err(ReceiveError::Over),
                         _ => None,
                     };
                     return Ok((digest, bytes, yours));
@@ -606,10 +594,10 @@ impl StateReceiver {
         section: Section,
         responses: &mut Streaming<TransferResponse>,
         checksum: &mut Checksum,
-    ) -> Result<u64, NotReceived> {
+    ) -> Result<u64, ReceiveError> {
         let (to, mut reader) = SnapshotReader::new();
         let hooks = self.state.as_ref().map(|held| Arc::clone(&held.hooks));
-        let refused = |why: &str| NotReceived::CommandRejected(why.to_owned());
+        let refused = |why: &str| ReceiveError::CommandRejected(why.to_owned());
         let stateless = || refused("the module has no state in this node's program");
         let mut reading = JoinSet::new();
         match section {
@@ -651,7 +639,7 @@ impl StateReceiver {
         drop(to);
         match reading.join_next().await {
             Some(Ok(Ok(()))) => fed,
-            Some(Ok(Err(error))) => Err(NotReceived::CommandRejected(with_causes(&*error))),
+            Some(Ok(Err(error))) => Err(ReceiveError::CommandRejected(with_causes(&*error))),
             _ => Err(refused("it panicked while it read its state")),
         }
     }
@@ -680,12 +668,26 @@ mod tests {
     #[tokio::test]
     async fn ended_move_is_no_failure_of_its_target() {
         let [module, me] = ["cart", "b"].map(str::to_owned);
-        let (module, node) = (ModuleName::parse(&module).unwrap(), NodeId::parse(&me).unwrap());
+        let module = ModuleName::parse(&module).unwrap();
+        let node = NodeId::parse(&me).unwrap();
         let me = Incarnation { node, generation: 1 };
-        let ((installed, _installed), (_empty, empty)) = (mpsc::channel(1), watch::channel(0));
-        let installed = (mpsc::channel(1).0, installed);
+        let (installed, _installed) = mpsc::channel(1);
+        let (_empty, empty) = watch::channel(0);
         let replies = Dedupe::new(module.clone(), Bounds { entries: 1, bytes: 1 << 20 }, 1 << 20);
-        let offer = Arc::new(Offer::new((module.clone(), 1), (7, me.clone()), None, empty, installed, 1 << 20));
+        let offer = Arc::new(Offer {
+            module: module.clone(),
+            id: 1,
+            move_id: 7,
+            to: me.clone(),
+            state: None,
+            empty,
+            events: mpsc::channel(1).0,
+            installed,
+            limit: 1 << 20,
+            over: CancellationToken::new(),
+            gone: CancellationToken::new(),
+            sent: Mutex::default(),
+        });
         let offers = Arc::new(Offers::default());
         offers.set(BTreeMap::from([(module.clone(), Arc::clone(&offer))]));
         let (_cluster, cluster) = watch::channel("c".to_owned());
@@ -717,6 +719,6 @@ mod tests {
             event = told.recv() => assert!(matches!(event, Some(Event::Copied { .. })), "{event:?}"),
         }
         offer.over.cancel();
-        assert_eq!(taken.await, Err(NotReceived::Over));
+        assert_eq!(taken.await, Err(ReceiveError::Over));
     }
 }

@@ -15,6 +15,7 @@ use std::{
 };
 
 use futures_util::FutureExt as _;
+use outpost_placement::{Node, State, scheduler::missing_label};
 use outpost_proto::{
     cluster::v1::{SampleRequest, TransferResponse, handoff_client::HandoffClient, transfer_response::Step},
     id::{ModuleName, NodeId},
@@ -32,8 +33,7 @@ use super::{Deps, Runnable, error::has_no_state, transfer::connect};
 use crate::{
     machine::clock,
     membership::Members,
-    module::{Held, SnapshotReader},
-    placement::{Node, State, scheduler::missing_label},
+    module::{ErasedState, SnapshotReader},
     security::NodeTls,
     supervision::{Problem, Supervisor},
 };
@@ -63,7 +63,7 @@ pub(crate) struct Trial {
 #[derive(Debug)]
 struct Subject {
     supervisor: Arc<Supervisor>,
-    make_state: fn() -> Held,
+    make_state: fn() -> ErasedState,
 }
 
 /// The facts that a trial remembers between two rounds.
@@ -214,7 +214,11 @@ impl Trial {
     }
 
     /// Lets an empty state read a sample.
-    async fn read(&self, make_state: fn() -> Held, mut sample: Streaming<TransferResponse>) -> Result<(), String> {
+    async fn read(
+        &self,
+        make_state: fn() -> ErasedState,
+        mut sample: Streaming<TransferResponse>,
+    ) -> Result<(), String> {
         let (to, mut reader) = SnapshotReader::new();
         // The task ends with this future.
         let mut reading = JoinSet::new();

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::placement::{self, RestartLimit};
+use outpost_placement::RestartLimit;
 
 /// The share of a node that a module may use, and how often the module may fail. The argument of
 /// [`Module::budget`](crate::Module::budget).
@@ -19,7 +19,7 @@ use crate::placement::{self, RestartLimit};
 /// value. A value that is out of range fails the start of the application.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[must_use]
-pub struct Budget(pub(super) placement::Budget);
+pub struct Budget(pub(super) outpost_placement::Budget);
 
 impl Budget {
     /// Creates a budget with the defaults: no limit on calls, and no threads of the module's own.

@@ -11,6 +11,7 @@ use std::{
 };
 
 use futures_util::{FutureExt as _, future::BoxFuture};
+use outpost_placement::{Claim, State};
 use outpost_proto::{
     id::{Epoch, Incarnation, ModuleName},
     shard::HashRange,
@@ -23,12 +24,7 @@ use tokio::{
 use tokio_util::sync::WaitForCancellationFuture;
 
 use super::{Restart, Tasks, checkpoint_requests::CheckpointRequests, fence::Fence};
-use crate::{
-    BoxError,
-    call::channel::Channel,
-    placement::{Claim, State},
-    supervision::Supervisor,
-};
+use crate::{BoxError, call::channel::Channel, supervision::Supervisor};
 
 /// The failed health checks in a row that fail a module. Kubernetes' probes have the same default.
 const FAILED_CHECKS: u32 = 3;
@@ -204,9 +200,12 @@ impl Context {
     where
         F: Future<Output = Result<(), BoxError>> + Send + 'static,
     {
-        let (tasks, check) = (self.tasks.clone(), shared(check));
+        let tasks = self.tasks.clone();
+        let check = shared(check);
         self.supervise("health", Restart::Always, move || {
-            let (tasks, check, mut failed) = (tasks.clone(), check.clone(), 0);
+            let tasks = tasks.clone();
+            let check = check.clone();
+            let mut failed = 0;
             async move {
                 loop {
                     sleep(pause).await;
@@ -246,9 +245,11 @@ impl Context {
     where
         F: Future<Output = ()> + Send + 'static,
     {
-        let (tasks, work) = (self.tasks.clone(), shared(work));
+        let tasks = self.tasks.clone();
+        let work = shared(work);
         self.supervise(name, Restart::Always, move || {
-            let (tasks, work) = (tasks.clone(), work.clone());
+            let tasks = tasks.clone();
+            let work = work.clone();
             async move {
                 while timeout(pause, tasks.draining()).await.is_err() {
                     work().await;

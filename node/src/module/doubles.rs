@@ -6,13 +6,10 @@ use futures_util::{
     FutureExt as _, TryFutureExt as _,
     future::{self, BoxFuture},
 };
+use outpost_placement::{Count, Kind};
 
 use super::{Built, ErasedFactory, Module, ServiceSet, Supply, factory, state_class::StateClass};
-use crate::{
-    BoxError,
-    config::ModuleConfig,
-    placement::{Count, Kind},
-};
+use crate::{BoxError, config::ModuleConfig};
 
 impl Module {
     /// Lets each instance share these servers, which then need no state to move. The module's settings stay valid.

@@ -33,11 +33,12 @@ use std::{
 };
 
 use futures_util::{FutureExt as _, future::BoxFuture};
+use outpost_placement::StateClass;
 use outpost_proto::id::Timestamp;
 use tokio::sync::{Mutex, Semaphore};
 
-use super::{Context, Held, Needs, Parameter, Restart, State, Supply};
-use crate::{machine::ClusterClock, placement::StateClass};
+use super::{Context, ErasedState, Needs, Parameter, Restart, State, Supply};
+use crate::machine::ClusterClock;
 use alarm::Pace;
 use doubt::{Doubts, Gaps};
 pub use entity::{Entity, EntityState};
@@ -90,7 +91,7 @@ impl<T: EntityState> Parameter for Entities<T> {
     fn declare(needs: &mut Needs) {
         needs.states.push(|| {
             let table = Arc::new(Table::<T>::default());
-            Held::of(Arc::clone(&table), Some(table))
+            ErasedState::of(Arc::clone(&table), Some(table))
         });
     }
 

@@ -8,12 +8,13 @@ use std::{
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
+use outpost_placement::StateClass;
 use serde::{Serialize, de::DeserializeOwned};
 use tonic::{body::Body, server::NamedService};
 
 use super::{
     Config, Context, Throttles, direct_of,
-    snapshot::{Held, Snapshot, State},
+    snapshot::{ErasedState, Snapshot, State},
 };
 use crate::{
     BoxError,
@@ -21,7 +22,6 @@ use crate::{
     config::ModuleConfig,
     host::local::{Local, Tonic},
     machine::ClusterClock,
-    placement::StateClass,
 };
 
 /// The needs of a module, collected from the parameters of its factory.
@@ -32,7 +32,7 @@ pub struct Needs {
     /// The reader of the module's configuration.
     pub(crate) config: Option<ModuleConfig>,
     /// A constructor for each parameter that is a state.
-    pub(crate) states: Vec<fn() -> Held>,
+    pub(crate) states: Vec<fn() -> ErasedState>,
 }
 
 /// The source of the parameters for one instance of a module.
@@ -43,7 +43,7 @@ pub struct Supply {
     /// The module's configuration: a `T` if the factory takes `Config<T>`. Each instance of the module gets a copy.
     pub(crate) config: Option<Arc<Mutex<Box<dyn Any + Send>>>>,
     /// The state of this instance: a `T` if the factory takes `State<T>`.
-    pub(crate) state: Option<Held>,
+    pub(crate) state: Option<ErasedState>,
     pub(crate) class: StateClass,
     /// The limits that the entities of all shards of the module share on this node.
     pub(crate) throttles: Arc<OnceLock<Throttles>>,
@@ -105,11 +105,11 @@ where
 
 impl<T: Snapshot> Parameter for State<T> {
     fn declare(needs: &mut Needs) {
-        needs.states.push(Held::maker::<T>());
+        needs.states.push(ErasedState::maker::<T>());
     }
 
     fn take(supply: &mut Supply) -> Self {
-        let state = supply.state.as_ref().and_then(Held::state);
+        let state = supply.state.as_ref().and_then(ErasedState::state);
         state.expect("the program was checked to have one state, of this type")
     }
 }

@@ -24,12 +24,12 @@
 
 mod sql;
 
+use outpost_placement::Claim;
 use outpost_proto::id::ModuleName;
 
 use super::Tasks;
 use crate::{
     machine::probes::{self, Rule},
-    placement::Claim,
     supervision::Problem,
 };
 pub use sql::Dialect;

@@ -5,6 +5,7 @@ use std::{
     time::Duration,
 };
 
+use outpost_placement::{Budget, Count, Kind, StateClass};
 use outpost_proto::{
     graph::path,
     id::{BadModuleName, ModuleName},
@@ -12,7 +13,6 @@ use outpost_proto::{
 
 use super::answer::{Answer, Question};
 pub(crate) use crate::call::startup::Graph;
-use crate::placement::{Budget, Count, Kind, StateClass};
 
 /// A dependency that a module declares.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -207,7 +207,9 @@ impl Program {
             errors.extend(module.faults(&name));
             for service in module.services {
                 if let Some(first) = served.get(service) {
-                    let (first, second, service) = (first.clone(), name.clone(), (*service).to_owned());
+                    let first = first.clone();
+                    let second = name.clone();
+                    let service = (*service).to_owned();
                     errors.push(ProgramError::SameService { service, first, second });
                 } else {
                     served.insert(service, name.clone());

@@ -2,13 +2,11 @@
 
 use std::collections::BTreeMap;
 
+use outpost_placement::{KeyField, Keys, Sharding};
 use outpost_proto::{descriptors, routing::Routing, shard::MAX_SHARDS};
 
 use super::answer::{Answer, Question};
-use crate::{
-    call::shard::key_field::{KeyReader, Lookup, Router},
-    placement::{KeyField, Keys, Sharding},
-};
+use crate::call::shard::key_field::{KeyReader, Lookup, Router};
 
 /// The division of a module into shards, and the way in which a call finds its shard. The argument of
 /// [`Module::sharded`](crate::Module::sharded).
@@ -99,14 +97,17 @@ impl Shards {
         if !(1..=MAX_SHARDS).contains(&self.count) {
             return Err(format!("it asks for {} shards; choose from 1 to {MAX_SHARDS}", self.count));
         }
-        let (mut router, mut keys, mut unused) = (Router::default(), Keys::default(), self.methods.clone());
+        let mut router = Router::default();
+        let mut keys = Keys::default();
+        let mut unused = self.methods.clone();
         for name in services {
             let pool = descriptors::decode(sets.get(name.as_str()).copied().unwrap_or_default())?;
             let service = pool.get_service_by_name(name).ok_or_else(|| {
                 format!("`{name}` has no descriptors; build it with `outpost-build`, or add `Module::descriptors`")
             })?;
             for method in service.methods() {
-                let (path, short) = (format!("/{name}/{}", method.name()), method.name());
+                let path = format!("/{name}/{}", method.name());
+                let short = method.name();
                 unused.remove(short);
                 let remedy = format!(
                     "its `Shards` can say `.method_key(\"{short}\", \"FIELD\")`, `.any_shard(\"{short}\")` or \

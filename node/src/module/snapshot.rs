@@ -364,7 +364,9 @@ impl SnapshotReader {
     /// Creates a reader of a state that is in memory.
     pub(crate) fn of(state: Vec<Bytes>) -> Self {
         let (to, from) = mpsc::channel(state.len().max(1));
-        state.into_iter().for_each(|chunk| to.try_send(Ok(chunk)).expect("there is room"));
+        for chunk in state {
+            to.try_send(Ok(chunk)).expect("there is room");
+        }
         Self { from, chunk: Bytes::new() }
     }
 
@@ -502,14 +504,14 @@ async fn at_its_end(from: &mut SnapshotReader) -> Result<(), BoxError> {
 
 /// A state of any type, as the framework holds it beside the module.
 #[derive(Clone)]
-pub(crate) struct Held {
+pub(crate) struct ErasedState {
     pub(crate) hooks: Arc<dyn Hooks>,
     typed: Arc<dyn Any + Send + Sync>,
     /// The view into a state of entities.
     pub(crate) census: Option<Arc<dyn Census>>,
 }
 
-impl Held {
+impl ErasedState {
     /// Returns a function that makes an empty state of type `T`.
     pub(crate) fn maker<T: Snapshot>() -> fn() -> Self {
         || Self::of(Arc::new(T::default()), None)
@@ -536,7 +538,7 @@ impl Held {
     }
 }
 
-debug_fields!(Held {});
+debug_fields!(ErasedState {});
 
 #[cfg(test)]
 mod tests {
@@ -580,7 +582,8 @@ mod tests {
     async fn snapshot_reader_returns_pieces_of_requested_size() {
         let (mut out, mut chunks) = SnapshotWriter::new(u64::MAX);
         let large = Bytes::from(vec![7; 3 * CHUNK + 5]);
-        let (first, sent) = (Bytes::from_static(b"first"), large.clone());
+        let first = Bytes::from_static(b"first");
+        let sent = large.clone();
         let writes = async move {
             out.write(first).await.unwrap();
             out.write(sent).await.unwrap();

@@ -250,7 +250,8 @@ impl Tasks {
 
     /// Starts a task that runs once, whether or not the instance serves.
     pub(super) fn spawn(&self, name: &'static str, run: Run) {
-        let (this, mut listed) = (self.clone(), Listing::new(self, name, ""));
+        let this = self.clone();
+        let mut listed = Listing::new(self, name, "");
         listed.set(TaskState::Running);
         self.0.tracker.spawn(async move {
             let run = until_asked(run, this.0.stopping.clone(), this.0.end.clone());
@@ -299,13 +300,15 @@ impl Tasks {
 
     /// Starts a task that runs while the instance serves. `start` must run no code of the module before its first poll.
     pub(super) fn supervise(&self, name: &'static str, restart: Restart, start: impl FnMut() -> Run + Send + 'static) {
-        let (this, listed) = (self.clone(), Listing::new(self, name, restart.as_str()));
+        let this = self.clone();
+        let listed = Listing::new(self, name, restart.as_str());
         let end = self.0.late.lock().unwrap_or_else(PoisonError::into_inner).as_ref().unwrap_or(&self.0.end).clone();
         self.0.tracker.spawn(async move { end.run_until_cancelled(this.keep(listed, restart, start)).await });
     }
 
     async fn keep(&self, mut listed: Listing, restart: Restart, mut start: impl FnMut() -> Run) {
-        let (TaskSet { supervisor, stopping, .. }, name) = (&*self.0, listed.name);
+        let TaskSet { supervisor, stopping, .. } = &*self.0;
+        let name = listed.name;
         let mut pause = Duration::ZERO;
         while let Some(shift) = stopping.run_until_cancelled(self.turn(&mut listed, std::mem::take(&mut pause))).await {
             listed.set(TaskState::Running);
@@ -316,8 +319,8 @@ impl Tasks {
             if let (Restart::Never, _) | (Restart::OnFailure, Ok(())) = (restart, &ended) {
                 return listed.finish(ended);
             }
-            let (reason, limit) =
-                (ended.err().unwrap_or_else(|| "the task has returned".to_owned()), supervisor.limit());
+            let reason = ended.err().unwrap_or_else(|| "the task has returned".to_owned());
+            let limit = supervisor.limit();
             let too_often =
                 || format!("task `{name}` is over the limit of {} restarts in {:?}: {reason}", limit.max, limit.within);
             listed.set(TaskState::Restarting);
@@ -335,7 +338,8 @@ impl Tasks {
         if !pause.is_zero() {
             sleep(pause).await;
         }
-        let (mut shifts, mut terms) = (self.0.shift.subscribe(), self.0.supervisor.terms());
+        let mut shifts = self.0.shift.subscribe();
+        let mut terms = self.0.supervisor.terms();
         loop {
             let stopped = terms.borrow_and_update().budget.stops(listed.name);
             match shifts.borrow_and_update().clone() {
@@ -353,7 +357,9 @@ impl Tasks {
 
     /// Runs a supervised task once. Returns `None` if the run was interrupted.
     async fn run(&self, name: &'static str, shift: Shift, run: Run) -> Option<Result<(), String>> {
-        let (gate, counted, mut terms) = (Arc::clone(&self.0.gate), self.0.runs.token(), self.0.supervisor.terms());
+        let gate = Arc::clone(&self.0.gate);
+        let counted = self.0.runs.token();
+        let mut terms = self.0.supervisor.terms();
         let inside = async move {
             let _counted = counted;
             // A run that is counted too late for a move must not begin.
@@ -382,7 +388,8 @@ impl Tasks {
         context: CallContext,
         work: impl Future<Output = T> + Send + 'static,
     ) -> T {
-        let (site, mut work) = (self.0.supervisor.facts.host.site.at(name), work.boxed());
+        let site = self.0.supervisor.facts.host.site.at(name);
+        let mut work = work.boxed();
         loop {
             let mut terms = self.0.supervisor.terms();
             let executor = terms.borrow_and_update().executor.clone();

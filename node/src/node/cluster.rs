@@ -12,6 +12,7 @@ use std::{
 };
 
 use futures_util::FutureExt as _;
+use outpost_placement::{Command, Node as Record, Proposal, State, StateClass};
 use outpost_proto::id::{Incarnation, ModuleName, NodeId};
 use tokio::{
     sync::watch,
@@ -23,13 +24,12 @@ use tokio_util::{sync::CancellationToken, task::TaskTracker};
 use super::credentials::Credentials;
 use crate::{
     consensus::{
-        Departure, Log, Lost,
+        Departure, Log, LogLoss,
         log::autopilot::{odd, usual_voters},
     },
     machine::LeaseEnd,
     membership::{Lifecycle, Load, Member, Membership, own_address},
     migration::Offers,
-    placement::{Command, Node as Record, Proposal, State, StateClass},
     server::{Front, Server, View},
 };
 
@@ -247,9 +247,10 @@ impl Cluster {
     /// Waits until the log is lost for good and a restart would help. If a module here has state in memory, which a
     /// restart would lose, the function never returns.
     async fn log_lost(&self) -> (String, u64) {
-        let (mut lost, state) = (self.log.lost(), self.log.state());
+        let mut lost = self.log.lost();
+        let state = self.log.state();
         // The log ends with the node.
-        let Ok(Some(Lost { reason, .. })) =
+        let Ok(Some(LogLoss { reason, .. })) =
             lost.wait_for(|lost| lost.as_ref().is_some_and(|lost| lost.restart_helps)).await.map(|lost| lost.clone())
         else {
             std::future::pending().await
@@ -276,14 +277,17 @@ impl Cluster {
     }
 
     /// Returns the loss of the log, if it is lost for good. Then no node can take over modules.
-    pub(crate) fn lost(&self) -> watch::Receiver<Option<Lost>> {
+    pub(crate) fn lost(&self) -> watch::Receiver<Option<LogLoss>> {
         self.log.lost()
     }
 
     /// Announces to other nodes what this node serves, until the node is about to end.
     pub(crate) fn announce(&self, serving: Announcement) -> impl Future<Output = ()> + Send + use<> {
-        let (membership, mut state, node) = (self.membership.clone(), self.log.state(), self.me.node.clone());
-        let (going, own) = (self.going.clone(), self.address.ip());
+        let membership = self.membership.clone();
+        let mut state = self.log.state();
+        let node = self.me.node.clone();
+        let going = self.going.clone();
+        let own = self.address.ip();
         let credentials = self.credentials.clone();
         let announce = async move {
             let ingress = serving.ingress;
@@ -338,13 +342,16 @@ impl Cluster {
 
     /// Waits until as many nodes vote as should in a cluster of this size.
     pub(crate) fn enough_voters(&self, most: u32) -> impl Future<Output = ()> + Send + 'static {
-        let (mut members, mut leadership, state) = (self.membership.members(), self.log.leadership(), self.log.state());
+        let mut members = self.membership.members();
+        let mut leadership = self.log.leadership();
+        let state = self.log.state();
         let me = self.me.node.clone();
         let known_at = Instant::now() + GOSSIP_TIME;
         async move {
             loop {
                 let is_known = Instant::now() >= known_at;
-                let (there, state) = (Arc::clone(&members.borrow_and_update()), Arc::clone(&state.borrow()));
+                let there = Arc::clone(&members.borrow_and_update());
+                let state = Arc::clone(&state.borrow());
                 // The log knows at once who has joined. Gossip needs a moment to know who has crashed.
                 let may_vote = |(node, record): &(&NodeId, &Record)| {
                     let runs = || there.get(*node).is_some_and(|member| member.alive && !member.ends);
@@ -379,7 +386,8 @@ impl Cluster {
         let mut members = self.membership.members();
         let mut alone_since = None;
         while self.log.lost().borrow().is_none() {
-            let (state_now, there) = (Arc::clone(&state.borrow_and_update()), Arc::clone(&members.borrow_and_update()));
+            let state_now = Arc::clone(&state.borrow_and_update());
+            let there = Arc::clone(&members.borrow_and_update());
             let others = || state_now.nodes.iter().filter(|(node, record)| **node != self.me.node && !record.left);
             let member = |node: &NodeId| there.get(node);
             let takes = |member: &Arc<Member>| {

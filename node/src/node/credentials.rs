@@ -8,7 +8,7 @@ use crate::{
     config::Settings,
     machine::Switch,
     module::StartError,
-    security::{Acceptor, CallPolicy, Follows, GossipKeys, NodeTls, OperatorAdmission, Shown},
+    security::{Acceptor, CallPolicy, Follows, GossipKeys, NodeTls, OperatorAdmission, TrustSummary},
 };
 
 /// All that decides whom a node believes, and what it shows of itself.
@@ -51,7 +51,7 @@ impl Credentials {
     }
 
     /// Returns what this node tells other nodes of its certificates and keys.
-    pub(super) fn summary(&self) -> Shown {
-        Shown::of(&self.for_nodes, self.for_gossip.as_ref(), &self.followed)
+    pub(super) fn summary(&self) -> TrustSummary {
+        TrustSummary::of(&self.for_nodes, self.for_gossip.as_ref(), &self.followed)
     }
 }

@@ -27,7 +27,8 @@ pub(super) async fn report(facts: Arc<Facts>, membership: Membership) {
         sleep(INTERVAL).await;
         let mut loads = BTreeMap::new();
         for shard in facts.modules().flat_map(|module| module.whole.leaves()).filter(|shard| shard.name.is_shard()) {
-            let (usage, average) = (shard.usage(), averages.entry(shard.name.clone()).or_default());
+            let usage = shard.usage();
+            let average = averages.entry(shard.name.clone()).or_default();
             let calls = usage.calls().saturating_sub(average.counted);
             average.counted += calls;
             average.calls += NEWEST * (calls as f64 / began.elapsed().as_secs_f64() - average.calls);

@@ -8,6 +8,7 @@ use std::{
     },
 };
 
+use outpost_placement::{Declared, Interface, Kind, Notice};
 use outpost_proto::{admin::v1::DescribeResponse, id::ModuleName};
 use tokio::sync::{Notify, Semaphore, mpsc};
 use tonic_health::server::HealthReporter;
@@ -28,7 +29,6 @@ use crate::{
     machine::{Lag, Threads},
     migration::Runnable,
     module::{Program, StartError},
-    placement::{Declared, Interface, Kind, Notice},
     security::{CallPolicy, ExternalTrust, Follows},
     server::{Facts, GrpcHealth, ModuleEntry, Reflection},
     supervision::Supervisor,
@@ -251,7 +251,8 @@ fn facts(
         most_bytes: usize::try_from(settings.cluster.max_waiting_bytes.bytes()).unwrap_or(usize::MAX),
     };
     let supervisor = |module: &crate::Module, name: &ModuleName| {
-        let (class, lag) = (module.class(), settings.supervision.shed.then(|| Arc::clone(lag)));
+        let class = module.class();
+        let lag = settings.supervision.shed.then(|| Arc::clone(lag));
         let terms = ModuleTerms {
             answers_travel: class.travels(),
             exposed: module.exposed,
@@ -279,6 +280,8 @@ fn facts(
 
 /// Describes a program that does not run.
 pub(crate) fn describe(app: &App, program: &Program) -> DescribeResponse {
-    let (callers, settings, notices) = (CallPolicy::default(), Settings::default(), mpsc::channel(1).0);
+    let callers = CallPolicy::default();
+    let settings = Settings::default();
+    let notices = mpsc::channel(1).0;
     facts(app, program, &callers, &settings, &Arc::default(), &Arc::default(), &notices).describe_as(|_| "declared")
 }

@@ -3,6 +3,7 @@
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use futures_util::FutureExt as _;
+use outpost_placement::{Notice, Proposal};
 use outpost_proto::{id::ModuleName, text::names};
 use tokio::{
     sync::{mpsc, watch},
@@ -18,7 +19,6 @@ use crate::{
     machine::{Lag, Threads},
     membership::{Lifecycle, Membership, Trouble},
     module::{ACTIVATION, FACTORY},
-    placement::{Notice, Proposal},
     server::{Facts, Phase, View},
     supervision::{Incident, SAMPLE_INTERVAL, Stall, Stalls, Supervisor},
 };
@@ -52,11 +52,13 @@ impl Monitor {
     pub(super) async fn run(self) {
         let modules: BTreeMap<Site, &Arc<Supervisor>> =
             self.facts.supervisors().map(|it| (it.facts.host.site, it)).collect();
-        let (mut stalls, mut jobs) = (Stalls::new(self.settings.stall.get()), JoinSet::new());
+        let mut stalls = Stalls::new(self.settings.stall.get());
+        let mut jobs = JoinSet::new();
         let mut ticks = interval(SAMPLE_INTERVAL);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let stuck_after = self.settings.stuck.get();
-        let (mut reported, mut have_run) = (false, BTreeMap::new());
+        let mut reported = false;
+        let mut have_run = BTreeMap::new();
         let mut suspects = Suspects::new();
         for sample in 0.. {
             ticks.tick().await;
@@ -108,7 +110,8 @@ impl Monitor {
         let stuck: Vec<&Stall> = stalls.iter().filter(|stall| stall.held >= self.settings.stuck.get()).collect();
         let is_due = |stall: &&&Stall| stall.held.as_secs() > stall.reported.as_secs();
         if let Some(stall) = stuck.iter().find(is_due).filter(|_| stuck.len() as u64 >= threads) {
-            let (by, held) = (self.name(supervisor, stall.site), Duration::from_secs(stall.held.as_secs()));
+            let by = self.name(supervisor, stall.site);
+            let held = Duration::from_secs(stall.held.as_secs());
             let consequence = match &self.evacuation {
                 None => "the node stays up (cluster.abort_when_stuck = false)",
                 Some(evacuation) if evacuation.begin(supervisor, jobs) => {
@@ -149,7 +152,9 @@ impl Monitor {
     fn publish<'a>(&'a self, have_run: &mut BTreeMap<&'a str, &'a Supervisor>, suspects: &Suspects) {
         let hosting = self.facts.hosting();
         let mut hosted: BTreeMap<&str, Vec<&ModuleName>> = BTreeMap::new();
-        hosting.keys().for_each(|name| hosted.entry(name.module()).or_default().push(name));
+        for name in hosting.keys() {
+            hosted.entry(name.module()).or_default().push(name);
+        }
         if !hosted.keys().all(|module| have_run.contains_key(module)) {
             let all = self.facts.supervisors().map(|it| (it.module().as_str(), &**it));
             have_run.extend(all.filter(|(module, _)| hosted.contains_key(module)));

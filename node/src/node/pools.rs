@@ -6,6 +6,7 @@ mod hook;
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
+use outpost_placement::Autoscaler;
 use outpost_proto::id::ModuleName;
 use tokio::time::{Instant, sleep};
 
@@ -13,7 +14,6 @@ use crate::{
     config::PoolSettings,
     consensus::view::hosts_wanted,
     membership::{Membership, PoolLoad},
-    placement::Autoscaler,
     server::{Facts, View},
 };
 use hook::Hook;
@@ -28,7 +28,8 @@ pub(super) async fn scale(
     membership: Membership,
     hooks: BTreeMap<String, PoolSettings>,
 ) {
-    let (began, mut states) = (Instant::now(), view.log.state());
+    let began = Instant::now();
+    let mut states = view.log.state();
     let mut pools: BTreeMap<ModuleName, (Autoscaler, Hook)> = BTreeMap::new();
     while !pools.is_empty() || states.wait_for(|state| state.spec().1.pools().next().is_some()).await.is_ok() {
         sleep(INTERVAL).await;

@@ -8,6 +8,7 @@ use std::{
 };
 
 use futures_util::FutureExt as _;
+use outpost_placement::{Notice, StateClass};
 use outpost_proto::id::ModuleName;
 use tokio::{
     sync::{mpsc, oneshot, watch},
@@ -31,13 +32,12 @@ use super::{
 use crate::{
     call::table::Table,
     config::{IncompatibleVersions, Loaded, Settings},
-    consensus::Lost,
+    consensus::LogLoss,
     host::{dedupe::book::Bounds, local::Tonic},
     machine::{ClusterClock, Runtimes, TcpListener},
     migration::{Checkpoints, Deps, Driver, Order, Preference, Runnable, Trial},
     module::{Limits, Program, StartError},
     observe::export::{Export, Exporter, Variables},
-    placement::{Notice, StateClass},
     security::{self, Acceptor, CallPolicy},
     server::{
         Facts, Front, Phase, Server, Telemetry, View,
@@ -304,7 +304,7 @@ impl<'a> Startup<'a> {
         let workers = &self.runtimes.workers;
         let mut driver = workers.enter(|| Driver::new(deps, runnables));
         self.modules.facts.hosting.set(driver.hosting()).ok();
-        self.telemetry.joined(metrics::Joined {
+        self.telemetry.joined(metrics::ClusterSources {
             view: cluster.view(),
             lease: cluster.lease_end(),
             links: driver.links(),
@@ -410,7 +410,7 @@ async fn follow_trial(trial: Option<Trial>, joined_at: u64, facts: Arc<Facts>) {
 }
 
 /// Sets the node's phase to `Stranded` while its cluster is lost.
-async fn follow_loss(mut lost: watch::Receiver<Option<Lost>>, phase: watch::Sender<Phase>) {
+async fn follow_loss(mut lost: watch::Receiver<Option<LogLoss>>, phase: watch::Sender<Phase>) {
     while lost.changed().await.is_ok() {
         let restart_helps = lost.borrow_and_update().as_ref().map(|lost| lost.restart_helps);
         phase.send_if_modified(|phase| {

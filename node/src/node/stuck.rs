@@ -7,6 +7,7 @@
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use futures_util::FutureExt as _;
+use outpost_placement::{AssignmentChange, Command, Hosting, Proposal, State, scheduler};
 use outpost_proto::id::{Incarnation, ModuleName, NodeId};
 use tokio::{sync::watch, task::JoinSet, time::sleep};
 use tokio_util::sync::CancellationToken;
@@ -14,7 +15,6 @@ use tokio_util::sync::CancellationToken;
 use crate::{
     consensus::{Leadership, view},
     membership::{Lifecycle, Members},
-    placement::{AssignmentChange, Command, Hosting, Proposal, State, scheduler},
     server::View,
     supervision::Supervisor,
 };
@@ -54,7 +54,8 @@ impl Evacuation {
     /// Returns the nodes that would get a module or its shards if this node had crashed, or that host them already.
     fn successors(&self, state: &State, module: &ModuleName) -> BTreeMap<ModuleName, Incarnation> {
         let View { members, versions, limits, .. } = &self.view;
-        let (members, leases) = (Arc::clone(&members.borrow()), self.view.heard(state));
+        let members = Arc::clone(&members.borrow());
+        let leases = self.view.heard(state);
         let facts =
             view::facts(state, state.spec().1, &members, &leases, versions, self.view.log.clock().now(), *limits);
         scheduler::successors(facts, &self.me, module)
@@ -78,8 +79,8 @@ impl Evacuation {
             // The fence has made sure that this node no longer serves the module.
             let mut successors = self.successors(&state, &module);
             let commands = owned.into_iter().filter_map(|(name, assignment)| {
-                let (change, why) =
-                    (AssignmentChange::Assign(successors.remove(name)?), format!("it is stuck on {}", self.me.node));
+                let change = AssignmentChange::Assign(successors.remove(name)?);
+                let why = format!("it is stuck on {}", self.me.node);
                 Some(Command::Assignment { module: name.clone(), expect: assignment.version, change, why })
             });
             for command in Command::batched(commands.collect()) {

@@ -18,7 +18,9 @@ pub fn set_clock_error(app: &mut App, error: Arc<AtomicI64>) {
 
 /// Has each local call encoded and decoded.
 pub fn encode_all_calls(app: &mut App) {
-    app.modules.iter_mut().for_each(crate::Module::encode_all_calls);
+    for module in &mut app.modules {
+        module.encode_all_calls();
+    }
 }
 
 /// Replaces the module that has these services.

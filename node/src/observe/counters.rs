@@ -166,7 +166,9 @@ mod tests {
     fn histogram_bucket_includes_its_upper_bound() {
         let durations = Durations::default();
         let all = [0, 100, 101, 10_000_000, 10_000_001];
-        all.iter().for_each(|us| durations.count(Duration::from_micros(*us)));
+        for us in all.iter() {
+            durations.count(Duration::from_micros(*us));
+        }
         let (buckets, sum) = durations.counts();
         assert_eq!((buckets[0], buckets[2], buckets[3], buckets[16], buckets[17]), (1, 1, 1, 1, 1));
         assert_eq!(sum, Duration::from_micros(all.iter().sum()));
@@ -178,10 +180,16 @@ mod tests {
         let threads: Vec<_> = (0..2 * SHARDS)
             .map(|_| {
                 let codes = Arc::clone(&codes);
-                std::thread::spawn(move || (0..100).for_each(|_| codes.count(Code::Aborted)))
+                std::thread::spawn(move || {
+                    for _ in 0..100 {
+                        codes.count(Code::Aborted);
+                    }
+                })
             })
             .collect();
-        threads.into_iter().for_each(|thread| thread.join().expect("it counts"));
+        for thread in threads {
+            thread.join().expect("it counts");
+        }
         assert_eq!(codes.counts()[Code::Aborted as usize], 200 * SHARDS as u64);
     }
 }

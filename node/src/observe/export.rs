@@ -132,8 +132,8 @@ impl Export {
             .with_sampler(Sampler::AlwaysOn)
             .with_batch_exporter(self.exporter)
             .build();
-        let (spans, node) =
-            (BoxedTracer::new(Box::new(provider.tracer("outpost"))), KeyValue::new("outpost.node", node.to_owned()));
+        let spans = BoxedTracer::new(Box::new(provider.tracer("outpost")));
+        let node = KeyValue::new("outpost.node", node.to_owned());
         (Opaque::new(Tracer { spans, sampling: self.sampling, node }), Exporter(provider))
     }
 }

@@ -76,7 +76,8 @@ impl MethodMetrics {
             if let Some(series) = self.find(path, from) {
                 return series;
             }
-            let (mut more, method) = ((*known).clone(), path.trim_start_matches('/').to_owned());
+            let mut more = (*known).clone();
+            let method = path.trim_start_matches('/').to_owned();
             more.entry(path.to_owned()).or_default().push(Arc::new(Series {
                 method,
                 from: from.to_owned(),

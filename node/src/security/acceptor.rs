@@ -10,7 +10,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio_rustls::{TlsAcceptor, server};
 
 use super::{
-    callers::Certified,
+    callers::ClientCertificate,
     cert_expiry::Until,
     client::Client,
     error::TrustError,
@@ -23,10 +23,10 @@ use crate::config::{ClientCertificates, TlsSettings};
 
 /// The other end of an accepted connection.
 #[derive(Debug, Clone)]
-pub(crate) enum Accepted {
+pub(crate) enum RemoteEnd {
     /// A node or an operator.
     Peer(Peer),
-    Client(Certified),
+    Client(ClientCertificate),
 }
 
 /// The TLS configuration of a listener, for one kind of peers.
@@ -97,23 +97,25 @@ impl Acceptor {
     pub(crate) async fn accept<S: AsyncRead + AsyncWrite + Unpin>(
         &self,
         stream: S,
-    ) -> io::Result<(server::TlsStream<S>, Option<Accepted>, Until)> {
+    ) -> io::Result<(server::TlsStream<S>, Option<RemoteEnd>, Until)> {
         let (files, tokens) = match &self.0 {
             Kind::Clients(config) => {
-                let (changes, now) = (config.changes(), Arc::clone(&config.now().config));
+                let changes = config.changes();
+                let now = Arc::clone(&config.now().config);
                 let stream = TlsAcceptor::from(now).accept(stream).await?;
                 let Some(shown) = stream.get_ref().1.peer_certificates() else {
                     return Ok((stream, None, Until::default()));
                 };
                 let mutual::Shown { name, expires } = mutual::shown(shown).map_err(refused)?;
                 let until = Until::client(config, changes, shown, expires);
-                let client = Certified { client: Arc::new(Client::new(Some(name), None)), expires };
-                return Ok((stream, Some(Accepted::Client(client)), until));
+                let client = ClientCertificate { client: Arc::new(Client::new(Some(name), None)), expires };
+                return Ok((stream, Some(RemoteEnd::Client(client)), until));
             }
             Kind::Nodes(files) => (files, false),
             Kind::Operators(files, admission) => (files, admission.takes_tokens()),
         };
-        let (changes, credentials) = (files.changes(), files.current());
+        let changes = files.changes();
+        let credentials = files.current();
         let config = if tokens { &credentials.lenient } else { &credentials.server };
         let stream = TlsAcceptor::from(Arc::clone(config)).accept(stream).await.map_err(in_words)?;
         let shown = stream.get_ref().1.peer_certificates();
@@ -131,6 +133,6 @@ impl Acceptor {
         if !may {
             return Err(refused(format!("{peer} may not connect here")));
         }
-        Ok((stream, Some(Accepted::Peer(Peer(peer))), until))
+        Ok((stream, Some(RemoteEnd::Peer(Peer(peer))), until))
     }
 }

@@ -22,7 +22,7 @@ use outpost_proto::id::ModuleName;
 
 pub(crate) use super::tokens::BadToken;
 use super::{
-    Exposed, TrustError,
+    Exposure, TrustError,
     caller_policy::{Policy, Verdict},
     client::Client,
     files::{File, FileValue, Follows},
@@ -36,7 +36,7 @@ use crate::{
 /// The client at the other end of a connection, by its certificate. Requests that come over the connection carry this value
 /// as an extension.
 #[derive(Debug, Clone)]
-pub(crate) struct Certified {
+pub(crate) struct ClientCertificate {
     pub(crate) client: Arc<Client>,
     /// The time, since 1970, at which the certificate expires.
     pub(crate) expires: Duration,
@@ -135,7 +135,8 @@ impl CallPolicy {
                 Tokens::new(&contents[0], &tokens).map_err(|problem| files[0].unusable(problem))
             })
         });
-        let (policy, tokens) = (policy.transpose()?.map(Arc::new), tokens.transpose()?.map(Arc::new));
+        let policy = policy.transpose()?.map(Arc::new);
+        let tokens = tokens.transpose()?.map(Arc::new);
         Ok(Self(Arc::new(Inner { policy, tokens, mode: settings.mode, unmarked, ..Inner::default() })))
     }
 
@@ -152,13 +153,13 @@ impl CallPolicy {
     pub(crate) fn admit(
         &self,
         module: &ModuleName,
-        exposed: Exposed,
+        exposed: Exposure,
         path: &str,
         headers: &HeaderMap,
-        certified: Option<&Certified>,
+        certified: Option<&ClientCertificate>,
     ) -> Result<Option<Arc<Client>>, CallDenied> {
         // No client may call an internal module, so the token need not be checked.
-        let admitted = if exposed == Exposed::Internal {
+        let admitted = if exposed == Exposure::Internal {
             Err(CallDenied::Client { module: module.clone(), why: "it is internal" })
         } else {
             self.client(headers, certified).and_then(|client| {
@@ -181,7 +182,11 @@ impl CallPolicy {
     ///
     /// # Errors
     /// An expired certificate, or an invalid token.
-    fn client(&self, headers: &HeaderMap, certified: Option<&Certified>) -> Result<Option<Arc<Client>>, CallDenied> {
+    fn client(
+        &self,
+        headers: &HeaderMap,
+        certified: Option<&ClientCertificate>,
+    ) -> Result<Option<Arc<Client>>, CallDenied> {
         let now = || Duration::from_millis(clock::wall().0);
         // A connection may outlast its certificate, so each call checks the time.
         if certified.is_some_and(|certified| certified.expires <= now()) {
@@ -210,7 +215,7 @@ impl CallPolicy {
     fn admits(
         &self,
         module: &ModuleName,
-        exposed: Exposed,
+        exposed: Exposure,
         path: &str,
         client: Option<&Client>,
     ) -> Result<(), CallDenied> {
@@ -218,7 +223,7 @@ impl CallPolicy {
             None => Verdict::Unsaid,
             Some(policy) => policy.now().client(module, path, client),
         };
-        let without = || if exposed == Exposed::Public { Ok(()) } else { self.unmarked(module) };
+        let without = || if exposed == Exposure::Public { Ok(()) } else { self.unmarked(module) };
         let said = match verdict {
             Verdict::Admitted => Ok(()),
             Verdict::Nameless => Err(CallDenied::Nameless(module.clone())),
@@ -258,12 +263,12 @@ impl CallPolicy {
     }
 
     /// Returns whether clients can see a module at all.
-    pub(crate) fn exposes(&self, module: &ModuleName, exposed: Exposed) -> bool {
+    pub(crate) fn exposes(&self, module: &ModuleName, exposed: Exposure) -> bool {
         let said = || self.0.policy.as_ref().and_then(|policy| policy.current().exposes(module));
         match exposed {
-            Exposed::Internal => false,
-            Exposed::Public => said().unwrap_or(true),
-            Exposed::Unmarked => said().unwrap_or(self.0.unmarked != UnmarkedModules::Refuse),
+            Exposure::Internal => false,
+            Exposure::Public => said().unwrap_or(true),
+            Exposure::Unmarked => said().unwrap_or(self.0.unmarked != UnmarkedModules::Refuse),
         }
     }
 

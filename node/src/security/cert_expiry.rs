@@ -199,7 +199,8 @@ mod tests {
 
     /// Returns the events, and the seconds after which each came. An hour without an event ends the list.
     async fn passing(mut until: Until) -> Vec<(u64, Passes)> {
-        let (began, mut all) = (Instant::now(), Vec::new());
+        let began = Instant::now();
+        let mut all = Vec::new();
         while all.last().is_none_or(|(_, passes)| *passes != Passes::Over)
             && let Ok(passes) = tokio::time::timeout(Duration::from_secs(3600), until.passes()).await
         {

@@ -11,7 +11,7 @@ use crate::config::PlainGossip;
 /// The state of a node's certificate and gossip keys. The default is that of a node without them.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct Shown {
+pub(crate) struct TrustSummary {
     /// The time at which the node's certificate expires.
     pub(crate) expires: Timestamp,
     /// The time from which the node's certificate should be replaced.
@@ -22,7 +22,7 @@ pub(crate) struct Shown {
     pub(crate) keys: Vec<String>,
 }
 
-impl Shown {
+impl TrustSummary {
     pub(crate) fn of(trust: &NodeTls, seal: Option<&GossipKeys>, followed: &[Arc<dyn Follows>]) -> Self {
         /// The most characters of a problem that other nodes see. The node's own log has the rest.
         const MAX_LENGTH: usize = 300;

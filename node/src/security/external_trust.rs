@@ -116,7 +116,8 @@ impl ExternalTrust {
 }
 
 fn credentials(files: &[File], contents: &[Vec<u8>]) -> Result<Credentials, TrustError> {
-    let (mut all, mut chain) = (Credentials::default(), Vec::new());
+    let mut all = Credentials::default();
+    let mut chain = Vec::new();
     for (file, content) in files.iter().zip(contents) {
         let unusable = |problem: &dyn ToString| file.unusable(problem.to_string());
         let certificates = || {

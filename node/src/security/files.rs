@@ -104,8 +104,10 @@ impl<T> FileValue<T> {
         let contents = files.iter().map(File::read).collect::<Result<Vec<_>, _>>()?;
         let built = build(&files, &contents)?;
         let read = Mutex::new(Digests { digests: digests(&contents), seen: None, fault: None, overdue: false });
-        let (build, current) = (Box::new(build), ArcSwap::from_pointee(built));
-        let (version, changes) = (AtomicU64::new(1), watch::Sender::new(()));
+        let build = Box::new(build);
+        let current = ArcSwap::from_pointee(built);
+        let version = AtomicU64::new(1);
+        let changes = watch::Sender::new(());
         Ok(Self { files, build, current, read, version, changes, due: None })
     }
 
@@ -141,7 +143,8 @@ impl<T> FileValue<T> {
         let contents = self.files.iter().map(File::read).collect::<Result<Vec<_>, _>>();
         let built = match contents {
             Ok(contents) if digests(&contents) == read.digests => {
-                (read.seen, read.fault) = (None, None);
+                read.seen = None;
+                read.fault = None;
                 return;
             }
             Ok(contents) if read.seen.as_ref() != Some(&digests(&contents)) => {
@@ -153,7 +156,9 @@ impl<T> FileValue<T> {
         };
         match built {
             Ok((digests, built)) => {
-                (read.digests, read.seen, read.fault) = (digests, None, None);
+                read.digests = digests;
+                read.seen = None;
+                read.fault = None;
                 self.current.store(Arc::new(built));
                 self.version.fetch_add(1, Ordering::Release);
                 self.changes.send_replace(());
@@ -181,7 +186,8 @@ impl<T> FileValue<T> {
 
     fn overdue(&self) -> Option<String> {
         let (file, due) = self.due?;
-        let (file, due) = (self.files.get(file)?, due(&self.now())?);
+        let file = self.files.get(file)?;
+        let due = due(&self.now())?;
         let overdue = due <= Duration::from_millis(clock::wall().0);
         overdue.then(|| {
             let path = file.path.display();
@@ -231,7 +237,12 @@ pub(crate) async fn follow(followed: Vec<Arc<dyn Follows>>) {
     loop {
         look.tick().await;
         let followed = followed.clone();
-        let looked = disk::blocking(move || followed.iter().for_each(|files| files.follow())).await;
+        let looked = disk::blocking(move || {
+            for files in followed.iter() {
+                files.follow();
+            }
+        })
+        .await;
         if let Err(error) = looked {
             tracing::error!(%error, "can't look at files any more");
             return;

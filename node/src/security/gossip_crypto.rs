@@ -107,7 +107,9 @@ fn wide(address: IpAddr) -> Ipv6Addr {
 impl Head {
     fn write(&self, out: &mut Vec<u8>) {
         out.extend(self.boot);
-        [self.counter, self.seconds, self.message].iter().for_each(|number| out.extend(number.to_be_bytes()));
+        for number in [self.counter, self.seconds, self.message].iter() {
+            out.extend(number.to_be_bytes());
+        }
         out.extend([self.piece, self.pieces]);
         for address in [self.from, self.to] {
             out.extend(wide(address.ip()).octets());
@@ -124,9 +126,12 @@ impl Head {
             let port = u16::from_be_bytes(port.try_into().ok()?);
             Some(SocketAddr::new(Ipv6Addr::from(*ip).to_canonical(), port))
         };
-        let (from, to) = (address(34)?, address(52)?);
+        let from = address(34)?;
+        let to = address(52)?;
         let boot = head[..8].try_into().ok()?;
-        let (counter, seconds, message) = (number(8)?, number(16)?, number(24)?);
+        let counter = number(8)?;
+        let seconds = number(16)?;
+        let message = number(24)?;
         let head = Self { boot, counter, seconds, message, piece: head[32], pieces: head[33], from, to };
         (head.piece < head.pieces && usize::from(head.pieces) <= MAX_PIECES).then_some((head, piece))
     }
@@ -176,7 +181,9 @@ impl Sealer {
         let mut datagrams = Vec::with_capacity(pieces.into());
         for piece in 0..pieces {
             self.counter += 1;
-            let (boot, counter, from) = (self.boot, self.counter, self.own);
+            let boot = self.boot;
+            let counter = self.counter;
+            let from = self.own;
             let head = Head { boot, counter, seconds, message: self.message, piece, pieces, from, to };
             let begin = usize::from(piece) * PIECE;
             let content = &message[begin..message.len().min(begin + PIECE)];
@@ -198,7 +205,7 @@ fn associated(id: KeyId, cluster: &str) -> Vec<u8> {
 
 /// The reason why a datagram was dropped.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Dropped {
+pub(crate) enum DropReason {
     /// The datagram is not encrypted: plain gossip, or a stranger's.
     NotSealed,
     /// The datagram's key is not in the ring.
@@ -217,7 +224,7 @@ pub(crate) enum Dropped {
     NotGossip,
 }
 
-impl Dropped {
+impl DropReason {
     /// Describes the reason to an operator.
     pub(crate) fn why(self) -> &'static str {
         match self {
@@ -267,18 +274,18 @@ impl fmt::Display for ClockDifference {
 
 impl Datagrams {
     /// The reasons to drop a datagram, with their names in metrics.
-    pub(crate) const REASONS: [(Dropped, &str); 8] = [
-        (Dropped::NotSealed, "not_sealed"),
-        (Dropped::UnknownKey, "unknown_key"),
-        (Dropped::NotAuthentic, "not_authentic"),
-        (Dropped::Replayed, "replayed"),
-        (Dropped::OldOrClocksDiffer, "old_or_clocks_differ"),
-        (Dropped::ForAnother, "for_another"),
-        (Dropped::TooMany, "too_many"),
-        (Dropped::NotGossip, "not_gossip"),
+    pub(crate) const REASONS: [(DropReason, &str); 8] = [
+        (DropReason::NotSealed, "not_sealed"),
+        (DropReason::UnknownKey, "unknown_key"),
+        (DropReason::NotAuthentic, "not_authentic"),
+        (DropReason::Replayed, "replayed"),
+        (DropReason::OldOrClocksDiffer, "old_or_clocks_differ"),
+        (DropReason::ForAnother, "for_another"),
+        (DropReason::TooMany, "too_many"),
+        (DropReason::NotGossip, "not_gossip"),
     ];
 
-    pub(crate) fn count_dropped(&self, why: Dropped) {
+    pub(crate) fn count_dropped(&self, why: DropReason) {
         self.dropped[why as usize].fetch_add(1, Ordering::Relaxed);
     }
 
@@ -293,7 +300,7 @@ impl Datagrams {
         (seen.elapsed() < Duration::from_secs(60)).then_some(difference)
     }
 
-    pub(crate) fn dropped(&self, why: Dropped) -> u64 {
+    pub(crate) fn dropped(&self, why: DropReason) -> u64 {
         self.dropped[why as usize].load(Ordering::Relaxed)
     }
 }
@@ -330,7 +337,8 @@ impl Boot {
         if counter == 0 || back >= WINDOW {
             return false;
         }
-        let (word, bit) = ((back / 64) as usize, 1 << (back % 64));
+        let word = (back / 64) as usize;
+        let bit = 1 << (back % 64);
         let is_new = self.seen[word] & bit == 0;
         self.seen[word] |= bit;
         is_new
@@ -379,17 +387,17 @@ impl Opener {
     ///
     /// # Errors
     /// The reason why the datagram is dropped.
-    pub(crate) fn open(&mut self, ring: &Ring, datagram: &[u8], now: u64) -> Result<Option<PlainMessage>, Dropped> {
-        let rest = datagram.strip_prefix(&MAGIC).filter(|_| datagram.len() <= MAX_SIZE).ok_or(Dropped::NotSealed)?;
-        let (id, rest) = rest.split_first_chunk::<4>().ok_or(Dropped::NotSealed)?;
-        let (nonce, sealed) = rest.split_first_chunk::<NONCE>().ok_or(Dropped::NotSealed)?;
+    pub(crate) fn open(&mut self, ring: &Ring, datagram: &[u8], now: u64) -> Result<Option<PlainMessage>, DropReason> {
+        let rest = datagram.strip_prefix(&MAGIC).filter(|_| datagram.len() <= MAX_SIZE).ok_or(DropReason::NotSealed)?;
+        let (id, rest) = rest.split_first_chunk::<4>().ok_or(DropReason::NotSealed)?;
+        let (nonce, sealed) = rest.split_first_chunk::<NONCE>().ok_or(DropReason::NotSealed)?;
         let id = KeyId(*id);
-        let (_, cipher) = ring.0.iter().find(|(known, _)| *known == id).ok_or(Dropped::UnknownKey)?;
+        let (_, cipher) = ring.0.iter().find(|(known, _)| *known == id).ok_or(DropReason::UnknownKey)?;
         let payload = Payload { msg: sealed, aad: &associated(id, &self.cluster) };
-        let opened = cipher.decrypt(&XNonce::from(*nonce), payload).map_err(|_| Dropped::NotAuthentic)?;
-        let (head, piece) = Head::read(&opened).ok_or(Dropped::NotAuthentic)?;
+        let opened = cipher.decrypt(&XNonce::from(*nonce), payload).map_err(|_| DropReason::NotAuthentic)?;
+        let (head, piece) = Head::read(&opened).ok_or(DropReason::NotAuthentic)?;
         if head.to != SocketAddr::new(self.own.ip().to_canonical(), self.own.port()) {
-            return Err(Dropped::ForAnother);
+            return Err(DropReason::ForAnother);
         }
         self.forget(now);
         let full = self.boots.len() >= MAX_BOOTS;
@@ -398,13 +406,13 @@ impl Opener {
             Entry::Vacant(_) if head.seconds.abs_diff(now) > SKEW => {
                 let ahead = i64::try_from(i128::from(head.seconds) - i128::from(now)).unwrap_or(i64::MAX);
                 self.clock = Some(ClockDifference { node: head.from, ahead });
-                return Err(Dropped::OldOrClocksDiffer);
+                return Err(DropReason::OldOrClocksDiffer);
             }
-            Entry::Vacant(_) if full => return Err(Dropped::TooMany),
+            Entry::Vacant(_) if full => return Err(DropReason::TooMany),
             Entry::Vacant(new) => new.insert(Boot::new(now)),
         };
         if !boot.admit(head.counter) {
-            return Err(Dropped::Replayed);
+            return Err(DropReason::Replayed);
         }
         // The sender's clock may be ahead. The boot is remembered for as long as its datagrams would pass for new.
         boot.last = boot.last.max(now).max(head.seconds.min(now + SKEW));
@@ -414,14 +422,14 @@ impl Opener {
         let is_new = !boot.partial.contains_key(&head.message);
         let more = piece.len() + if is_new { usize::from(head.pieces) * SLOT } else { 0 };
         if self.waiting + more > MAX_WAITING || (boot.partial.len() >= MAX_PARTIAL && is_new) {
-            return Err(Dropped::TooMany);
+            return Err(DropReason::TooMany);
         }
         let pieces = usize::from(head.pieces);
         let empty = || PartialMessage { since: now, bytes: pieces * SLOT, pieces: vec![None; pieces] };
         let partial = boot.partial.entry(head.message).or_insert_with(empty);
         let slot = partial.pieces.get_mut(usize::from(head.piece)).filter(|slot| slot.is_none());
         // The sender has sent this piece before, or contradicts itself about the number of pieces.
-        let Some(slot) = slot else { return Err(Dropped::NotAuthentic) };
+        let Some(slot) = slot else { return Err(DropReason::NotAuthentic) };
         *slot = Some(piece.to_vec());
         partial.bytes += piece.len();
         self.waiting += more;

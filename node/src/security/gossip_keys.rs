@@ -46,7 +46,8 @@ impl GossipKeys {
             let ring = Arc::new(Ring::new(&keys));
             Ok(Keys { keys, ring })
         })?;
-        let (plain, datagrams) = (settings.plain_gossip, Arc::default());
+        let plain = settings.plain_gossip;
+        let datagrams = Arc::default();
         Ok(Some(Self { keys: Arc::new(keys), plain, datagrams }))
     }
 

@@ -60,7 +60,8 @@ impl NodeTls {
         ];
         files.extend(trust.revocations.as_ref().map(|path| File::new("trust.revocations", path)));
         warn_if_open(&files[1]);
-        let (cluster, node) = (cluster.to_owned(), settings.node.name.clone());
+        let cluster = cluster.to_owned();
+        let node = settings.node.name.clone();
         let build = move |files: &[File], contents: &[Vec<u8>]| tls::for_node(files, contents, &cluster, node.as_str());
         let credentials = FileValue::load(files, build)?.due(3, Credentials::lists_due);
         Ok(Self { credentials: Some(Arc::new(credentials)), switch: None })
@@ -87,7 +88,8 @@ impl NodeTls {
         // Otherwise a small request would wait for the next one to fill a packet.
         stream.set_nodelay(true)?;
         let Some(files) = &self.credentials else { return Ok((Either::Left(stream), Until::default())) };
-        let (changes, credentials) = (files.changes(), files.current());
+        let changes = files.changes();
+        let credentials = files.current();
         let connector = TlsConnector::from(Arc::clone(&credentials.client));
         let stream = connector.connect(ServerName::IpAddress(address.ip().into()), stream).await.map_err(in_words)?;
         let shown = stream.get_ref().1.peer_certificates();
@@ -118,7 +120,8 @@ impl NodeTls {
     {
         let trust = self.clone();
         tower::service_fn(move |_: Uri| {
-            let (trust, node) = (trust.clone(), node.clone());
+            let trust = trust.clone();
+            let node = node.clone();
             async move { trust.connect(address, node.as_ref()).await.map(|(stream, _)| TokioIo::new(stream)) }
         })
     }

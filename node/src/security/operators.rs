@@ -383,7 +383,8 @@ mod tests {
 
     #[test]
     fn token_takes_precedence_over_certificate() {
-        let (ci, next) = (token(1), token(2));
+        let ci = token(1);
+        let next = token(2);
         let hashes = format!("token_sha256 = [\"{}\", \"{}\"]", ci.hash(), next.hash());
         let known = Operators::parse(&format!("{FILE}[ci]\nscope = \"operate\"\n{hashes}")).unwrap();
         assert!(known.take_tokens() && !Operators::parse(FILE).unwrap().take_tokens());
@@ -439,7 +440,8 @@ mod tests {
 
     #[test]
     fn no_error_shows_what_may_be_a_token() {
-        let (secret, hash) = (token(0xab).secret(), token(1).hash());
+        let secret = token(0xab).secret();
+        let hash = token(1).hash();
         for (text, part) in [
             (format!("# {secret}\n"), "line 1 has a token in it"),
             (format!("[ci]\nscope = \"read\"\ntoken_sha256 = [\"{secret}\"]"), "line 3 has a token in it"),

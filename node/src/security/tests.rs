@@ -32,8 +32,8 @@ async fn meet(client: &NodeTls, server: &NodeTls, meant: Option<&str>) -> (io::R
         let (stream, _) = listener.accept().await?;
         let (_, peer, _) = Acceptor::for_nodes(server).unwrap().accept(stream).await?;
         Ok(peer.map(|accepted| match accepted {
-            Accepted::Peer(peer) => peer.0.to_string(),
-            Accepted::Client(_) => "a client".to_owned(),
+            RemoteEnd::Peer(peer) => peer.0.to_string(),
+            RemoteEnd::Client(_) => "a client".to_owned(),
         }))
     };
     let connecting = async { client.connect(address, meant.as_ref()).await.map(drop) };
@@ -43,7 +43,8 @@ async fn meet(client: &NodeTls, server: &NodeTls, meant: Option<&str>) -> (io::R
 #[tokio::test]
 async fn peer_with_another_node_name_is_refused() {
     let realm = TestCa::new();
-    let (one, two) = (realm.trust("node-1"), realm.trust("node-2"));
+    let one = realm.trust("node-1");
+    let two = realm.trust("node-2");
     let (connected, accepted) = meet(&one, &two, Some("node-2")).await;
     connected.unwrap();
     assert_eq!(accepted.unwrap().unwrap(), "spiffe://example.org/outpost/shop/node/node-1");
@@ -57,7 +58,8 @@ async fn peer_with_another_node_name_is_refused() {
 
 #[tokio::test]
 async fn nodes_of_different_authorities_refuse_each_other() {
-    let (ours, theirs) = (TestCa::new().trust("node-1"), TestCa::new().trust("node-2"));
+    let ours = TestCa::new().trust("node-1");
+    let theirs = TestCa::new().trust("node-2");
     let (connected, accepted) = meet(&ours, &theirs, Some("node-2")).await;
     let text = connected.unwrap_err().to_string();
     assert!(text.contains("none of the authorities"), "{text}");
@@ -122,23 +124,25 @@ fn outdated_revocation_list_is_reported_and_stays_in_force() {
     realm.revoke(&["node-2"], Duration::ZERO);
     let trust = realm.trust("node-1");
     let followed = [trust.follows().unwrap()];
-    let problem = Shown::of(&trust, None, &followed).problem.unwrap();
+    let problem = TrustSummary::of(&trust, None, &followed).problem.unwrap();
     assert!(problem.contains("`trust.revocations`") && problem.contains("stays in force"), "{problem}");
     realm.revoke(&["node-2"], A_DAY);
     test_ca::follow(&trust);
-    assert_eq!(Shown::of(&trust, None, &followed).problem, None);
+    assert_eq!(TrustSummary::of(&trust, None, &followed).problem, None);
 }
 
 /// The connection ends whatever it is used for, even if the other end would go on.
 #[tokio::test(start_paused = true)]
 async fn connection_ends_when_its_certificate_expires() {
     let realm = TestCa::new();
-    let (one, two) = (realm.trust("node-1"), realm.trust_for("node-2", Duration::from_secs(100)));
+    let one = realm.trust("node-1");
+    let two = realm.trust_for("node-2", Duration::from_secs(100));
     let listener = TcpListener::bind(SocketAddr::from((Ipv4Addr::LOCALHOST, 0))).await.unwrap();
     let acceptor = Acceptor::for_nodes(&two).unwrap();
     let accepting = async { acceptor.accept(listener.accept().await.unwrap().0).await.unwrap() };
     let (connected, _accepted) = tokio::join!(one.connect(listener.local_addr().unwrap(), None), accepting);
-    let (mut stream, began) = (connected.unwrap().0, Instant::now());
+    let mut stream = connected.unwrap().0;
+    let began = Instant::now();
     let error = stream.read_u8().await.unwrap_err();
     assert_eq!(error.kind(), io::ErrorKind::ConnectionAborted, "{error}");
     // Open calls have 30 seconds more.
@@ -159,12 +163,12 @@ fn node_may_speak_only_for_itself() {
 
 #[test]
 fn expiring_certificate_is_reported_in_advance() {
-    let shown = Shown { expires: Timestamp(3_000_000), renew: Timestamp(2_000_000), ..Shown::default() };
+    let shown = TrustSummary { expires: Timestamp(3_000_000), renew: Timestamp(2_000_000), ..TrustSummary::default() };
     let node = NodeId::parse("node-1").unwrap();
     assert_eq!(shown.problems(&node, Timestamp(1_999_999)), Vec::<String>::new());
     assert!(shown.problems(&node, Timestamp(2_000_000))[0].contains("expires in 16m 40s"));
     assert!(shown.problems(&node, Timestamp(3_000_000))[0].contains("has expired"));
-    assert_eq!(Shown::default().problems(&node, Timestamp(9)), Vec::<String>::new());
+    assert_eq!(TrustSummary::default().problems(&node, Timestamp(9)), Vec::<String>::new());
 }
 
 #[test]

@@ -64,7 +64,8 @@ struct Times {
 
 impl Times {
     fn check(self, now: Duration, leeway: Duration) -> Result<(), BadToken> {
-        let (now, leeway) = (now.as_secs_f64(), leeway.as_secs_f64());
+        let now = now.as_secs_f64();
+        let leeway = leeway.as_secs_f64();
         match () {
             // RFC 7519, section 4.1.4: a token is invalid on or after its expiry.
             () if now >= self.expires + leeway => Err(BadToken::Expired),

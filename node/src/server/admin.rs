@@ -14,6 +14,11 @@ mod summary;
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use futures_util::{StreamExt as _, stream};
+use outpost_placement::{
+    Assignment, AssignmentChange, Claim, Command, CommandRejected, Count, Declarations, Declared, Document, Format,
+    Hosting, Kind, KindName, Move, MoveCause, Notice, OperatorRequest, Pin, Proposal, Spec, State, StateClass,
+    document, scheduler,
+};
 use outpost_proto::{
     admin::v1::{
         self as proto, AbortMoveRequest, AdoptRequest, ApplyRequest, AuditRequest, AuditResponse, Changed,
@@ -38,11 +43,6 @@ use super::{
 use crate::{
     consensus::{LeaseView, ProposeError, view},
     link::external::Externals,
-    placement::{
-        Assignment, AssignmentChange, Claim, Command, CommandRejected, Count, Declarations, Declared, Document, Format,
-        Hosting, Kind, KindName, Move, MoveCause, Notice, OperatorRequest, Pin, Proposal, Spec, State, StateClass,
-        document, scheduler,
-    },
     security::{Forbidden, Operator},
 };
 use error::AdminError;
@@ -61,7 +61,8 @@ pub(crate) fn server(facts: Arc<Facts>, view: View, externals: Arc<Externals>) -
 /// Returns the cluster as operators see it.
 pub(crate) fn seen(view: &View) -> proto::Cluster {
     let state = Arc::clone(&view.log.state().borrow());
-    let (members, leadership) = (Arc::clone(&view.members.borrow()), view.log.leadership().borrow().clone());
+    let members = Arc::clone(&view.members.borrow());
+    let leadership = view.log.leadership().borrow().clone();
     render::cluster(view, &state, &members, &leadership)
 }
 
@@ -132,7 +133,8 @@ impl Operators {
     /// Finds a module, or one of its shards.
     fn shard<'a>(&self, state: &'a State, name: &str) -> Result<(ModuleName, &'a Declared), AdminError> {
         let Some((module, _)) = name.split_once('/') else { return self.module(state, name) };
-        let ((_, declared), shards) = (self.module(state, module)?, state.shards.of(module));
+        let (_, declared) = self.module(state, module)?;
+        let shards = state.shards.of(module);
         let found =
             shards.iter().find(|(shard, _)| shard.as_str() == name).map(|(shard, _)| ((*shard).clone(), declared));
         found.ok_or_else(|| {
@@ -598,7 +600,8 @@ impl Admin for Operators {
         let asker = asker(&request)?;
         let AbortMoveRequest { module, mut move_id, by, why } = request.into_inner();
         let mut states = self.view.log.state();
-        let (mut asked, mut elsewhere) = (false, true);
+        let mut asked = false;
+        let mut elsewhere = true;
         loop {
             let state = Arc::clone(&states.borrow_and_update());
             let (module, _) = self.shard(&state, &module)?;
@@ -646,7 +649,8 @@ impl Admin for Operators {
                         state.assignments.get(&module).is_none_or(|assignment| assignment.version >= current)
                     };
                     states.wait_for(has_come).await.map_err(|_| ended())?;
-                    (asked, elsewhere) = (!ahead && current > expect, false);
+                    asked = !ahead && current > expect;
+                    elsewhere = false;
                 }
                 Err(error) => return Err(error.into()),
             }
@@ -750,7 +754,8 @@ impl Admin for Operators {
 
     async fn audit(&self, _: Request<AuditRequest>) -> Result<Response<AuditResponse>, Status> {
         let state = self.state();
-        let (previous, entries) = (state.audit.previous.clone(), state.audit.entries().collect());
+        let previous = state.audit.previous.clone();
+        let entries = state.audit.entries().collect();
         Ok(Response::new(AuditResponse { previous, entries }))
     }
 

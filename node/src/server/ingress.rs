@@ -68,8 +68,10 @@ impl Server {
         runtimes: Option<Runtimes>,
     ) -> Self {
         let address = listener.local_addr().expect("a listening socket has an address");
-        let (stopping, cut) = (CancellationToken::new(), CancellationToken::new());
-        let (connections, moved) = (Arc::new(AtomicUsize::new(0)), Arc::new(AtomicUsize::new(0)));
+        let stopping = CancellationToken::new();
+        let cut = CancellationToken::new();
+        let connections = Arc::new(AtomicUsize::new(0));
+        let moved = Arc::new(AtomicUsize::new(0));
         let connection = Connection {
             moved: Arc::clone(&moved),
             settings: Arc::new(settings.clone()),

@@ -51,7 +51,7 @@ use crate::{
     machine::{LeaseEnd, TcpListener},
     membership::Hosted,
     observe::counters::{Codes, Durations, Endings},
-    security::{Acceptor, CallPolicy, Datagrams, Follows, GossipKeys, NodeTls, Shown},
+    security::{Acceptor, CallPolicy, Datagrams, Follows, GossipKeys, NodeTls, TrustSummary},
 };
 use page::{Description, Page};
 
@@ -64,14 +64,14 @@ pub(crate) struct Telemetry {
     followed: Vec<Arc<dyn Follows>>,
     /// The acceptor of the ingress.
     tls: Option<Acceptor>,
-    joined: OnceLock<Joined>,
+    joined: OnceLock<ClusterSources>,
 }
 
 debug_fields!(Telemetry { joined });
 
 /// The sources that exist once the node has joined its cluster.
 #[derive(Debug)]
-pub(crate) struct Joined {
+pub(crate) struct ClusterSources {
     pub(crate) view: View,
     pub(crate) lease: Arc<LeaseEnd>,
     pub(crate) links: Arc<Links>,
@@ -167,7 +167,7 @@ impl Telemetry {
     }
 
     /// Adds the sources that exist once the node has joined.
-    pub(crate) fn joined(&self, joined: Joined) {
+    pub(crate) fn joined(&self, joined: ClusterSources) {
         self.joined.set(joined).ok();
     }
 
@@ -281,7 +281,7 @@ impl Telemetry {
     }
 
     fn trust(&self, page: &mut Page<'_>) -> fmt::Result {
-        let shown = Shown::of(&self.trust, self.seal.as_ref(), &self.followed);
+        let shown = TrustSummary::of(&self.trust, self.seal.as_ref(), &self.followed);
         let of_node = (shown.expires != Timestamp(0)).then(|| ("node", seconds(shown.expires)));
         let of_ingress =
             self.tls.as_ref().and_then(Acceptor::expires).map(|expires| ("ingress", expires.as_secs_f64()));
@@ -321,7 +321,7 @@ impl Telemetry {
     }
 }
 
-impl Joined {
+impl ClusterSources {
     fn placement(&self, page: &mut Page<'_>) -> fmt::Result {
         let cluster = seen(&self.view);
         let role = self.view.log.leadership().borrow().role;
@@ -466,7 +466,9 @@ fn errors<'a>(facts: &'a ModuleFacts) -> impl Iterator<Item = (page::Labels<'a, 
 
 fn count<'a>(words: impl Iterator<Item = &'a str>) -> BTreeMap<&'a str, usize> {
     let mut counts = BTreeMap::new();
-    words.for_each(|word| *counts.entry(word).or_default() += 1);
+    for word in words {
+        *counts.entry(word).or_default() += 1;
+    }
     counts
 }
 
@@ -506,7 +508,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn metrics_page_is_reused_within_a_second() {
-        let (pages, made) = (Pages::default(), Cell::new(0));
+        let pages = Pages::default();
+        let made = Cell::new(0);
         let get = async |format| {
             let page = pages.get(format, |page| {
                 made.set(made.get() + 1);

@@ -98,7 +98,8 @@ async fn ask_all<T, F: Future<Output = Result<Response<T>, Status>>>(
     own: impl Future<Output = T>,
     ask: impl Fn(SupervisionClient<Channel>, String) -> F,
 ) -> BTreeMap<NodeId, Result<T, String>> {
-    let (state, members) = (Arc::clone(&view.log.state().borrow()), Arc::clone(&view.members.borrow()));
+    let state = Arc::clone(&view.log.state().borrow());
+    let members = Arc::clone(&view.members.borrow());
     let mut asked = Vec::new();
     for (name, member) in members.iter().filter(|(name, _)| **name != view.me && state.incarnation(name).is_some()) {
         let answer = member
@@ -151,7 +152,9 @@ pub(super) async fn traffic(facts: &Facts, view: &View) -> TrafficResponse {
 fn own_traffic(facts: &Facts) -> NodeTraffic {
     static CORES: LazyLock<u32> =
         LazyLock::new(|| std::thread::available_parallelism().map_or(1, |cores| cores.get() as u32));
-    let (mut calls, mut served, recent) = (Vec::new(), Vec::new(), clock::wall().0.saturating_sub(RECENT_MS));
+    let mut calls = Vec::new();
+    let mut served = Vec::new();
+    let recent = clock::wall().0.saturating_sub(RECENT_MS);
     for module in facts.modules() {
         let timed = |durations: &Durations| {
             let (buckets, sum) = durations.counts();
@@ -198,12 +201,14 @@ pub(super) async fn top(facts: &Facts, view: &View, request: &TopRequest) -> Top
         node.top(NodeTopRequest { cluster, request: Some(request.clone()) }).await
     };
     let answers = ask_all(view, TIMEOUT + window(request), own_top(facts, request), ask).await;
-    let (mut top, mut calls) =
-        (TopResponse { problems: problems(&answers), ..TopResponse::default() }, BTreeMap::new());
+    let mut top = TopResponse { problems: problems(&answers), ..TopResponse::default() };
+    let mut calls = BTreeMap::new();
     for (node, answer) in answers {
         let TopResponse { shards, keys, .. } = answer.unwrap_or_default();
         top.shards.extend(shards.into_iter().map(|shard| BusyShard { node: node.to_string(), ..shard }));
-        keys.into_iter().for_each(|it| *calls.entry((it.key, it.shard)).or_default() += it.calls);
+        for it in keys {
+            *calls.entry((it.key, it.shard)).or_default() += it.calls;
+        }
     }
     top.keys = calls.into_iter().map(|((key, shard), calls)| BusyKey { key, shard, calls }).collect();
     top.keys.sort_by_key(|key| Reverse(key.calls));
@@ -218,7 +223,8 @@ fn window(request: &TopRequest) -> Duration {
 
 async fn own_top(facts: &Facts, request: &TopRequest) -> TopResponse {
     let Some(module) = facts.module(&request.module) else { return TopResponse::default() };
-    let (watch, shards) = (module.hot_keys.watch(), module.whole.leaves());
+    let watch = module.hot_keys.watch();
+    let shards = module.whole.leaves();
     let before: Vec<u64> = shards.iter().map(|shard| shard.usage().calls()).collect();
     sleep(window(request)).await;
     let keys = watch.end().into_iter().filter_map(|(key, calls)| {
@@ -227,7 +233,9 @@ async fn own_top(facts: &Facts, request: &TopRequest) -> TopResponse {
     });
     let here = shards.iter().zip(before).filter_map(|(shard, before)| {
         let usage = Some(shard.usage()).filter(|usage| usage.is_here())?;
-        let (calls, entities, bytes) = (usage.calls().saturating_sub(before), usage.entities(), usage.bytes);
+        let calls = usage.calls().saturating_sub(before);
+        let entities = usage.entities();
+        let bytes = usage.bytes;
         Some(BusyShard { name: shard.name.to_string(), node: String::new(), calls, entities, bytes })
     });
     TopResponse { shards: here.collect(), keys: keys.collect(), problems: Vec::new() }

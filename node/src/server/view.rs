@@ -9,6 +9,7 @@ use std::{
     },
 };
 
+use outpost_placement::{Limits, State, Versions};
 use outpost_proto::{
     admin::v1::{self as admin, DescribeResponse},
     id::{ModuleName, NodeId, Timestamp},
@@ -22,7 +23,6 @@ use crate::{
     consensus::{LeaseView, Log, leader},
     machine::clock,
     membership::{Hosted, Members, Stage},
-    placement::{Limits, State, Versions},
     supervision::{Problem, Supervisor},
 };
 
@@ -35,7 +35,7 @@ pub(crate) struct Facts {
     pub(super) started_at: Timestamp,
     pub(crate) modules: Vec<ModuleEntry>,
     cycles: Vec<Vec<ModuleName>>,
-    serving: OnceLock<Serving>,
+    serving: OnceLock<IngressFacts>,
     /// The node's name and its address for other nodes.
     pub(crate) cluster: OnceLock<(String, SocketAddr)>,
     /// The modules that run on this node.
@@ -55,7 +55,7 @@ pub(crate) struct ModuleEntry {
 }
 
 #[derive(Debug)]
-struct Serving {
+struct IngressFacts {
     address: SocketAddr,
     tls: bool,
     connections: Arc<AtomicUsize>,
@@ -85,8 +85,9 @@ impl Facts {
     }
 
     pub(crate) fn serving(&self, ingress: &Server, calls: TaskTracker, tls: bool) {
-        let (address, connections) = (ingress.address, Arc::clone(&ingress.connections));
-        self.serving.set(Serving { address, tls, connections, calls }).ok();
+        let address = ingress.address;
+        let connections = Arc::clone(&ingress.connections);
+        self.serving.set(IngressFacts { address, tls, connections, calls }).ok();
     }
 
     /// Returns the modules of the program.

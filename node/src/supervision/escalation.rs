@@ -7,7 +7,7 @@
 
 use std::{collections::VecDeque, time::Duration};
 
-use crate::placement::RestartLimit;
+use outpost_placement::RestartLimit;
 
 /// Time since the node began.
 pub(crate) type Tick = Duration;
@@ -92,7 +92,8 @@ impl Escalation {
             self.totals.push_back((now, calls, panics));
         }
         let (_, calls_before, panics_before) = *self.totals.front()?;
-        let (calls, panics) = (calls.saturating_sub(calls_before), panics.saturating_sub(panics_before));
+        let calls = calls.saturating_sub(calls_before);
+        let panics = panics.saturating_sub(panics_before);
         let has_failed = panics >= MIN_PANICS && panics * 2 > calls;
         if has_failed {
             self.totals.clear();
@@ -138,7 +139,8 @@ mod tests {
     #[test]
     fn pauses_grow_from_zero_and_let_each_limit_be_reached() {
         for max in [3, 10, 1000] {
-            let (mut escalation, limit) = (Escalation::default(), RestartLimit { max, within: 5 * SECOND });
+            let mut escalation = Escalation::default();
+            let limit = RestartLimit { max, within: 5 * SECOND };
             let mut pauses: Vec<Duration> = Vec::new();
             while let Some(pause) = escalation.restart_task(pauses.iter().sum(), limit) {
                 pauses.push(pause);
@@ -151,7 +153,9 @@ mod tests {
 
     #[test]
     fn sixteenth_crash_moves_the_module_and_later_restarts_are_rare() {
-        let (mut escalation, limit, mut now) = (Escalation::default(), RestartLimit::default(), Tick::ZERO);
+        let mut escalation = Escalation::default();
+        let limit = RestartLimit::default();
+        let mut now = Tick::ZERO;
         let mut crashes = 0;
         while now < 3600 * SECOND {
             crashes += 1;
@@ -175,7 +179,8 @@ mod tests {
     #[test]
     fn panics_fail_a_module_only_if_they_are_many_recent_and_most_calls() {
         let fails = |calls_a_second: u64, panics_a_second: u64| {
-            let (mut escalation, limit) = (Escalation::default(), RestartLimit::default());
+            let mut escalation = Escalation::default();
+            let limit = RestartLimit::default();
             (0..60).any(|at| {
                 escalation.panics(Duration::from_secs(at), limit, at * calls_a_second, at * panics_a_second).is_some()
             })

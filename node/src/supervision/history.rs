@@ -54,7 +54,7 @@ impl Incident {
             Self::EntityBusy => "entity-busy",
             Self::ProblemBegan => "problem-began",
             Self::ProblemEnded => "problem-ended",
-            Self::StateLost => crate::placement::Notice::STATE_LOST,
+            Self::StateLost => outpost_placement::Notice::STATE_LOST,
         }
     }
 }
@@ -150,7 +150,8 @@ impl History {
         let stalled = self.stalls.entry(by.to_owned()).or_default();
         stalled.count += u64::from(stall.reported.is_zero());
         stalled.total += stall.held - stall.reported;
-        (stalled.longest, stalled.last) = (stalled.longest.max(stall.held), now);
+        stalled.longest = stalled.longest.max(stall.held);
+        stalled.last = now;
     }
 
     /// Returns the present troubles of the module and its tasks, the worst first.

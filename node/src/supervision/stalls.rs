@@ -78,7 +78,8 @@ mod tests {
 
     #[test]
     fn stall_is_new_once_and_its_time_counts_once() {
-        let (mut stalls, site) = (Stalls::new(time(5)), Site::new());
+        let mut stalls = Stalls::new(time(5));
+        let site = Site::new();
         let hold = Hold { site, thread: 1, since: 10 };
         assert_eq!(stalls.look(14, vec![hold]), []);
         assert_eq!(stalls.look(15, vec![hold]), [Stall { site, held: time(5), reported: time(0) }]);

@@ -11,6 +11,7 @@ use std::{
     time::Duration,
 };
 
+use outpost_placement::{Budget, Hosting, Notice, RestartLimit, Spec, StateClass};
 use outpost_proto::{admin::v1 as admin, id::ModuleName};
 use tokio::{
     sync::{Notify, mpsc, watch},
@@ -33,7 +34,6 @@ use crate::{
     },
     machine::{Threads, clock},
     membership::{Hosted, Trouble},
-    placement::{Budget, Hosting, Notice, RestartLimit, Spec, StateClass},
 };
 
 /// The budget in force, and the means that enforce it.
@@ -122,7 +122,9 @@ impl Supervisor {
         notices: mpsc::Sender<Notice>,
         driver: Arc<Notify>,
     ) -> Arc<Self> {
-        let (terms, record, began) = (watch::Sender::default(), Mutex::default(), Instant::now());
+        let terms = watch::Sender::default();
+        let record = Mutex::default();
+        let began = Instant::now();
         Arc::new(Self { facts, class, registered, terms, record, present: AtomicU32::new(0), notices, driver, began })
     }
 
@@ -249,7 +251,8 @@ impl Supervisor {
 
     /// Counts a restart of a task against the limit. Returns the pause before it, or `None` if the limit is used up.
     pub(crate) fn may_restart_task(&self, shard: &ModuleName) -> Option<Duration> {
-        let (limit, (mut record, now)) = (self.limit(), self.record());
+        let limit = self.limit();
+        let (mut record, now) = self.record();
         record.of(shard).escalation.restart_task(now, limit)
     }
 
@@ -336,8 +339,10 @@ impl Supervisor {
 
     /// Returns the reason why the module has failed, if most of its recent calls have panicked.
     pub(crate) fn panics(&self, shard: &Shard) -> Option<String> {
-        let (calls, panics) = (shard.usage().calls(), shard.panics.load(Ordering::Relaxed));
-        let (limit, (mut record, now)) = (self.limit(), self.record());
+        let calls = shard.usage().calls();
+        let panics = shard.panics.load(Ordering::Relaxed);
+        let limit = self.limit();
+        let (mut record, now) = self.record();
         let panics = record.of(&shard.name).escalation.panics(now, limit, calls, panics)?;
         Some(format!("{panics} calls have panicked, more than half of all"))
     }
@@ -381,8 +386,10 @@ impl Supervisor {
 
     /// Counts a failure of the module, which is down now. Returns the pause before its restart.
     pub(crate) fn module_failed(&self, shard: &ModuleName, reason: &str) -> Duration {
-        let (limit, (mut record, now)) = (self.limit(), self.record());
-        let (standing, subject) = (record.of(shard), subject(shard));
+        let limit = self.limit();
+        let (mut record, now) = self.record();
+        let standing = record.of(shard);
+        let subject = subject(shard);
         let pause = standing.escalation.restart_module(now, limit);
         let failures = standing.escalation.failures(now, limit);
         standing.down = true;
@@ -466,7 +473,9 @@ impl Supervisor {
         self.end_problems(|problems, now| problems.end_elsewhere(now, hosted));
         let stopped = self.terms.borrow().named_tasks.clone();
         let wants_threads = self.terms.borrow().budget.threads.is_some_and(|count| count > 0);
-        let (limit, shares, (mut record, now)) = (self.limit(), self.threads() == 0, self.record());
+        let limit = self.limit();
+        let shares = self.threads() == 0;
+        let (mut record, now) = self.record();
         let stall =
             record.history.worst_stall(now).filter(|_| shares).map(|stall| format!("{stall}; {}", self.advice()));
         let misspelt = stopped.iter().flatten().find_map(|name| record.history.unknown_task(name));
@@ -508,7 +517,8 @@ impl Supervisor {
     pub(crate) fn describe(&self, state: &str, hosting: &BTreeMap<ModuleName, Hosted>) -> admin::SupervisedModule {
         let terms = self.terms.borrow().clone();
         let parked_reminders = self.facts.whole.leaves().iter().map(|shard| shard.usage().parked_reminders()).sum();
-        let (limit, (record, now)) = (self.limit(), self.record());
+        let limit = self.limit();
+        let (record, now) = self.record();
         let worst = record.standings.values().map(|it| (it.down, it.escalation.is_exhausted(now, limit))).max();
         let state = match worst.unwrap_or_default() {
             (true, true) => "failed",

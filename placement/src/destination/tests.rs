@@ -148,7 +148,8 @@ fn replicas_in_the_same_zone_come_first() {
 
 #[test]
 fn local_instance_is_preferred_unless_it_failed() {
-    let (assignment, seen) = (replicated(&["a", "b"]), members(&[("b", true, Some(Stage::Serving))]));
+    let assignment = replicated(&["a", "b"]);
+    let seen = members(&[("b", true, Some(Stage::Serving))]);
     assert_eq!(go(&assignment, Own::Instance, &seen, None), Destination::Here);
     assert_eq!(go(&assignment, Own::Starting, &members(&[]), None), Destination::Starting);
     assert_eq!(go(&assignment, Own::Failed, &seen, None), to(3, true, &["b"]));
@@ -201,7 +202,8 @@ fn change_affects_only_the_modules_that_depend_on_it() {
         world.assignment(module, AssignmentChange::Assign(world.incarnation(owner)));
         world.assignment(module, AssignmentChange::Activated);
     }
-    let (state, known) = (world.state.clone(), members(&[("b", true, None), ("c", true, None)]));
+    let state = world.state.clone();
+    let known = members(&[("b", true, None), ("c", true, None)]);
     let since = |old: &State, state: &State, members: &Members| {
         affected(old, &known, state, members).into_iter().map(ToString::to_string).collect::<Vec<_>>().join(" ")
     };

@@ -55,7 +55,8 @@ struct Check<'a> {
 impl Check<'_> {
     fn fault(&mut self, rule: &str, problem: impl Into<String>) {
         let Document { name, .. } = self.document;
-        let (name, line) = (name.clone(), self.document.line(rule));
+        let name = name.clone();
+        let line = self.document.line(rule);
         self.faults.push(Fault { name, line, rule: rule.to_owned(), problem: problem.into() });
     }
 
@@ -124,9 +125,9 @@ impl Check<'_> {
         }
         let declared = module.and_then(|module| self.facts.declared.get(module));
         if declared.is_some() == module.is_some() {
-            kinds::faults(rules, declared)
-                .into_iter()
-                .for_each(|(key, problem)| self.fault(&format!("{section}.{key}"), problem));
+            for (key, problem) in kinds::faults(rules, declared) {
+                self.fault(&format!("{section}.{key}"), problem);
+            }
         }
         // A pool's machines come when it wants them, and an external module needs none.
         if matches!(rules.kind, Some(KindName::External | KindName::Pool)) {
@@ -305,7 +306,8 @@ impl Check<'_> {
 
     /// Returns the nodes that may host a module by its rules, however full they are, and the obstacles of the other nodes.
     fn against(&self, module: &ModuleName, rules: &EffectiveRules) -> (Vec<&NodeId>, Vec<String>) {
-        let (mut may, mut against) = (Vec::new(), Vec::new());
+        let mut may = Vec::new();
+        let mut against = Vec::new();
         for (name, node) in &self.facts.nodes {
             match obstacle(module, rules, node) {
                 None => may.push(name),
@@ -368,7 +370,8 @@ impl Check<'_> {
         };
         for other in &rules.with {
             let Some(others) = all.get(other).filter(|others| others.external.is_none()) else { continue };
-            let (own, theirs) = (hosts(rules.kind), hosts(others.kind));
+            let own = hosts(rules.kind);
+            let theirs = hosts(others.kind);
             if let (Some(own), Some(theirs)) = (own, theirs)
                 && own > theirs
             {

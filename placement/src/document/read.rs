@@ -273,7 +273,9 @@ impl Reader<'_> {
             self.fault(item.line, path, problem);
             return None;
         }
-        let (mut node, mut reason, mut expires) = (None, None, None);
+        let mut node = None;
+        let mut reason = None;
+        let mut expires = None;
         let mut wrong = false;
         for (path, key, item) in self.entries(item, path) {
             match key {

@@ -35,7 +35,8 @@ fn section(text: &mut String, name: &str, rules: &Rules) {
 /// Returns the differences between the rules of two specs, a line each: `+ module.cart.replicas = 3`,
 /// `- default.spread = zone`, `~ module.cart.kind: exclusive -> replicated`. Single words have no quotes.
 pub fn diff(old: &Spec, new: &Spec) -> Vec<String> {
-    let (old, new) = (flatten(old), flatten(new));
+    let old = flatten(old);
+    let new = flatten(new);
     let rules: BTreeSet<&String> = old.keys().chain(new.keys()).collect();
     let line = |rule: &String| match (old.get(rule), new.get(rule)) {
         (None, Some(new)) => Some(format!("+ {rule} = {new}")),

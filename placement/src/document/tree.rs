@@ -60,7 +60,9 @@ const DEEPEST: usize = 64;
 fn too_deep(text: &str) -> Option<usize> {
     // For each open bracket, the number of dots before it in its name.
     let mut open: Vec<usize> = Vec::new();
-    let (mut depth, mut dots, mut line) = (0_usize, 0, 1);
+    let mut depth = 0_usize;
+    let mut dots = 0;
+    let mut line = 1;
     let mut rest = text;
     while let Some(c) = rest.chars().next() {
         let mut taken = c.len_utf8();

@@ -19,7 +19,8 @@ impl Core {
     ) -> bool {
         let Some(&Move { id: move_id, split: Some(count), .. }) = assignment.moving() else { return false };
         let Some(instance) = self.instances.get_mut(module) else { return false };
-        let (id, expect) = (instance.id, assignment.version);
+        let id = instance.id;
+        let expect = assignment.version;
         let is_divided = instance.children.as_ref().is_some_and(|(by, _)| *by == move_id);
         let (change, why) = match (&instance.phase, &instance.keeps) {
             _ if is_divided => (AssignmentChange::Split, String::new()),

@@ -171,7 +171,8 @@ impl<'a> Search<'a, '_> {
     }
 
     fn rank(&self, group: usize, node: &'a NodeId) -> Rank<'a> {
-        let (survey, group) = (self.survey, &self.groups[group]);
+        let survey = self.survey;
+        let group = &self.groups[group];
         let mut disturbs = Disturbs::default();
         let mut kept = 0;
         let mut helpers = BTreeSet::new();

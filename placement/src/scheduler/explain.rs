@@ -74,7 +74,8 @@ fn share(
     let own = || shards.iter().filter(|shard| survey.assignment(shard).is_some_and(|it| it.hosts().contains(&node)));
     let load: ShardLoad = own().filter_map(|shard| survey.facts.loads.get(*shard).copied()).sum();
     let has = format!("it hosts {}{load}", abbreviate(own().map(|shard| shard.as_str())));
-    let (host, objection) = (own().next().is_some(), targets.objection(survey, module, node));
+    let host = own().next().is_some();
+    let objection = targets.objection(survey, module, node);
     let reason = match (host, &objection) {
         (true, None) => has,
         (true, Some(objection)) => format!("{has}, and gets no more: {objection}"),

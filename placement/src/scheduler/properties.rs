@@ -73,7 +73,8 @@ prop_compose! {
     ) -> Rules {
         let pin = pin.map(|name| Pin { node: node(name), reason: "a test".into(), expires: None });
         let require = zone.map(|zone| [("zone".to_owned(), zone.to_owned())].into());
-        let (with, apart) = (with.filter(|_| tied), apart.filter(|_| tied));
+        let with = with.filter(|_| tied);
+        let apart = apart.filter(|_| tied);
         Rules { kind, replicas, require, spread, with, apart, pin, ..Rules::default() }
     }
 }
@@ -446,6 +447,7 @@ fn evenness(world: &World) -> usize {
             }
         }
     }
-    let (most, least) = (load.values().max(), load.values().min());
+    let most = load.values().max();
+    let least = load.values().min();
     most.copied().unwrap_or_default() - least.copied().unwrap_or_default()
 }

@@ -17,7 +17,9 @@ fn world(nodes: &[&str], count: u16, state: StateClass) -> World {
     let mut world = World::new(&[], &["orders"]);
     let cart = Declared { state, sharding: Some(sharding(count)), ..declared(Kind::Exclusive, false) };
     world.program.insert(module("cart"), cart);
-    nodes.iter().for_each(|name| world.join(name, &[]));
+    for name in nodes.iter() {
+        world.join(name, &[]);
+    }
     world.command(Command::Split(world.state.first_split().unwrap()));
     settle(&mut world, &[]);
     world
@@ -42,7 +44,9 @@ fn settle(world: &mut World, calls: &[u32]) -> usize {
             change: it.change,
             why: it.reason,
         });
-        Command::batched(commands.collect()).into_iter().for_each(|batch| world.command(batch));
+        for batch in Command::batched(commands.collect()) {
+            world.command(batch);
+        }
         finish(world);
     }
     panic!("the moves do not end");
@@ -61,7 +65,9 @@ fn finish(world: &mut World) {
             };
             Some(Command::Assignment { module: module.clone(), expect: assignment.version, change, why: String::new() })
         });
-        Command::batched(steps.collect()).into_iter().for_each(|batch| world.command(batch));
+        for batch in Command::batched(steps.collect()) {
+            world.command(batch);
+        }
     }
 }
 
@@ -101,7 +107,8 @@ fn busy_shard_gets_room_and_noise_moves_nothing() {
 
 #[test]
 fn shards_give_way_to_a_module_that_keeps_apart() {
-    let (mut world, mut spec) = (world(&["a", "b", "c"], 9, StateClass::Ephemeral), Spec::default());
+    let mut world = world(&["a", "b", "c"], 9, StateClass::Ephemeral);
+    let mut spec = Spec::default();
     spec.modules.entry(module("orders")).or_default().apart = Some([module("cart")].into());
     world.command(Command::SetSpec { expect: 0, spec, why: String::new() });
     assert_eq!((settle(&mut world, &[]), on(&world, &host(&world, "orders"))), (3, 0));

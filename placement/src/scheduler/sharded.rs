@@ -41,12 +41,14 @@ struct Weighed<'a> {
 
 /// Returns the shards of a module, in the order of their ranges.
 fn weigh<'a>(survey: &Survey<'a>, module: &ModuleName) -> Vec<Weighed<'a>> {
-    let (facts, shards) = (survey.facts, survey.facts.shards.of(module.as_str()));
+    let facts = survey.facts;
+    let shards = survey.facts.shards.of(module.as_str());
     let load = |shard: &ModuleName| facts.loads.get(shard).copied().unwrap_or_default();
     let total: ShardLoad = shards.iter().map(|(shard, _)| load(shard)).sum();
     let share = |part: u32, all: u32| u64::from(part) * WHOLE / u64::from(all);
     let weighed = shards.into_iter().map(|(name, range)| {
-        let (load, keys) = (load(name), share(range.size(), HashRange::ALL.size()));
+        let load = load(name);
+        let keys = share(range.size(), HashRange::ALL.size());
         let calls = share(load.calls, total.calls.max(SIGNIFICANT.calls));
         let memory = share(load.kibibytes, total.kibibytes.max(SIGNIFICANT.kibibytes));
         Weighed { name, load, keys, weight: keys + calls + memory }
@@ -81,7 +83,8 @@ fn open_nodes<'a>(
 /// Leaves each shard where it is, if it may stay. Gives each other shard to the lightest node.
 pub(super) fn decide<'a>(survey: &Survey<'a>, targets: &mut Targets<'a>) {
     for module in survey.sharded.keys() {
-        let (shards, mut leaving) = (weigh(survey, module), Vec::new());
+        let shards = weigh(survey, module);
+        let mut leaving = Vec::new();
         for shard in &shards {
             let may_stay =
                 |node| survey.obstacle(shard.name, node, true).is_none() && fits(survey, targets, module, node);

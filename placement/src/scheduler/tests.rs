@@ -667,8 +667,8 @@ fn module_gone_from_all_programs_is_kept_and_reported() {
 fn explained(world: &World, name: &str) -> Vec<String> {
     let explanation = explain(&world.facts(), &module(name)).unwrap();
     let line = |verdict: Verdict| {
-        let (host, eligible) =
-            (if verdict.host { "host" } else { "-" }, if verdict.eligible { "eligible" } else { "-" });
+        let host = if verdict.host { "host" } else { "-" };
+        let eligible = if verdict.eligible { "eligible" } else { "-" };
         format!("{} {host} {eligible}: {}", verdict.node, verdict.reason)
     };
     explanation.nodes.into_iter().map(line).collect()

@@ -125,7 +125,8 @@ impl World {
     /// Asks a node to end, so that it drains.
     pub fn ends(&mut self, name: &str) {
         let observed = self.observed.get_mut(&node(name)).unwrap();
-        (observed.standing, observed.ends) = (Standing::Draining, true);
+        observed.standing = Standing::Draining;
+        observed.ends = true;
     }
 
     pub fn fail(&mut self, name: &str, of: &str) {
@@ -203,7 +204,9 @@ impl World {
     /// Applies the changes of a plan.
     pub fn carry_out(&mut self, plan: &Plan) {
         for planned in &plan.changes {
-            let (module, expect, change) = (planned.module.clone(), planned.expect, planned.change.clone());
+            let module = planned.module.clone();
+            let expect = planned.expect;
+            let change = planned.change.clone();
             self.command(Command::Assignment { module, expect, change, why: planned.reason.clone() });
         }
     }

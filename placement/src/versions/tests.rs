@@ -130,14 +130,16 @@ fn unfit(state: &State, silent: &[&str]) -> Vec<(String, String)> {
 
 #[test]
 fn identical_and_compatible_interfaces_fit() {
-    let (one, two) = (descriptors(&["Do"], Type::String), descriptors(&["Do", "More"], Type::String));
+    let one = descriptors(&["Do"], Type::String);
+    let two = descriptors(&["Do", "More"], Type::String);
     assert_eq!(unfit(&state(&[("a", "1.0.0", &one), ("b", "2.0.0", &one)]), &[]), []);
     assert_eq!(unfit(&state(&[("a", "1.0.0", &one), ("b", "2.0.0", &two)]), &[]), [], "a method more does no harm");
 }
 
 #[test]
 fn incompatible_node_gets_module_after_old_nodes_leave() {
-    let (one, two) = (descriptors(&["Do", "More"], Type::String), descriptors(&["Do"], Type::Bytes));
+    let one = descriptors(&["Do", "More"], Type::String);
+    let two = descriptors(&["Do"], Type::Bytes);
     let mut state = state(&[("a", "1.0.0", &one), ("b", "2.0.0", &two)]);
     let found = unfit(&state, &[]);
     let [(at, problem)] = &found[..] else { panic!("{found:?}") };
@@ -152,7 +154,8 @@ fn incompatible_node_gets_module_after_old_nodes_leave() {
 
 #[test]
 fn restart_with_same_interface_keeps_its_version_order() {
-    let (one, two) = (descriptors(&["Do"], Type::String), descriptors(&["Do"], Type::Bytes));
+    let one = descriptors(&["Do"], Type::String);
+    let two = descriptors(&["Do"], Type::Bytes);
     let mut state = state(&[("a", "1.0.0", &one), ("b", "1.0.0", &one), ("c", "2.0.0", &two)]);
     let since = |state: &State, name: &str| state.nodes[&node(name)].version_since;
     for name in ["a", "b", "a"] {
@@ -172,7 +175,8 @@ fn restart_with_same_interface_keeps_its_version_order() {
 
 #[test]
 fn rollback_fits_where_the_upgrade_did() {
-    let (one, two) = (descriptors(&["Do"], Type::String), descriptors(&["Do", "More"], Type::String));
+    let one = descriptors(&["Do"], Type::String);
+    let two = descriptors(&["Do", "More"], Type::String);
     assert_eq!(unfit(&state(&[("a", "v1.10.0", &two), ("b", "v1.9.0", &one)]), &[]), []);
     // Without numbers, the later version is the newer one, and it has lost a method.
     let found = unfit(&state(&[("a", "blue", &two), ("b", "green", &one)]), &[]);
@@ -181,7 +185,8 @@ fn rollback_fits_where_the_upgrade_did() {
 
 #[test]
 fn joining_node_is_compared_with_all_that_have_not_left() {
-    let (one, two) = (descriptors(&["Do"], Type::String), descriptors(&["Do"], Type::Bytes));
+    let one = descriptors(&["Do"], Type::String);
+    let two = descriptors(&["Do"], Type::Bytes);
     let state = state(&[("a", "1.0.0", &one)]);
     let misfit = |name: &str, version: &str, descriptors: &[u8]| {
         let (record, brings) = record(9, version, descriptors);
@@ -195,7 +200,8 @@ fn joining_node_is_compared_with_all_that_have_not_left() {
 
 #[test]
 fn registration_without_full_comparison_is_refused() {
-    let (one, two) = (descriptors(&["Do"], Type::String), descriptors(&["Do"], Type::Bytes));
+    let one = descriptors(&["Do"], Type::String);
+    let two = descriptors(&["Do"], Type::Bytes);
     let mut state = state(&[("a", "1.0.0", &one)]);
     let seen = state.index;
     let uncompared = |name: &str, index| Err(CommandRejected::Uncompared { node: node(name), index });
@@ -205,7 +211,8 @@ fn registration_without_full_comparison_is_refused() {
     // The node's interface would have fitted the state that it saw.
     assert_eq!(register(&mut state, "c", "1.0.0", &one, seen), uncompared("c", 4));
     let (record, _) = record(9, "1.0.0", &descriptors(&["Other"], Type::String));
-    let (brings, compared) = (BTreeMap::new(), state.index);
+    let brings = BTreeMap::new();
+    let compared = state.index;
     let command = Command::Register(Registration { node: node("c"), record, brings, compared, before: Vec::new() });
     assert_eq!(apply(&mut state, command), uncompared("c", 5), "what it looks like is not in the state, nor with it");
     // The version number decides which interface is the old one.
@@ -216,7 +223,8 @@ fn registration_without_full_comparison_is_refused() {
 
 #[test]
 fn restart_with_incompatible_interface_drops_the_replica() {
-    let (one, two) = (descriptors(&["Do"], Type::String), descriptors(&["Do"], Type::Bytes));
+    let one = descriptors(&["Do"], Type::String);
+    let two = descriptors(&["Do"], Type::Bytes);
     let mut state = state(&[("a", "1.0.0", &one), ("b", "1.0.0", &one)]);
     let change = AssignmentChange::Replicate(BTreeSet::from([node("a"), node("b")]));
     apply(&mut state, Command::Assignment { module: named("m"), expect: 0, change, why: String::new() }).unwrap();
@@ -238,7 +246,8 @@ fn restart_with_incompatible_interface_drops_the_replica() {
 
 #[test]
 fn interfaces_that_no_node_has_are_forgotten() {
-    let (one, two) = (descriptors(&["Do"], Type::String), descriptors(&["Do"], Type::Bytes));
+    let one = descriptors(&["Do"], Type::String);
+    let two = descriptors(&["Do"], Type::Bytes);
     let mut state = state(&[("a", "1.0.0", &one), ("b", "1.0.0", &one), ("c", "2.0.0", &two)]);
     leave(&mut state, "a");
     assert_eq!(state.interfaces.len(), 2);

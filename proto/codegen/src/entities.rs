@@ -7,11 +7,16 @@ use crate::handle::{Method, key_of};
 
 /// Returns the items for the server's module. All methods must be unary, and have a key.
 pub(crate) fn items(service: &str, service_trait: &Ident, methods: &[Method]) -> Vec<Item> {
-    let (keyed, reminder) = (format_ident!("Keyed{service_trait}"), format_ident!("{service_trait}Reminder"));
-    let (mut names, mut declared, mut served, mut reminders) = (Vec::new(), Vec::new(), Vec::new(), Vec::new());
+    let keyed = format_ident!("Keyed{service_trait}");
+    let reminder = format_ident!("{service_trait}Reminder");
+    let mut names = Vec::new();
+    let mut declared = Vec::new();
+    let mut served = Vec::new();
+    let mut reminders = Vec::new();
     for (index, method) in (0_u16..).zip(methods) {
         let Method { ident, path, docs, request, response, options, takes_arc, .. } = method;
-        let (name, (field, key)) = (path.rsplit('/').next(), key_of(&options.key, &quote!(request)));
+        let name = path.rsplit('/').next();
+        let (field, key) = key_of(&options.key, &quote!(request));
         names.push(quote! { (#name, #field) });
         let mutable = (!options.reads).then(|| quote!(mut));
         declared.push(quote! {

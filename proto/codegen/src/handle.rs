@@ -84,7 +84,8 @@ fn add_handle(file: &mut File, service: &Service, options: &Options, suffix: &st
     }
 
     let handle_mod = handle_module(&names, &methods, &docs, codec.as_ref());
-    let (module, handle) = (&names.handle_mod, &names.handle);
+    let module = &names.handle_mod;
+    let handle = &names.handle;
     // A program whose modules call nobody does not use the handle.
     let re_export: Item = parse_quote! {
         #[allow(unused_imports)]
@@ -191,7 +192,8 @@ impl<'a> Server<'a> {
     /// Changes the constructors of `FooServer<T>`, so that they register how to reach the `T` inside, once for each
     /// type. All of tonic's constructors call `from_arc`.
     fn announce_when_built(&mut self) {
-        let (server, service_trait) = (self.struct_name.clone(), self.trait_name.clone());
+        let server = self.struct_name.clone();
+        let service_trait = self.trait_name.clone();
         let inherent = self
             .items()
             .iter_mut()
@@ -401,7 +403,8 @@ fn is_prost(codec: &Expr) -> bool {
 
 fn local_signature(method: &Method) -> proc_macro2::TokenStream {
     let Method { ident, .. } = method;
-    let (request, response) = (method.trait_request(), method.local_response());
+    let request = method.trait_request();
+    let response = method.local_response();
     quote! { fn #ident<'a>(&'a self, request: #request) -> ::outpost::codegen::CallFuture<'a, #response> }
 }
 
@@ -565,7 +568,8 @@ pub(crate) fn key_of(fields: &[Place], message: &proc_macro2::TokenStream) -> (S
 
 /// Generates the request for the rest of a stream, after the last message that arrived.
 fn go_on(Resume { response, request }: &Resume) -> proc_macro2::TokenStream {
-    let (from, to) = (field(response), field(request));
+    let from = field(response);
+    let to = field(request);
     let value = match (response.optional, request.optional) {
         (true, true) => quote! { ::std::clone::Clone::clone(&last.#from).map(::std::convert::Into::into) },
         (true, false) => {

@@ -239,7 +239,9 @@ fn parse(files: &[impl AsRef<Path>], includes: &[PathBuf]) -> Result<ParsedFiles
     // the compiler can't read protobuf's newest `descriptor.proto`.
     resolver.add(options::Resolver);
     resolver.add(GoogleFileResolver::new());
-    includes.iter().for_each(|include| resolver.add(IncludeFileResolver::new(include.clone())));
+    for include in includes.iter() {
+        resolver.add(IncludeFileResolver::new(include.clone()));
+    }
     let mut compiler = protox::Compiler::with_file_resolver(resolver);
     compiler.include_source_info(true).include_imports(true);
     compiler.open_files(files).map_err(|error| Error::Proto(located(&error, includes)))?;
@@ -312,7 +314,8 @@ fn handle_names_are_free(descriptors: &FileDescriptorSet, suffix: &str) -> Resul
         for service in &file.service {
             let name = format!("{}{suffix}", service.name());
             if types.contains(&(file.package(), folded(&name))) {
-                let (file, service) = (file.name().to_owned(), service.name().to_owned());
+                let file = file.name().to_owned();
+                let service = service.name().to_owned();
                 return Err(Error::NameTaken { file, name, service });
             }
         }
@@ -441,7 +444,8 @@ mod tests {
 
     #[test]
     fn resume_fields_must_exist_and_match() {
-        let (sequence, after) = ("response_field: \"sequence\"", "request_field: \"after\"");
+        let sequence = "response_field: \"sequence\"";
+        let after = "request_field: \"after\"";
         for (response, request, problem) in [
             (
                 "response_field: \"sequel\"",

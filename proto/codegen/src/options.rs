@@ -157,7 +157,8 @@ fn resume(method: &MethodDescriptor) -> Result<Option<Resume>, String> {
         let name = value.as_deref().and_then(Value::as_str).unwrap_or_default();
         place(field, name, message)
     };
-    let (response, request) = (named("response_field", &method.output())?, named("request_field", &method.input())?);
+    let response = named("response_field", &method.output())?;
+    let request = named("request_field", &method.input())?;
     if response.kind() != request.kind() {
         return Err(format!(
             "`{}` is {:?} and `{}` is {:?}; the fields of a resume are of the same type",

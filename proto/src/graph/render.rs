@@ -34,7 +34,8 @@ impl Graph {
         let rows = self.edges.iter().map(|edge| {
             let cell =
                 |text: fn(&Measured) -> Option<String>| edge.measured.as_ref().and_then(text).unwrap_or("-".to_owned());
-            let (calls, errors) = (cell(|it| Some(it.calls())), cell(|it| Some(rate(it.errors_per_second))));
+            let calls = cell(|it| Some(it.calls()));
+            let errors = cell(|it| Some(rate(it.errors_per_second)));
             [
                 edge.from.clone(),
                 edge.to.clone(),
@@ -60,7 +61,8 @@ impl Graph {
     pub fn mermaid(&self) -> String {
         // `end` is a keyword there and a dash begins an arrow, so no plain name is safe.
         let id = |name: &str| format!("m_{}", name.replace(['-', '(', ')'], "_"));
-        let (mut text, idle) = ("graph LR\n".to_owned(), if self.is_measured() { "-.->" } else { "-->" });
+        let mut text = "graph LR\n".to_owned();
+        let idle = if self.is_measured() { "-.->" } else { "-->" };
         text.extend(self.names().iter().map(|name| format!("    {}[\"{name}\"]\n", id(name))));
         text.extend(self.edges.iter().map(|edge| {
             let arrow = |it: &Measured| {

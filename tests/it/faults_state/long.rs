@@ -24,7 +24,9 @@ async fn thousand_moves_lose_none_of_a_million_calls() {
     let channels = (0..24).map(|number| scene.fleet.node(number % 3).channel()).collect();
     let tally = Tally::start(channels, LIMIT);
     let memory = || -> Vec<u64> { scene.fleet.nodes().iter().map(|node| node.memory() >> 10).collect() };
-    let (moves, mut spans, mut before) = (WARM_UP + moves(), Vec::new(), Vec::new());
+    let moves = WARM_UP + moves();
+    let mut spans = Vec::new();
+    let mut before = Vec::new();
     for round in 0..moves {
         if round == WARM_UP {
             before = memory();
@@ -101,7 +103,9 @@ async fn owner_paused_within_its_lease_stays_owner() {
     // A database would not be waited for so long.
     let scene = Scene::start(Class::PreCopied, &[]).await;
     let Roles { leader, source, .. } = scene.roles().await;
-    let (before, callers, mut froze) = (scene.epoch(leader).await, scene.callers(), Vec::new());
+    let before = scene.epoch(leader).await;
+    let callers = scene.callers();
+    let mut froze = Vec::new();
     for _ in 0..10 {
         callers.more(500, LIMIT).await;
         scene.fleet.freeze(source);

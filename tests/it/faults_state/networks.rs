@@ -62,7 +62,9 @@ async fn owner_cut_off_in_any_way_stops_and_is_replaced() {
         let callers = scene.callers_of(&format!("{how}: "));
         callers.more(100, LIMIT).await;
         let lost = Instant::now();
-        [leader, target].into_iter().for_each(|other| cut(&network, source, other));
+        for other in [leader, target] {
+            cut(&network, source, other);
+        }
         let name = scene.fleet.node(source).name.clone();
         let (_, view) = scene.home(leader, PROMISED, |owner| owner != name).await;
         let alive = node(&view, &name).map(|node| node.state.clone());
@@ -184,7 +186,9 @@ mod long {
         let Roles { leader, source, .. } = scene.roles().await;
         let callers = scene.callers();
         callers.more(200, LIMIT).await;
-        let (before, began, span) = (scene.epoch(leader).await, Instant::now(), minutes(5));
+        let before = scene.epoch(leader).await;
+        let began = Instant::now();
+        let span = minutes(5);
         while began.elapsed() < span {
             network.cut_off(source);
             sleep(SECOND).await;

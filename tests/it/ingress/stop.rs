@@ -61,7 +61,8 @@ async fn call_during_a_stop_is_served_or_known_to_be_unread() {
         let fixture = Fixture::new(&[]).await;
         let connected = Arc::new(Barrier::new(50 + 1));
         let clients = tokio::task::spawn_blocking({
-            let (address, connected) = (fixture.address(), Arc::clone(&connected));
+            let address = fixture.address();
+            let connected = Arc::clone(&connected);
             move || call_until_refused(address, 50, &connected)
         });
         within("all to have called", connected.wait()).await;

@@ -76,7 +76,8 @@ async fn call_in_each_way(fixture @ Fixture { kinds, layout, .. }: &Fixture, wit
 #[tokio::test]
 async fn interceptors_spans_and_figures_see_each_call_once() {
     for layout in Layout::ALL {
-        let (collector, layer) = (Collector::start(Server::builder()).await, Witness("layer", Arc::default()));
+        let collector = Collector::start(Server::builder()).await;
+        let layer = Witness("layer", Arc::default());
         let mut witnesses = vec![layer.clone()];
         let setup = |nodes| exporting(nodes, &collector, "parentbased_always_off");
         let mut fixture = Fixture::with(layout, setup, move |app| app.interceptor(layer.clone())).await;

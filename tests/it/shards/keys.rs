@@ -33,7 +33,8 @@ async fn every_path_finds_the_same_shard() {
     for id in [0, -1, 5, 77, i64::MIN] {
         let mut answers = Vec::new();
         for node in ["n1", "n2"] {
-            let (handle, mut client) = (cluster.handle::<VisitsHandle>(node), VisitsClient::new(cluster.client(node)));
+            let handle = cluster.handle::<VisitsHandle>(node);
+            let mut client = VisitsClient::new(cluster.client(node));
             answers.push(handle.visit(guest(id, 0)).await);
             answers.push(handle.upload(stream::iter([guest(id, 0)])).await);
             answers.push(VisitsClient::new(cluster.node(node).channel()).visit(guest(id, 0)).await);
@@ -85,7 +86,8 @@ async fn bad_key_is_refused_with_its_field() {
         app(visits().sharded(Shards::new(2))).add(counter(&Arc::default(), IN_MEMORY).sharded(Shards::new(2)))
     };
     let cluster = balanced(1).set("ingress.max_message_size", "64KiB").start_each(program).await;
-    let (mut client, invalid) = (VisitsClient::new(cluster.client("n1")), Code::InvalidArgument);
+    let mut client = VisitsClient::new(cluster.client("n1"));
+    let invalid = Code::InvalidArgument;
     refused(cluster.handle::<VisitsHandle>("n1").visit(Guest::default()).await, invalid, "`owner.id` is missing");
     refused(client.visit(Guest::default()).await, invalid, "`owner.id` is missing");
     refused(client.upload(stream::empty()).await, invalid, "`owner.id` is missing: the call has no message");

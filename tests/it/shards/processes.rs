@@ -28,7 +28,8 @@ fn set_program(fleet: &mut Fleet, index: usize, is_sharded: bool) {
 
 /// Adds to all keys at a node while `change` runs. Each answer must show all `rounds` before it.
 async fn under_load(fleet: &mut Fleet, at: usize, rounds: &mut i64, change: impl AsyncFnOnce(&mut Fleet)) {
-    let (client, done) = (StoreClient::new(fleet.node(at).channel()), CancellationToken::new());
+    let client = StoreClient::new(fleet.node(at).channel());
+    let done = CancellationToken::new();
     let load = async {
         while !done.is_cancelled() {
             let add = async |key: usize| {
@@ -51,7 +52,8 @@ async fn frozen_owner_loses_only_its_shards_and_never_answers_for_them() {
     let mut fleet = fleet(true).await;
     let mut rounds = 0;
     under_load(&mut fleet, 0, &mut rounds, async |fleet| drop(fleet.settled(0, 3, START).await)).await;
-    let (before, frozen) = (fleet.settled(0, 3, START).await.modules.remove(0), fleet.node(2).name.clone());
+    let before = fleet.settled(0, 3, START).await.modules.remove(0);
+    let frozen = fleet.node(2).name.clone();
     fleet.freeze(2);
     let is_taken =
         |it: &ClusterModule| it.state == "serving" && it.shards_on(&frozen).count() == 0 && it.lost.is_some();

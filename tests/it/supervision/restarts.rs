@@ -46,7 +46,9 @@ async fn restarts_keep_the_state_raise_the_epoch_and_fail_no_call() {
 async fn tasks_share_one_limit_and_end_before_their_successors_begin() {
     let begin = |patient: &Patient| {
         patient.script.note("factory");
-        (0..4).for_each(|_| patient.works());
+        for _ in 0..4 {
+            patient.works();
+        }
         let it = patient.clone();
         patient.ctx.spawn("slow", async move {
             it.ctx.stopping().await;
@@ -132,7 +134,8 @@ async fn module_that_cannot_restart_makes_its_node_unready_until_it_may_move_wit
 #[tokio::test]
 async fn module_that_is_down_when_its_move_is_taken_back_still_restarts() {
     let begin = |patient: &Patient| {
-        let (it, start) = (patient.clone(), patient.script.starts.load(SeqCst));
+        let it = patient.clone();
+        let start = patient.script.starts.load(SeqCst);
         let is_new = std::sync::atomic::AtomicBool::new(true);
         // The hook works on `n1` alone, and only once for each instance.
         patient.ctx.on_activate(move |_| {

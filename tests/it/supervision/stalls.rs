@@ -12,7 +12,8 @@ use super::*;
 async fn module_that_holds_all_workers_costs_no_lease_and_no_call_of_an_operator() {
     let ward = Ward::start(nodes(2).set("cluster.lease", "2s"), |it| it, |_| {}).await;
     ward.move_module("patient", "n2").await;
-    let (address, script) = (ward.node("n2").admin_address().unwrap(), Arc::clone(&ward.script));
+    let address = ward.node("n2").admin_address().unwrap();
+    let script = Arc::clone(&ward.script);
     let operator = move || async move {
         let mut admin = AdminClient::new(connection(address));
         until("a stall that outlasts the lease", async || {

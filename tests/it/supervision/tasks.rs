@@ -43,7 +43,9 @@ async fn each_rule_restarts_the_tasks_that_otp_restarts() {
 #[tokio::test]
 async fn thousand_tasks_that_panic_are_all_counted_and_make_one_event() {
     let begin = |it: &Patient| {
-        (0..1000).for_each(|_| it.ctx.spawn("once", async { std::panic::resume_unwind(Box::new("boom")) }))
+        for _ in 0..1000 {
+            it.ctx.spawn("once", async { std::panic::resume_unwind(Box::new("boom")) });
+        }
     };
     let ward = Ward::start(nodes(1), |it| it, begin).await;
     let patient = ward.tree_shows("n1", |it| it.tasks.iter().any(|task| task.failures == 1000)).await;

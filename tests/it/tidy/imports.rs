@@ -131,7 +131,12 @@ impl File {
     fn import(&mut self, before: &[String], tree: &UseTree, is_public: bool) {
         let (name, alias) = match tree {
             UseTree::Path(path) => return self.import(&joined(before, &path.ident), &path.tree, is_public),
-            UseTree::Group(group) => return group.items.iter().for_each(|tree| self.import(before, tree, is_public)),
+            UseTree::Group(group) => {
+                for tree in &group.items {
+                    self.import(before, tree, is_public);
+                }
+                return;
+            }
             UseTree::Glob(_) => return self.globs.push(self.outside_inline_modules(before)),
             UseTree::Name(name) => (&name.ident, None),
             UseTree::Rename(rename) => (&rename.ident, Some(rename.rename.to_string())),

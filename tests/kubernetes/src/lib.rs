@@ -159,7 +159,8 @@ impl ApiServer {
 async fn serve(listener: TcpListener, acceptor: TlsAcceptor, store: watch::Sender<Store>) {
     let mut connections = JoinSet::new();
     while let Ok((stream, _)) = listener.accept().await {
-        let (acceptor, store) = (acceptor.clone(), store.clone());
+        let acceptor = acceptor.clone();
+        let store = store.clone();
         connections.spawn(async move {
             let Ok(stream) = acceptor.accept(stream).await else { return };
             let answer = service_fn(move |request| {
@@ -311,7 +312,8 @@ impl Watching {
     ) -> Self {
         let number = |key: &str| query.get(key).and_then(|value| value.parse::<u64>().ok());
         let news = store.subscribe();
-        let (cuts, oldest) = (news.borrow().cuts, news.borrow().oldest);
+        let cuts = news.borrow().cuts;
+        let oldest = news.borrow().oldest;
         Self {
             news,
             collection: collection.to_owned(),

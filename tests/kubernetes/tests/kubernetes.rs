@@ -169,7 +169,8 @@ async fn changes_are_told_in_their_order(slices: &Api<EndpointSlice>) {
     // One that was there all the time, and one that comes later and begins at the same place.
     let mut late = slices.watch(&params, &begin).await.unwrap().boxed();
     for watch in [&mut early, &mut late] {
-        let (mut told, mut versions) = (Vec::new(), Vec::new());
+        let mut told = Vec::new();
+        let mut versions = Vec::new();
         while told.len() < 5 {
             let (kind, slice) = match within("a change", watch.next()).await.unwrap().unwrap() {
                 WatchEvent::Added(slice) => ("added", slice),

@@ -105,8 +105,12 @@ fn can_reach<World>(
 ) -> Vec<bool> {
     // Sorts the steps by their destination. The steps to state `n` begin at `starts[n]`.
     let mut starts = vec![0_u32; states.len() + 2];
-    edges.iter().for_each(|(_, to)| starts[*to as usize + 2] += 1);
-    (1..starts.len()).for_each(|at| starts[at] += starts[at - 1]);
+    for (_, to) in edges.iter() {
+        starts[*to as usize + 2] += 1;
+    }
+    for at in 1..starts.len() {
+        starts[at] += starts[at - 1];
+    }
     let mut sources = vec![0_u32; edges.len()];
     for (from, to) in edges {
         let place = &mut starts[*to as usize + 1];

@@ -171,7 +171,7 @@ pub const ALL: &[Configuration] = &[
     voters("voters-lost", "two elections, a change, a loss", false, votes(2, 1, 1)),
     voters("voters-much", "three elections, two changes, a loss", false, votes(3, 2, 1)),
     voters("voters-stop", "a node stops and comes back, a change, a loss, three elections", false, STOP),
-    voters("voters-timed", "a lease is granted; two elections, two changes", false, TIMED),
+    voters("voters-timed", "a lease is granted; two elections, two changes", true, TIMED),
     voters("voters-timed-stop", "a lease is granted; two elections, a change, a stop", false, TIMED_STOP),
     shards("shards-split", "three attempts to split, three calls, a crash", Subject::Splits(Splits(Rules::ALL))),
     shards("shards-entity", "three calls of a key, cancellations, evictions", entity(false)),

@@ -76,12 +76,14 @@ impl Model for Entities {
 
         for (at, &Call { phase, cell, saving }) in world.calls.iter().enumerate() {
             let answer = |it: &mut World, state| {
-                (it.calls[at].phase, it.cells[cell]) = (Phase::Ended, Some(state));
+                it.calls[at].phase = Phase::Ended;
+                it.cells[cell] = Some(state);
                 it.answered |= 1 << at;
             };
             match (phase, world.cells[cell]) {
                 (Phase::New, _) => step("a call finds the cell, or makes one", true, &|it| {
-                    (it.calls[at].phase, it.calls[at].cell) = (Phase::Waits, *it.table.get_or_insert(at));
+                    it.calls[at].phase = Phase::Waits;
+                    it.calls[at].cell = *it.table.get_or_insert(at);
                 }),
                 (Phase::Waits, _) => {
                     step("a call takes the lock", is_free(cell), &|it| it.calls[at].phase = Phase::Holds)
@@ -92,15 +94,16 @@ impl Model for Entities {
                     })
                 }
                 (Phase::Holds, Some(state)) if self.is_durable => step("a call begins to save", true, &|it| {
-                    (it.calls[at], it.cells[cell]) =
-                        (Call { phase: Phase::Saves, cell, saving: Some(state | 1 << at) }, None);
+                    it.calls[at] = Call { phase: Phase::Saves, cell, saving: Some(state | 1 << at) };
+                    it.cells[cell] = None;
                 }),
                 (Phase::Holds, Some(state)) => step("a call is answered", true, &|it| answer(it, state | 1 << at)),
                 (Phase::Saves | Phase::Ended, _) => {}
             }
             if let Some(state) = saving {
                 step("the store applies a save", true, &|it| {
-                    (it.store, it.calls[at].saving) = (state, None);
+                    it.store = state;
+                    it.calls[at].saving = None;
                     if phase == Phase::Saves {
                         answer(it, state);
                     }

@@ -60,7 +60,9 @@ impl Protocol {
         for host in 0..HOSTS as HostId {
             self.boot(&mut world, host);
         }
-        world.calls.iter_mut().skip(self.calls).for_each(|call| call.retried = true);
+        for call in world.calls.iter_mut().skip(self.calls) {
+            call.retried = true;
+        }
         self.tidy(&mut world);
         world.rank();
         world

@@ -70,10 +70,13 @@ impl Model for Splits {
     fn steps(&self, world: &World) -> Vec<(&'static str, World)> {
         let mut steps = Vec::new();
         let mut step = crate::check::adding(&mut steps, world);
-        let (without, owner, (version, phase)) = (|rule| !self.0.has(rule), &world.owner, world.log);
+        let without = |rule| !self.0.has(rule);
+        let owner = &world.owner;
+        let (version, phase) = world.log;
 
         step("an operator asks for a split", phase == Phase::Whole && world.splits < SPLITS, &|it| {
-            (it.log, it.splits) = ((version + 1, Phase::Splitting), it.splits + 1);
+            it.log = (version + 1, Phase::Splitting);
+            it.splits += 1;
         });
         step("the log aborts the split", phase == Phase::Splitting, &|it| it.log = (version + 1, Phase::Whole));
         for proposal in &world.proposals {
@@ -88,7 +91,8 @@ impl Model for Splits {
             let serves_shards = phase == Phase::Shards;
             it.log = (version + 1, if serves_shards { phase } else { Phase::Whole });
             it.owner = Owner { knows: it.log, serves_shards, ..Owner::default() };
-            (it.answered, it.has_crashed) = (Counts::default(), true);
+            it.answered = Counts::default();
+            it.has_crashed = true;
         });
 
         for key in 0..2 {
@@ -115,7 +119,8 @@ impl Model for Splits {
                 });
                 step("the owner proposes the shards", is_sealed && is_divided, &|it| it.proposals.extend([split]));
                 step("the owner gives up", !is_divided || without(Rule::SealedUntilDecided), &|it| {
-                    (it.owner.sealed, it.owner.given_up) = (None, Some(split));
+                    it.owner.sealed = None;
+                    it.owner.given_up = Some(split);
                 });
             }
             (_, Phase::Shards) => step("the owner opens the shards", !owner.serves_shards, &|it| {

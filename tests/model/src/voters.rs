@@ -83,7 +83,8 @@ impl Voting {
         if world.budget.stops > 0 && world.committed.voters().agree(world.there().without(id)) {
             go(Step::Stop(id), &|new| {
                 new.budget.stops -= 1;
-                (new.members[id].stopped, new.members[id].leads) = (true, false);
+                new.members[id].stopped = true;
+                new.members[id].leads = false;
             });
         }
         if world.budget.losses > 0 && self.may_be_lost(world, id) {
@@ -183,7 +184,8 @@ impl Voting {
         let term = newest.max(world.newest) + 1;
         for voter in by.each() {
             let voter = &mut world.members[voter];
-            (voter.term, voter.leads) = (term, false);
+            voter.term = term;
+            voter.leads = false;
         }
         if !world.committed.is_in(&world.members[id].log) {
             world.broken = Some(Broken::CommittedEntryLost);
@@ -193,7 +195,10 @@ impl Voting {
             world.request.is_missed = true;
         }
         let leader = &mut world.members[id];
-        (leader.leads, leader.settled, leader.asked, leader.confirmed) = (true, false, false, Set::NONE.with(id));
+        leader.leads = true;
+        leader.settled = false;
+        leader.asked = false;
+        leader.confirmed = Set::NONE.with(id);
         leader.elected_by = leader.log.voters();
         leader.log.last = term;
         world.newest = term;
@@ -219,7 +224,9 @@ impl Voting {
                 *member = Member { lost: true, ..Member::default() };
             }
             if !member.leads {
-                (member.settled, member.asked, member.confirmed) = (false, false, Set::NONE);
+                member.settled = false;
+                member.asked = false;
+                member.confirmed = Set::NONE;
             }
             if !member.asked && self.has(Rule::ConfirmAfterAsking) {
                 member.confirmed = Set::NONE;

@@ -91,10 +91,12 @@ fn state_reduction_does_not_change_the_verdict() {
             panic!("{name} is of voters")
         };
         let mut budget = protocol.budget;
-        (budget.moves, budget.lease_ends) = (budget.moves.min(1), budget.lease_ends.min(1));
+        budget.moves = budget.moves.min(1);
+        budget.lease_ends = budget.lease_ends.min(1);
         let less = Protocol { budget, ..protocol };
         let all = Protocol { reduce: false, ..less };
-        let (less, all) = (explore(&less, MOST_STATES), explore(&all, MOST_STATES));
+        let less = explore(&less, MOST_STATES);
+        let all = explore(&all, MOST_STATES);
         assert_eq!((less.wrong, all.wrong), (None, None), "{name}");
         assert!(less.states < all.states, "{name}: {} of {}", less.states, all.states);
     }

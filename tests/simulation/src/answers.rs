@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 
-use outpost::simulation::{Passing, Record};
+use outpost::simulation::{AnswerSighting, Record};
 use prost::Message as _;
 
 use crate::{
@@ -50,11 +50,11 @@ impl Answers {
     }
 
     /// An answer leaves that node, or arrives there. What is wrong with that.
-    pub fn passes(&mut self, node: &str, answer: Passing<'_>) -> Option<String> {
+    pub fn passes(&mut self, node: &str, answer: AnswerSighting<'_>) -> Option<String> {
         self.count += 1;
         let said = answer.message.and_then(|message| Appended::decode(message.get(PREFIX..)?).ok());
         let call = said.as_ref().map_or("a call", |said| said.id.as_str());
-        let Passing { module, epoch, from, .. } = answer;
+        let AnswerSighting { module, epoch, from, .. } = answer;
         let Some(from) = from else {
             // An answer that nobody has kept says itself at which epoch it was made.
             let epoch = said.as_ref().filter(|said| said.is_first_hand).map_or(epoch, |said| said.epoch);

@@ -112,7 +112,10 @@ pub fn app(data_dir: &Path) -> App {
         let data = Arc::clone(&data);
         move |ctx: &Context| pulse::start(ctx, Admit::new(module, &data)?)
     };
-    let (register, pad, shelf, ledger) = (admit(REGISTER), admit(PAD), admit(SHELF), admit(LEDGER));
+    let register = admit(REGISTER);
+    let pad = admit(PAD);
+    let shelf = admit(SHELF);
+    let ledger = admit(LEDGER);
     let register = move |ctx: Context| {
         let admit = register(&ctx);
         async move {

@@ -7,7 +7,7 @@ use std::{
     net::IpAddr,
 };
 
-use outpost::simulation::{Hop, Passing, Placement, Record};
+use outpost::simulation::{AnswerSighting, Hop, Placement, Record};
 use serde::{Deserialize, Serialize};
 
 use crate::{
@@ -222,7 +222,7 @@ pub fn begins(node: &str) {
 }
 
 /// An answer passes through the node whose turn it is. (I5)
-pub fn passes(answer: Passing<'_>) {
+pub fn passes(answer: AnswerSighting<'_>) {
     let Some(board) = turn() else { return };
     BOOK.with_borrow_mut(|book| {
         if let Some(text) = book.answers.passes(board.name(), answer) {

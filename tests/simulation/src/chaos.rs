@@ -1,6 +1,6 @@
 //! What goes wrong: chosen by the seed, at random times and at each step of a move.
 
-use std::{collections::BTreeMap, net::IpAddr, time::Duration};
+use std::{collections::BTreeMap, net::IpAddr, ops::Range, time::Duration};
 
 use rand::{RngExt as _, rngs::StdRng, seq::IndexedRandom as _};
 use serde::{Deserialize, Serialize};
@@ -419,58 +419,8 @@ impl Chaos {
             }
             // It comes back when it has ended.
             Fault::Stop => sites[victim].stop(),
-            Fault::Isolate => {
-                for ip in ips.iter().filter(|ip| **ip != me) {
-                    self.link(network, me, *ip, Link::Cut, until);
-                    self.link(network, *ip, me, Link::Cut, until);
-                }
-            }
-            Fault::Halves => {
-                let side: Vec<bool> = ips.iter().map(|_| self.random.random_bool(0.5)).collect();
-                for (a, from) in ips.iter().enumerate() {
-                    for (b, to) in ips.iter().enumerate() {
-                        if side[a] != side[b] {
-                            self.link(network, *from, *to, Link::Cut, until);
-                        }
-                    }
-                }
-            }
-            Fault::OneWay => {
-                if self.random.random_bool(0.5) {
-                    self.link(network, me, ips[other], Link::Cut, until);
-                } else {
-                    let outwards = self.random.random_bool(0.5);
-                    for ip in ips.iter().filter(|ip| **ip != me) {
-                        let (from, to) = if outwards { (me, *ip) } else { (*ip, me) };
-                        self.link(network, from, to, Link::Cut, until);
-                    }
-                }
-            }
-            Fault::Pair => {
-                self.link(network, me, ips[other], Link::Cut, until);
-                self.link(network, ips[other], me, Link::Cut, until);
-            }
-            Fault::Hold => {
-                self.link(network, me, ips[other], Link::Held, until);
-                if self.random.random_bool(0.5) {
-                    self.link(network, ips[other], me, Link::Held, until);
-                }
-            }
-            Fault::Mute => {
-                // A link that is silent for five seconds and a half is given up.
-                let until = now + self.random.random_range(3200..5400) * MS;
-                for ip in ips.iter().filter(|ip| **ip != me) {
-                    self.link(network, me, *ip, Link::Held, until);
-                }
-            }
-            Fault::Slow => {
-                let quality = Quality { least: 20.0, most: self.random.random_range(50.0..400.0), loss: 0.05 };
-                for ip in ips.iter().filter(|ip| **ip != me) {
-                    for (from, to) in [(me, *ip), (*ip, me)] {
-                        network.set_quality(from, to, Some(quality));
-                        self.later(until, Undo::Quality(from, to));
-                    }
-                }
+            Fault::Isolate | Fault::Halves | Fault::OneWay | Fault::Pair | Fault::Hold | Fault::Mute | Fault::Slow => {
+                self.disturb(fault, me, ips[other], &ips, now..until, network);
             }
             Fault::Crash => pulse::doom(self.one(), self.random.random_range(1..=12), self.random.random_range(0..=1)),
             Fault::Reset => drop(network.reset_between(me, ips[other])),
@@ -501,6 +451,67 @@ impl Chaos {
         }
     }
 
+    /// Changes the links of the node `me` for a time.
+    fn disturb(&mut self, fault: Fault, me: IpAddr, other: IpAddr, ips: &[IpAddr], time: Range<u64>, network: &Shared) {
+        let Range { start: now, end: until } = time;
+        match fault {
+            Fault::Isolate => {
+                for ip in ips.iter().filter(|ip| **ip != me) {
+                    self.link(network, me, *ip, Link::Cut, until);
+                    self.link(network, *ip, me, Link::Cut, until);
+                }
+            }
+            Fault::Halves => {
+                let side: Vec<bool> = ips.iter().map(|_| self.random.random_bool(0.5)).collect();
+                for (a, from) in ips.iter().enumerate() {
+                    for (b, to) in ips.iter().enumerate() {
+                        if side[a] != side[b] {
+                            self.link(network, *from, *to, Link::Cut, until);
+                        }
+                    }
+                }
+            }
+            Fault::OneWay => {
+                if self.random.random_bool(0.5) {
+                    self.link(network, me, other, Link::Cut, until);
+                } else {
+                    let outwards = self.random.random_bool(0.5);
+                    for ip in ips.iter().filter(|ip| **ip != me) {
+                        let (from, to) = if outwards { (me, *ip) } else { (*ip, me) };
+                        self.link(network, from, to, Link::Cut, until);
+                    }
+                }
+            }
+            Fault::Pair => {
+                self.link(network, me, other, Link::Cut, until);
+                self.link(network, other, me, Link::Cut, until);
+            }
+            Fault::Hold => {
+                self.link(network, me, other, Link::Held, until);
+                if self.random.random_bool(0.5) {
+                    self.link(network, other, me, Link::Held, until);
+                }
+            }
+            Fault::Mute => {
+                // A link that is silent for five seconds and a half is given up.
+                let until = now + self.random.random_range(3200..5400) * MS;
+                for ip in ips.iter().filter(|ip| **ip != me) {
+                    self.link(network, me, *ip, Link::Held, until);
+                }
+            }
+            Fault::Slow => {
+                let quality = Quality { least: 20.0, most: self.random.random_range(50.0..400.0), loss: 0.05 };
+                for ip in ips.iter().filter(|ip| **ip != me) {
+                    for (from, to) in [(me, *ip), (*ip, me)] {
+                        network.set_quality(from, to, Some(quality));
+                        self.later(until, Undo::Quality(from, to));
+                    }
+                }
+            }
+            _ => unreachable!("{fault:?} is no fault of the network"),
+        }
+    }
+
     fn undo_until(&mut self, now: u64, sites: &mut [Site], network: &Shared) {
         while let Some(entry) = self.undo.first_entry() {
             if entry.key().0 > now {
@@ -513,7 +524,9 @@ impl Chaos {
     /// All faults end.
     pub fn end(&mut self, now: u64, sites: &mut [Site], network: &Shared) {
         self.traps.clear();
-        MOVED.into_iter().for_each(|module| pulse::doom(module, 0, 0));
+        for module in MOVED {
+            pulse::doom(module, 0, 0);
+        }
         for (_, end) in std::mem::take(&mut self.undo) {
             undo(end, sites, network);
         }

@@ -135,7 +135,8 @@ struct Again {
 async fn make(
     whom: Whom,
     id: &str,
-    (node, channel): (SocketAddr, Channel),
+    node: SocketAddr,
+    channel: Channel,
     limit: Duration,
     orders: &RefCell<Orders>,
 ) -> Result<(), Status> {
@@ -175,13 +176,15 @@ pub async fn crowd(board: Arc<Board>, orders: Rc<RefCell<Orders>>, favourite: &'
             }
             orders.nodes[rand::random_range(0..orders.nodes.len())]
         };
-        let (whom, channel) = (Whom::at_random(favourite), channel(&board, node));
+        let whom = Whom::at_random(favourite);
+        let channel = channel(&board, node);
         let limit = Duration::from_millis(rand::random_range(200..1500));
         let calls = (0..MOST_WAITING + 4).map(|one| {
-            let (channel, orders) = (channel.clone(), &orders);
+            let channel = channel.clone();
+            let orders = &orders;
             async move {
                 let id = format!("{}-crowd-{number}-{one}", whom.list().unwrap_or("register"));
-                book::ended(&id, end_of(&make(whom, &id, (node, channel), limit, orders).await));
+                book::ended(&id, end_of(&make(whom, &id, node, channel, limit, orders).await));
             }
         });
         join_all(calls).await;
@@ -219,7 +222,7 @@ pub async fn call(
             Again { whom, id, times: 0, began_calm: calm }
         });
         let limit = Duration::from_millis(if calm { 5000 } else { patience * rand::random_range(200..4000) });
-        let outcome = make(whom, &id, (node, channel), limit, &orders).await;
+        let outcome = make(whom, &id, node, channel, limit, &orders).await;
         let end = end_of(&outcome);
         // Of a call that was made before, nobody knows more when it has not run this time.
         if times == 0 || end == End::Acknowledged {

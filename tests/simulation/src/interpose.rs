@@ -9,13 +9,20 @@ use std::cell::Cell;
 
 use tokio::{runtime::Handle, time::Instant};
 
+/// The reading of a runtime's clock at a time of the simulation, in nanoseconds.
+#[derive(Debug, Clone, Copy)]
+pub struct ClockBase {
+    pub shown: Instant,
+    pub at: u64,
+}
+
 thread_local! {
     /// The state of the generator; none where the kernel is asked.
     static RANDOM: Cell<Option<u64>> = const { Cell::new(None) };
     /// The time in nanoseconds; none where the kernel is asked.
     static NOW: Cell<Option<u64>> = const { Cell::new(None) };
     /// What a runtime's clock showed at a time.
-    static BASE: Cell<Option<(Instant, u64)>> = const { Cell::new(None) };
+    static BASE: Cell<Option<ClockBase>> = const { Cell::new(None) };
 }
 
 /// From now on, this thread's randomness comes from a seed.
@@ -28,15 +35,15 @@ pub fn set_now(now: u64) {
     NOW.set(Some(now));
 }
 
-/// The clock of the runtime that runs next: what it showed when the time was `nanoseconds`.
-pub fn set_base(base: Option<(Instant, u64)>) {
+/// Sets the clock of the runtime that runs next.
+pub fn set_base(base: Option<ClockBase>) {
     BASE.set(base);
 }
 
 /// The time as the running runtime's clock has it, in nanoseconds.
 pub fn now() -> Option<u64> {
     let now = NOW.get()?;
-    let Some((base, then)) = BASE.get() else { return Some(now) };
+    let Some(ClockBase { shown: base, at: then }) = BASE.get() else { return Some(now) };
     if Handle::try_current().is_err() {
         return Some(now);
     }

@@ -151,7 +151,7 @@ struct Process {
     local: Option<LocalSet>,
     main: Option<JoinHandle<()>>,
     /// What the runtime's clock showed when the machine's showed the other.
-    base: (Instant, u64),
+    base: interpose::ClockBase,
 }
 
 /// A computer.
@@ -240,12 +240,14 @@ impl Machine {
     pub fn start<F: Future<Output = ()> + 'static>(&mut self, main: impl FnOnce() -> F) {
         interpose::set_now(self.clock);
         interpose::set_base(None);
-        let (runtime, control, local) = (paused_runtime(), self.splits.then(paused_runtime), LocalSet::new());
+        let runtime = paused_runtime();
+        let control = self.splits.then(paused_runtime);
+        let local = LocalSet::new();
         *self.board.control.lock().unwrap_or_else(PoisonError::into_inner) =
             control.as_ref().map(|it| it.handle().clone());
         let base = {
             let _inside = runtime.enter();
-            (Instant::now(), self.clock)
+            interpose::ClockBase { shown: Instant::now(), at: self.clock }
         };
         self.process = Some(Process {
             runtime: Some(runtime),
@@ -276,7 +278,8 @@ impl Machine {
     pub fn turn<T>(&mut self, act: impl FnOnce(&Runtime, &LocalSet) -> T) -> Option<T> {
         let Self { board, process, clock, .. } = self;
         let process = process.as_ref()?;
-        let (runtime, local) = (process.runtime.as_ref()?, process.local.as_ref()?);
+        let runtime = process.runtime.as_ref()?;
+        let local = process.local.as_ref()?;
         Some(in_turn(board, process.base, *clock, || act(runtime, local)))
     }
 
@@ -342,7 +345,8 @@ impl Machine {
     /// Ends the process: its memory is gone, and the machine closes its connections.
     pub fn end(&mut self) {
         let Some(mut process) = self.process.take() else { return };
-        let (runtime, local) = (process.runtime.take(), process.local.take());
+        let runtime = process.runtime.take();
+        let local = process.local.take();
         in_turn(&self.board, process.base, self.clock, || {
             {
                 // Sockets and timers are dropped with the tasks.
@@ -368,7 +372,7 @@ fn paused_runtime() -> Runtime {
     runtime
 }
 
-fn in_turn<T>(board: &Arc<Board>, base: (Instant, u64), clock: u64, act: impl FnOnce() -> T) -> T {
+fn in_turn<T>(board: &Arc<Board>, base: interpose::ClockBase, clock: u64, act: impl FnOnce() -> T) -> T {
     struct Over;
     impl Drop for Over {
         fn drop(&mut self) {

@@ -274,14 +274,16 @@ impl Sums {
     fn add(&mut self, report: &Report) {
         self.runs += 1;
         self.simulated_ms += report.simulated_ms;
-        let (sums, calls) = (&mut self.calls, report.calls);
+        let sums = &mut self.calls;
+        let calls = report.calls;
         sums.sent += calls.sent;
         sums.acknowledged += calls.acknowledged;
         sums.not_executed += calls.not_executed;
         sums.unknown += calls.unknown;
         sums.lost += calls.lost;
         sums.duplicated += calls.duplicated;
-        let (sums, hops) = (&mut self.hops, report.hops);
+        let sums = &mut self.hops;
+        let hops = report.hops;
         sums.made += hops.made;
         sums.onwards += hops.onwards;
         sums.longest = sums.longest.max(hops.longest);

@@ -286,7 +286,9 @@ impl Shared {
             network.deliver(&mut wakers);
         }
         // What wakes may drop a socket.
-        wakers.into_iter().for_each(Waker::wake);
+        for waker in wakers {
+            waker.wake();
+        }
     }
 }
 
@@ -331,7 +333,8 @@ impl Network {
     /// Puts a segment on its way to one end of a connection.
     fn push(&mut self, id: u64, to: usize, segment: Segment) {
         let Some(connection) = self.connections.get(&id) else { return };
-        let (from, target) = (connection.ends[1 - to].address.ip(), connection.ends[to].address.ip());
+        let from = connection.ends[1 - to].address.ip();
+        let target = connection.ends[to].address.ip();
         let at = self.now + self.latency(from, target);
         let Some(connection) = self.connections.get_mut(&id) else { return };
         let direction = &mut connection.to[to];
@@ -380,7 +383,8 @@ impl Network {
         let opens = matches!(connection.to[to].flight.front(), Some((_, Segment::Open)));
         let current = self.is_current(&connection.ends[to]);
         let Some(machine) = self.machines.get(&target.ip()) else { return false };
-        let (on, boot) = (machine.on, machine.boot);
+        let on = machine.on;
+        let boot = machine.boot;
         let listens = on && machine.listeners.get(&target).is_some_and(|listening| listening.backlog.len() < BACKLOG);
         let Some(connection) = self.connections.get_mut(&id) else { return false };
         if !on {

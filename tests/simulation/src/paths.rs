@@ -48,7 +48,8 @@ impl Paths {
     pub fn goes_on(&mut self, node: &str, ip: IpAddr, hop: Hop<'_>) -> Option<String> {
         let Hop { module, to, came, goes, metadata } = hop;
         // Two nodes may know of different splits. The call of a reminder has no id.
-        let (module, call) = (module.split('/').next()?, metadata.get(CALL)?.to_str().ok()?);
+        let module = module.split('/').next()?;
+        let call = metadata.get(CALL)?.to_str().ok()?;
         let sent = self.sent.entry(call.to_owned()).or_default();
         let is_so = match came {
             (0, _) => self.made.get(call).is_some_and(|made| made.contains(&ip)),

@@ -169,7 +169,8 @@ impl World {
         let orders = Rc::new(RefCell::new(Orders::default()));
         clients.start(std::future::pending::<()>);
         let random = StdRng::seed_from_u64(random.random());
-        let (call_wait, leaders) = (Duration::from_secs(call_wait), BTreeMap::new());
+        let call_wait = Duration::from_secs(call_wait);
+        let leaders = BTreeMap::new();
         let waits = Waits::default();
         Self { now: 0, network, names, random, sites, clients, orders, starts: 0, leaders, call_wait, waits }
     }
@@ -187,7 +188,8 @@ impl World {
         }
         self.clients.spawn(crate::state::rival());
         self.orders.borrow_mut().crowds = true;
-        let (board, orders) = (Arc::clone(&self.clients.board), Rc::clone(&self.orders));
+        let board = Arc::clone(&self.clients.board);
+        let orders = Rc::clone(&self.orders);
         self.clients.spawn(clients::crowd(board, orders, favourite));
     }
 
@@ -352,7 +354,9 @@ pub fn run(plan: &Plan, data: &Path) -> Report {
     simulation::watch(Watch { calls: book::hops, answers: book::passes });
     let mut random = StdRng::seed_from_u64(plan.seed);
     let mut world = World::new(&mut random, data);
-    world.sites.iter_mut().for_each(|site| site.machine.splits = plan.hog);
+    for site in world.sites.iter_mut() {
+        site.machine.splits = plan.hog;
+    }
     world.orders.borrow_mut().patient = plan.with.contains(&Fault::Mute);
     let mut chaos = Chaos::new(StdRng::seed_from_u64(random.random()), &plan.with);
     let mut report = Report { seed: plan.seed, nodes: world.sites.len(), ..Report::default() };
@@ -398,7 +402,9 @@ fn hog(world: &mut World, seconds: u64) {
         }
         world.tick();
     }
-    world.sites.iter_mut().for_each(|site| site.machine.hogged = false);
+    for site in world.sites.iter_mut() {
+        site.machine.hogged = false;
+    }
 }
 
 fn story(
@@ -436,7 +442,8 @@ fn story(
         let World { now, sites, network, .. } = &mut *world;
         for order in chaos.step(*now, sites, network) {
             tracing::info!("{} is asked: {order:?}", sites[order.at].name);
-            let (module, gives_up) = (order.module, order.to.is_none());
+            let module = order.module;
+            let gives_up = order.to.is_none();
             match gives_up {
                 true => report.given_up.0 += 1,
                 false => report.moves_asked += 1,
@@ -459,7 +466,8 @@ fn story(
     chaos.end(*now, sites, network);
     world.orders.borrow_mut().crowds = false;
     book::lists(|lists| lists.slow = false);
-    let (ended, mut well) = (world.now, None);
+    let ended = world.now;
+    let mut well = None;
     while fine() {
         world.tick();
         match world.missing() {

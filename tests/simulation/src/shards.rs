@@ -105,7 +105,8 @@ struct Shard(Context);
 
 impl Shard {
     async fn push(&self, list: &mut Entity<List>, KeyedEntry { key, id, work_ms, .. }: KeyedEntry) -> Listed {
-        let (shard, epoch) = (self.0.module().to_string(), self.0.epoch());
+        let shard = self.0.module().to_string();
+        let epoch = self.0.epoch();
         let half = format!("half-{id}");
         let mut writer = Writer { ctx: &self.0, place: (shard.clone(), epoch, key), half: Some(half.clone()) };
         if !NOTES.with_borrow_mut(|notes| notes.writers.insert(writer.place.clone())) || !self.0.range().contains(&key)
@@ -134,7 +135,8 @@ impl Shard {
 
     /// Reads or writes a row, some time after it was asked for.
     async fn row<T>(&self, key: &Key, act: impl FnOnce(&mut Option<Stored<List>>) -> T) -> Result<T, BoxError> {
-        let (epoch, is_slow) = (self.0.epoch(), book::lists(|lists| lists.slow) && rand::random_ratio(1, 10));
+        let epoch = self.0.epoch();
+        let is_slow = book::lists(|lists| lists.slow) && rand::random_ratio(1, 10);
         sleep(Duration::from_millis(rand::random_range(0..if is_slow { 600 } else { 5 }))).await;
         NOTES.with_borrow_mut(|notes| {
             let (fence, row) = notes.rows.entry(key.clone()).or_default();
@@ -204,11 +206,14 @@ fn raise_fence(range: HashRange, epoch: u64) {
 pub async fn call(name: String, board: Arc<Board>, orders: Rc<RefCell<Orders>>) {
     let mut channels = BTreeMap::new();
     for number in (0_u64..).take_while(|_| !orders.borrow().stop) {
-        let (nodes, calm) = (orders.borrow().nodes.clone(), orders.borrow().calm);
-        let (node, module) = (nodes[rand::random_range(0..nodes.len())], if rand::random() { TALLY } else { VAULT });
+        let nodes = orders.borrow().nodes.clone();
+        let calm = orders.borrow().calm;
+        let node = nodes[rand::random_range(0..nodes.len())];
+        let module = if rand::random() { TALLY } else { VAULT };
         // A connection may have been lost unnoticed during the faults.
         let channel = channels.entry((node, calm)).or_insert_with(|| clients::channel(&board, node)).clone();
-        let (id, key) = (format!("{name}-{number}"), rand::random_range(0..KEYS));
+        let id = format!("{name}-{number}");
+        let key = rand::random_range(0..KEYS);
         let work_ms = if rand::random_ratio(1, 3) { rand::random_range(0..300) } else { 0 };
         let entry =
             KeyedEntry { key, id: id.clone(), work_ms, reminds: module == VAULT && !calm && rand::random_ratio(1, 4) };

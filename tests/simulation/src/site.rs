@@ -173,7 +173,8 @@ impl Site {
         self.running = Rc::default();
         self.seen = 0;
         book::begins(&self.name);
-        let (running, sources) = (Rc::clone(&self.running), self.sources());
+        let running = Rc::clone(&self.running);
+        let sources = self.sources();
         let app = app::app(&self.data_dir);
         self.machine.start(move || async move {
             let node = match app.start(&sources).await {

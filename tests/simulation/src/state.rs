@@ -102,7 +102,8 @@ impl<const TRACKS: bool> Snapshot for List<TRACKS> {
     }
 
     async fn changes(&self, out: &mut SnapshotWriter) -> Result<(), BoxError> {
-        let (entries, since) = (self.entries().clone(), *self.tracked());
+        let entries = self.entries().clone();
+        let since = *self.tracked();
         book::lists(|lists| lists.sealed(PAD, &entries));
         Ok(out.write(serde_json::to_vec(&(since, &entries[since..]))?).await?)
     }
@@ -349,7 +350,8 @@ impl Lists {
 
     /// A record tells of an owner.
     pub fn owned(&mut self, module: &str, record: &Record, owner: &(String, u64)) {
-        let (since, taken_over) = (record.since, record.epoch == record.fence);
+        let since = record.since;
+        let taken_over = record.epoch == record.fence;
         let owned = || Owned { owner: owner.clone(), since, taken_over };
         self.owned.entry((module.to_owned(), record.epoch)).or_insert_with(owned);
     }
@@ -405,7 +407,8 @@ impl Lists {
             }
             return;
         };
-        let (one, other) = (first.0.min(answer.0), first.0.max(answer.0));
+        let one = first.0.min(answer.0);
+        let other = first.0.max(answer.0);
         if first != answer && !self.lost(module, one, other) {
             let text = format!("{} was answered {first:?}, and then {answer:?}, by `{module}`", appended.id);
             self.violated("I4", text);

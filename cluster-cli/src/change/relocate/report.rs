@@ -41,7 +41,8 @@ pub(super) struct MoveEnd {
 
 impl Course {
     pub(super) fn new(module: &ClusterModule, from: &str, to: &str, changed: Changed) -> Self {
-        let (module, epoch) = (module.name.clone(), module.epoch);
+        let epoch = module.epoch;
+        let module = module.name.clone();
         Self { module, from: from.to_owned(), to: to.to_owned(), began: None, epoch, changed }
     }
 
@@ -84,7 +85,9 @@ impl Course {
     }
 
     pub(super) async fn is_under_way(&self, output: DataOutput, out: &mut Output) -> Result<(), CliError> {
-        let (module, to, id) = (&self.module, &self.to, self.id());
+        let module = &self.module;
+        let to = &self.to;
+        let id = self.id();
         match output {
             DataOutput::Json => out.print_json(&self.json("under-way", self.epoch, json!({"id": id}))).await,
             DataOutput::Table => out.print(&format!("{module} is on its way{} to {to} (move {id})", self.from())).await,
@@ -115,7 +118,9 @@ impl Course {
                 let state = state.map(|size| format!(", {size} of state")).unwrap_or_default();
                 let waited = waited.map(|waited| format!(", callers waited {waited}")).unwrap_or_default();
                 let cut = moved.as_ref().and_then(FinishedMove::cut).map(|cut| format!("; {cut}")).unwrap_or_default();
-                let (module, from, to) = (&self.module, self.from(), &self.to);
+                let module = &self.module;
+                let from = self.from();
+                let to = &self.to;
                 let text = format!("{module} moved{from} to {to}{took}{state}{waited} (epoch {epoch}){cut}");
                 out.print_told(&text).await
             }

@@ -17,7 +17,8 @@ const NEW: u64 = 5;
 fn owners() -> Owners {
     let folder = tempfile::tempdir().unwrap();
     let open = || Store::open(&folder.path().join("ledger.db")).unwrap();
-    let (former, new) = (open(), open());
+    let former = open();
+    let new = open();
     former.raise(&at(FORMER)).unwrap();
     Owners { former, new, folder }
 }

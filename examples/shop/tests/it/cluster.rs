@@ -82,7 +82,8 @@ impl Payment for Declines {
 #[tokio::test]
 async fn declined_card_leaves_the_cart_as_it_is() {
     let cluster = nodes(1).fake(PaymentServer::new(Declines)).encode_all_calls().start(shop::app).await;
-    let (cart, checkout): (CartHandle, CheckoutHandle) = (cluster.handle("n1"), cluster.handle("n1"));
+    let cart: CartHandle = cluster.handle("n1");
+    let checkout: CheckoutHandle = cluster.handle("n1");
     cart.add(mugs(1)).await.unwrap();
     assert_eq!(checkout.place_order(place()).await.unwrap_err().message(), "the bank says no");
     assert_eq!(lines(&cart).await.len(), 1);

@@ -57,7 +57,7 @@ impl<'a> Dispatch<'a> {
         let range = self.address.and_then(Address::range_to_tell);
         let way = Arrival { range, ..self.arrival.next(hosts.epoch, &self.context) };
         self.location.elsewhere(slot.shard().place(Locality::Remote));
-        probes::hops(slot.module(), &link.node, self.arrival.way(), way.way(), request.headers());
+        probes::hops(slot.module(), &link.node, self.arrival.leg(), way.leg(), request.headers());
         let node = &link.node;
         let reason = match link.send(&slot.facts().name, prepared(request), way, self.method.unary).await {
             Ok(response) => {

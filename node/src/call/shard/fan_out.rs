@@ -36,7 +36,8 @@ pub(crate) fn each<'a>(
             message::put_prefix(message.len(), &mut body);
             body.extend_from_slice(&message);
         }
-        let (body, (mut parts, _)) = (body.freeze(), request.into_parts());
+        let body = body.freeze();
+        let (mut parts, _) = request.into_parts();
         // One stream can't have the compressions of several.
         parts.headers.remove("grpc-accept-encoding");
         parts.headers.remove(header::CONTENT_LENGTH);

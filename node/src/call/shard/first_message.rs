@@ -26,7 +26,8 @@ pub(super) fn framed_size(bytes: &[u8]) -> Option<usize> {
 /// # Cancel safety
 /// Dropping the future loses the start of the request.
 pub(crate) async fn peek(request: &mut Request, most: usize) -> Result<Option<Bytes>, Status> {
-    let (mut rest, mut read) = (mem::take(request.body_mut()), BytesMut::new());
+    let mut rest = mem::take(request.body_mut());
+    let mut read = BytesMut::new();
     let size = loop {
         match framed_size(&read) {
             Some(size) if size - PREFIX > most => return Err(CallError::TooLarge { most }.into()),
@@ -37,7 +38,8 @@ pub(crate) async fn peek(request: &mut Request, most: usize) -> Result<Option<By
         read.extend_from_slice(&data);
     };
     let read = read.freeze();
-    let (is_compressed, message) = (read[0] != 0, read.slice(PREFIX..size));
+    let is_compressed = read[0] != 0;
+    let message = read.slice(PREFIX..size);
     *request.body_mut() = match rest.is_end_stream() {
         true => Body::new(Full::new(read)),
         false => Body::new(StreamBody::new(stream::iter([Ok(Frame::data(read))]).chain(BodyStream::new(rest)))),

@@ -42,7 +42,8 @@ pub(crate) struct KeyReader {
 impl KeyReader {
     /// Returns the reader for a path of fields, or `None` if the path is empty.
     pub(crate) fn new(name: &str, fields: &[FieldDescriptor]) -> Option<Self> {
-        let (last, numbers) = (fields.last()?, fields.iter().map(FieldDescriptor::number).collect());
+        let last = fields.last()?;
+        let numbers = fields.iter().map(FieldDescriptor::number).collect();
         let kind = if last.kind().as_enum().is_some() { Kind::Int32 } else { last.kind() };
         Some(Self { name: name.to_owned(), numbers, kind, has_presence: last.supports_presence() })
     }
@@ -177,7 +178,8 @@ mod tests {
         let fields =
             (prop_oneof![Just(0), any::<i64>()], prop::collection::vec(any::<u8>(), 0..3), any::<Option<u32>>());
         let inner = fields.prop_map(|(n, bytes, optional)| {
-            let (int32, fixed64) = (n as i32, n as u64);
+            let int32 = n as i32;
+            let fixed64 = n as u64;
             Inner { int32, sint32: int32, sint64: n, sfixed32: int32, fixed64, flag: n > 0, bytes, optional }
         });
         prop::option::of(inner).prop_map(|inner| Outer { inner, other: "other".to_owned() })

@@ -37,15 +37,13 @@ use std::{
 };
 
 use openraft::{ChangeMembers, Instant as _};
+use outpost_placement::{Assignment, Hosting};
 use outpost_proto::id::{Incarnation, NodeId, RaftId};
 use tokio::time::{Instant, sleep, timeout};
 use tracing::{info, warn};
 
 use super::{shared::Shared, types::Peer};
-use crate::{
-    membership::Lifecycle,
-    placement::{Assignment, Hosting},
-};
+use crate::membership::Lifecycle;
 
 /// The most entries that a learner may lack when it begins to vote.
 const MAX_LAG: u64 = 16;
@@ -65,7 +63,7 @@ struct Facts {
     configs: Vec<BTreeSet<RaftId>>,
     learners: BTreeSet<RaftId>,
     /// Every member, and every node that gossip knows.
-    nodes: BTreeMap<RaftId, Facet>,
+    nodes: BTreeMap<RaftId, NodeFacts>,
 }
 
 impl Facts {
@@ -87,7 +85,7 @@ impl Facts {
 
 /// The facts about one node.
 #[derive(Debug, Clone, Default)]
-struct Facet {
+struct NodeFacts {
     name: String,
     zone: Option<String>,
     /// The node's log outlives its process.
@@ -142,7 +140,7 @@ pub(crate) fn odd(count: usize) -> usize {
 
 /// Returns the next step towards the voters that the rules want; `None` if these vote already.
 fn next(facts: &Facts) -> Option<Step> {
-    let none = Facet::default();
+    let none = NodeFacts::default();
     let facet = |raft_id: &RaftId| facts.nodes.get(raft_id).unwrap_or(&none);
     let current = match facts.configs.as_slice() {
         [current] => current,
@@ -153,7 +151,7 @@ fn next(facts: &Facts) -> Option<Step> {
     // First come the voters that should stay, with the leader in front; then nodes that could join them; then voters that
     // should be replaced. A log in memory is good enough for as long as there is only one.
     let few = current.len() == 1 && facts.nodes.values().filter(|facet| facet.spare).count() < 3;
-    let lasts = |facet: &Facet| (facet.persistent || few) && !facet.dead && !facet.retired;
+    let lasts = |facet: &NodeFacts| (facet.persistent || few) && !facet.dead && !facet.retired;
     let votes = |raft_id: &&RaftId| {
         let facet = facet(raft_id);
         lasts(facet) && facet.alive && !facet.going
@@ -169,7 +167,7 @@ fn next(facts: &Facts) -> Option<Step> {
     let mut keep: Vec<RaftId> = current.iter().copied().filter(stays).collect();
     keep.sort_by_key(|raft_id| (*raft_id != facts.me, !facet(raft_id).alive, !facet(raft_id).close, *raft_id));
     let zones: BTreeSet<&str> = keep.iter().filter_map(|raft_id| facet(raft_id).zone.as_deref()).collect();
-    let spare = |facet: &Facet| facet.spare || (facet.ready && !enough);
+    let spare = |facet: &NodeFacts| facet.spare || (facet.ready && !enough);
     let mut spares: Vec<RaftId> =
         facts.nodes.iter().filter(|(id, facet)| spare(facet) && !current.contains(id)).map(|(id, _)| *id).collect();
     spares.sort_by_key(|raft_id| {
@@ -262,7 +260,7 @@ fn spread(facts: &Facts, current: &BTreeSet<RaftId>) -> BTreeSet<RaftId> {
 
 /// The times since when facts about nodes have held.
 #[derive(Debug, Default)]
-struct Since {
+struct FactAges {
     ready: BTreeMap<RaftId, Instant>,
     gone: BTreeMap<RaftId, Instant>,
     going: BTreeMap<RaftId, Instant>,
@@ -277,7 +275,7 @@ fn held(since: &mut BTreeMap<RaftId, Instant>, raft_id: RaftId, holds: bool, now
     Some(now.saturating_duration_since(*since.entry(raft_id).or_insert(now)))
 }
 
-fn look(shared: &Shared, since: &mut Since, now: Instant) -> Facts {
+fn look(shared: &Shared, since: &mut FactAges, now: Instant) -> Facts {
     let state = shared.states.borrow().clone();
     let members = shared.peers.members();
     let cluster = shared.cluster.borrow().clone();
@@ -315,7 +313,8 @@ fn look(shared: &Shared, since: &mut Since, now: Instant) -> Facts {
             };
             state.assignments.values().filter(owned)
         };
-        let (hosts, moves) = (owned().next().is_some(), owned().any(|assignment| assignment.movement().is_some()));
+        let hosts = owned().next().is_some();
+        let moves = owned().any(|assignment| assignment.movement().is_some());
         let fit = persistent && !retired && member.as_ref().is_some_and(|member| member.cluster == cluster);
         let renews = node.as_ref().zip(record).is_some_and(|(node, record)| {
             let incarnation = Incarnation { node: node.clone(), generation: record.generation };
@@ -326,7 +325,7 @@ fn look(shared: &Shared, since: &mut Since, now: Instant) -> Facts {
         // Gossip needs longer to notice a node that is frozen. A transfer of the lead to that node would stop the log.
         let answered = metrics.heartbeat.as_ref().and_then(|heartbeats| *heartbeats.get(&raft_id)?);
         let answers = answered.is_some_and(|at| at.elapsed() < shared.timing.election_min);
-        let facet = Facet {
+        let facet = NodeFacts {
             name: node.as_ref().map(NodeId::to_string).unwrap_or_default(),
             zone: member.as_ref().and_then(|member| member.labels.get("zone").cloned()),
             persistent,
@@ -363,7 +362,7 @@ pub(crate) async fn run(shared: Arc<Shared>) {
         if leadership.wait_for(|leadership| leadership.is_me).await.is_err() {
             return;
         }
-        let mut since = Since::default();
+        let mut since = FactAges::default();
         let mut members = shared.peers.watch();
         while leadership.borrow_and_update().is_me {
             let mut facts = look(&shared, &mut since, Instant::now());

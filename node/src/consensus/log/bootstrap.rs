@@ -95,7 +95,8 @@ pub(crate) async fn run(shared: Arc<Shared>) {
     while let Err(waits) = attempt(&shared).await {
         if last != waits || told.elapsed() >= shared.timing.ask * 10 {
             info!(status = waits, "no cluster yet");
-            (told, last) = (Instant::now(), waits.clone());
+            told = Instant::now();
+            last = waits.clone();
         }
         shared.tell(waits);
         sleep(pause.mul_f64(rand::random_range(0.5..1.0))).await;
@@ -242,7 +243,8 @@ fn addressees<'a>(
     is_initial_voter: bool,
 ) -> BTreeMap<SocketAddr, Option<&'a NodeId>> {
     let (most_seeds, most_members) = if is_initial_voter { (usize::MAX, usize::MAX) } else { (SEEDS, MEMBERS) };
-    let (mut members, mut seeds) = (members.collect::<Vec<_>>(), seeds.to_vec());
+    let mut members = members.collect::<Vec<_>>();
+    let mut seeds = seeds.to_vec();
     members.shuffle(&mut rand::rng());
     members.sort_by_key(|(_, member)| !member.alive);
     seeds.shuffle(&mut rand::rng());
@@ -261,7 +263,8 @@ fn addressees<'a>(
 
 /// Says hello to other nodes, and returns their answers.
 async fn ask_around(shared: &Shared) -> Vec<(SocketAddr, HelloResponse)> {
-    let (members, me) = (shared.peers.members(), shared.node());
+    let members = shared.peers.members();
+    let me = shared.node();
     let seeds = shared.seeds.as_ref().map(|seeds| seeds.borrow().clone()).unwrap_or_default();
     let others = members.iter().filter(|(node, _)| *node != me);
     let addresses = addressees(others, &seeds, shared.initial_voters.contains(me));

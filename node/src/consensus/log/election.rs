@@ -7,6 +7,7 @@ use std::{
 };
 
 use openraft::{Instant as _, RaftMetrics, async_runtime::WatchReceiver as _};
+use outpost_placement::{Command, Proposal};
 use outpost_proto::id::{NodeId, RaftId};
 use tokio::time::{Instant, sleep, timeout};
 use tracing::{error, info};
@@ -17,7 +18,6 @@ use super::{
     shared::Shared,
     types::{Answer, Peer, Request, Types},
 };
-use crate::placement::{Command, Proposal};
 
 /// Publishes the leadership for as long as the log runs.
 pub(super) async fn run(shared: Arc<Shared>) {

@@ -7,6 +7,7 @@ use std::{
 };
 
 use futures_util::StreamExt as _;
+use outpost_placement::{PackedState, Proposal, State};
 use outpost_proto::{
     cluster::v1::{WatchRequest, watch_response::Change},
     id::NodeId,
@@ -18,10 +19,7 @@ use tokio::{
 use tracing::{debug, info};
 
 use super::{leadership::LeaderReport, machine, shared::Shared};
-use crate::{
-    BoxError,
-    placement::{PackedState, Proposal, State},
-};
+use crate::BoxError;
 
 /// The most changes that are applied to one copy of the state.
 const AT_ONCE: usize = 64;

@@ -166,7 +166,8 @@ mod tests {
 
     #[test]
     fn new_leader_waits_one_lease_before_any_lease_expires() {
-        let (now, a) = (Instant::now(), incarnation("a", 1));
+        let now = Instant::now();
+        let a = incarnation("a", 1);
         let mut leases = Leases::new(LEASE);
         assert!(!leases.expired(now + LEASE * 9, &a), "it does not lead");
         leases.lead(3, now, None);
@@ -202,7 +203,8 @@ mod tests {
 
     #[test]
     fn lease_expires_one_period_after_last_renewal() {
-        let (now, a) = (Instant::now(), incarnation("a", 1));
+        let now = Instant::now();
+        let a = incarnation("a", 1);
         let mut leases = Leases::new(LEASE);
         assert!(!leases.renew(&a, now, 1), "nobody to grant");
         leases.lead(3, now, None);
@@ -217,7 +219,8 @@ mod tests {
 
     #[test]
     fn held_node_gets_no_lease() {
-        let (now, a) = (Instant::now(), incarnation("a", 1));
+        let now = Instant::now();
+        let a = incarnation("a", 1);
         let mut leases = Leases::new(LEASE);
         leases.lead(3, now, None);
         assert!(leases.renew(&a, now, 1));
@@ -236,8 +239,10 @@ mod tests {
 
     #[test]
     fn hold_lasts_for_its_whole_term() {
-        let (now, a) = (Instant::now(), incarnation("a", 1));
-        let (mut leases, later) = (Leases::new(LEASE), now + LEASE);
+        let now = Instant::now();
+        let a = incarnation("a", 1);
+        let mut leases = Leases::new(LEASE);
+        let later = now + LEASE;
         leases.lead(3, now, None);
         assert_eq!(leases.hold(later, &a), Some(3));
         assert!(leases.renew(&incarnation("a", 2), later, 1));
@@ -251,7 +256,8 @@ mod tests {
 
     #[test]
     fn applied_index_is_what_nodes_reported_in_this_term() {
-        let (now, a) = (Instant::now(), incarnation("a", 1));
+        let now = Instant::now();
+        let a = incarnation("a", 1);
         let mut leases = Leases::new(LEASE);
         leases.lead(3, now, None);
         assert_eq!(leases.applied(&a), 0);
@@ -264,7 +270,8 @@ mod tests {
 
     #[test]
     fn expiry_waits_for_the_longest_configured_lease() {
-        let (now, a) = (Instant::now(), incarnation("a", 1));
+        let now = Instant::now();
+        let a = incarnation("a", 1);
         let mut leases = Leases::new(LEASE);
         leases.lead(3, now, None);
         leases.at_least(LEASE * 3);

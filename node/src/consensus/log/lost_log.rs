@@ -19,7 +19,7 @@ use tracing::error;
 
 use super::{
     bootstrap::hello,
-    shared::{Lost, Shared},
+    shared::{LogLoss, Shared},
 };
 
 /// Checks the log for as long as the node runs. The log counts as lost only after the time that it takes to call a voter
@@ -40,7 +40,7 @@ pub(crate) async fn run(shared: Arc<Shared>) {
         };
         shared.lost.send_if_modified(|known| {
             let new = *known != lost;
-            if new && let Some(Lost { reason, .. }) = &lost {
+            if new && let Some(LogLoss { reason, .. }) = &lost {
                 error!("{reason}");
             }
             known.clone_from(&lost);
@@ -67,7 +67,7 @@ async fn look(shared: &Shared) -> Option<Vec<NodeId>> {
     gone(&voters, &answers, &shared.cluster.borrow())
 }
 
-async fn tell(shared: &Shared, gone: &[NodeId]) -> Lost {
+async fn tell(shared: &Shared, gone: &[NodeId]) -> LogLoss {
     let in_log = shared.bound.lock().await.is_some() || shared.raft.is_initialized().await.unwrap_or(true);
     let restart_helps = !(shared.identity.persistent && in_log);
     let who = gone.iter().map(NodeId::as_str).collect::<Vec<_>>().join(", ");
@@ -78,7 +78,7 @@ async fn tell(shared: &Shared, gone: &[NodeId]) -> Lost {
     };
     let reason =
         format!("the placement log of this cluster is lost: most voters are back without it ({who}). {remedy}");
-    Lost { reason, restart_helps }
+    LogLoss { reason, restart_helps }
 }
 
 /// Returns the voters that are back with another log. Returns `None` if the remaining voters can be a majority, or if an

@@ -9,16 +9,17 @@ use openraft::{
     storage::{EntryResponder, RaftStateMachine},
     type_config::alias::StoredMembershipOf,
 };
+use outpost_placement::State;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 use tokio::sync::watch;
 
 use super::{
-    recent::{Kept, Recent},
+    recent::{Recent, WatchEntry},
     store::{FORMAT, Store, StoreError},
     types::{Answer, Entry, LogId, Request, Snapshot, SnapshotMeta, Types},
 };
-use crate::{machine::disk, placement::State};
+use crate::machine::disk;
 
 /// Publishes a state, unless a newer one is known.
 pub(crate) fn publish(states: &watch::Sender<Arc<State>>, state: &Arc<State>) {
@@ -68,7 +69,8 @@ impl Image {
 
     fn decode(snapshot: &[u8]) -> Result<Self, String> {
         let end = snapshot.iter().position(|byte| *byte == b'\n').ok_or("the snapshot has no header")?;
-        let (header, body) = (&snapshot[..end], &snapshot[end + 1..]);
+        let header = &snapshot[..end];
+        let body = &snapshot[end + 1..];
         let header: Header = serde_json::from_slice(header).map_err(|error| format!("snapshot header: {error}"))?;
         if header.format != FORMAT {
             return Err(format!("the snapshot has format {}, not {FORMAT}", header.format));
@@ -111,14 +113,14 @@ impl Machine {
         // One copy serves all entries until the next publication, since watchers still hold the last state.
         let state = Arc::make_mut(&mut self.applied.state);
         let index = entry.log_id.index;
-        let mut for_watchers = Kept::empty(index);
+        let mut for_watchers = WatchEntry::empty(index);
         let answer = match &entry.payload {
             EntryPayload::Normal(Request { term: Some(term), .. }) if *term != entry.log_id.leader_id.term => {
                 Answer::OtherTerm
             }
             EntryPayload::Normal(Request { proposal: None, .. }) | EntryPayload::Blank => Answer::Nothing,
             EntryPayload::Normal(Request { proposal: Some(proposal), .. }) => {
-                for_watchers = Kept::new(index, proposal, state)?;
+                for_watchers = WatchEntry::new(index, proposal, state)?;
                 Answer::Applied(state.apply(index, proposal))
             }
             EntryPayload::Membership(membership) => {

@@ -5,9 +5,8 @@ use std::{
     sync::{Mutex, MutexGuard, PoisonError},
 };
 
+use outpost_placement::{Proposal, State};
 use outpost_proto::cluster::v1 as wire;
-
-use crate::placement::{Proposal, State};
 
 /// The most entries that are kept.
 const MAX_ENTRIES: usize = 1024;
@@ -16,9 +15,9 @@ const MAX_BYTES: usize = 8 << 20;
 
 /// An applied entry, as watchers get it.
 #[derive(Debug, Clone)]
-pub(crate) struct Kept(pub(super) wire::Entry);
+pub(crate) struct WatchEntry(pub(super) wire::Entry);
 
-impl Kept {
+impl WatchEntry {
     /// Creates an entry that has changed nothing.
     pub(super) fn empty(index: u64) -> Self {
         Self(wire::Entry { index, ..wire::Entry::default() })
@@ -40,7 +39,7 @@ pub(crate) struct Recent(Mutex<Ring>);
 #[derive(Debug, Default)]
 struct Ring {
     /// The entries, without holes.
-    entries: VecDeque<Kept>,
+    entries: VecDeque<WatchEntry>,
     bytes: usize,
 }
 
@@ -49,7 +48,7 @@ impl Recent {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub(super) fn push(&self, entry: Kept) {
+    pub(super) fn push(&self, entry: WatchEntry) {
         let mut ring = self.ring();
         if ring.entries.back().is_some_and(|last| last.0.index + 1 != entry.0.index) {
             *ring = Ring::default();
@@ -67,7 +66,7 @@ impl Recent {
     }
 
     /// Returns the entries after `index`; `None` if some of them are gone.
-    pub(super) fn after(&self, index: u64) -> Option<Vec<Kept>> {
+    pub(super) fn after(&self, index: u64) -> Option<Vec<WatchEntry>> {
         let ring = self.ring();
         let skip = (index + 1).checked_sub(ring.entries.front()?.0.index)?;
         let skip = usize::try_from(skip).ok()?;
@@ -81,15 +80,18 @@ mod tests {
 
     #[test]
     fn recent_entries_are_given_without_holes() {
-        let (recent, last) = (Recent::default(), 14 + MAX_ENTRIES as u64);
+        let recent = Recent::default();
+        let last = 14 + MAX_ENTRIES as u64;
         let count_after = |index| recent.after(index).map(|entries| entries.len());
         assert_eq!(count_after(0), None);
-        (5..=last).for_each(|index| recent.push(Kept::empty(index)));
+        for index in 5..=last {
+            recent.push(WatchEntry::empty(index));
+        }
         assert_eq!(count_after(3), None, "some are gone");
         assert_eq!(count_after(14), Some(MAX_ENTRIES));
         assert_eq!(count_after(last), Some(0));
         assert_eq!(count_after(last + 1), None, "the watcher is ahead");
-        recent.push(Kept::empty(9999));
+        recent.push(WatchEntry::empty(9999));
         assert_eq!(count_after(9998), Some(1));
         assert_eq!(count_after(20), None);
     }

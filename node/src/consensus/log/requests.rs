@@ -6,6 +6,7 @@ use openraft::{
     ReadPolicy,
     errors::{ClientWriteError, ForwardReason, RaftError},
 };
+use outpost_placement::{Command, Outcome, Proposal, Registration};
 use outpost_proto::{
     cluster::v1 as wire,
     id::{Incarnation, NodeId, RaftId},
@@ -18,7 +19,6 @@ use super::{
     shared::Shared,
     types::{Answer, Peer, Request},
 };
-use crate::placement::{Command, Outcome, Proposal, Registration};
 
 /// The largest proposal, in bytes of JSON.
 pub(crate) const MAX_PROPOSAL: usize = 1 << 20;

@@ -6,6 +6,7 @@ use std::{
 };
 
 use futures_util::stream;
+use outpost_placement::{Command, PackedState, Proposal, State};
 use outpost_proto::{
     cluster::v1::{
         Applied, ElectRequest, ElectResponse, HelloRequest, HelloResponse, ProposeRequest, ProposeResponse,
@@ -23,16 +24,13 @@ use tonic::{Request, Response, Status, codegen::BoxStream};
 use super::{
     bootstrap,
     leadership::Leadership,
-    recent::Kept,
+    recent::WatchEntry,
     requests::{MAX_PROPOSAL, Renewal, WriteOutcome},
     shared::Shared,
     store::Promise,
     types,
 };
-use crate::{
-    placement::{Command, PackedState, Proposal, State},
-    security::{self, Peer},
-};
+use crate::security::{self, Peer};
 
 /// The service `outpost.cluster.v1.Placement`.
 #[derive(Debug)]
@@ -157,7 +155,7 @@ impl Placement for Service {
         let shared = self.shared.clone();
         let mut tick = interval(shared.timing.ask);
         tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let watching = Watching {
+        let watching = ChangeStream {
             after,
             queue: VecDeque::new(),
             states: shared.states.subscribe(),
@@ -166,7 +164,7 @@ impl Placement for Service {
             ends: false,
             shared,
         };
-        Ok(Response::new(Box::pin(stream::unfold(watching, Watching::next))))
+        Ok(Response::new(Box::pin(stream::unfold(watching, ChangeStream::next))))
     }
 
     async fn renew(&self, request: Request<RenewRequest>) -> Result<Response<RenewResponse>, Status> {
@@ -186,7 +184,7 @@ impl Placement for Service {
 }
 
 /// The stream of changes to one watcher.
-struct Watching {
+struct ChangeStream {
     shared: Arc<Shared>,
     /// The index that the watcher knows once it has read the queue.
     after: u64,
@@ -197,7 +195,7 @@ struct Watching {
     ends: bool,
 }
 
-impl Watching {
+impl ChangeStream {
     async fn next(mut self) -> Option<(Result<WatchResponse, Status>, Self)> {
         loop {
             if let Some(change) = self.queue.pop_front() {
@@ -240,7 +238,7 @@ impl Watching {
         if self.after > 0
             && let Some(entries) = self.shared.recent.after(self.after)
         {
-            for Kept(entry) in entries {
+            for WatchEntry(entry) in entries {
                 self.after = entry.index;
                 self.queue.push_back(Change::Entry(entry));
             }

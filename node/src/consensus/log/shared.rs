@@ -9,6 +9,7 @@ use std::{
 };
 
 use openraft::{Raft, RaftMetrics, async_runtime::WatchReceiver as _};
+use outpost_placement::State;
 use outpost_proto::id::{NodeId, RaftId};
 use tokio::{
     sync::{Mutex as AsyncMutex, watch},
@@ -30,13 +31,12 @@ use super::{
 use crate::{
     machine::{ClusterClock, Opaque},
     membership::Identity,
-    placement::State,
     security::Datagrams,
 };
 
 /// The report on a log that is gone for good.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Lost {
+pub(crate) struct LogLoss {
     /// A text for people: what has become of the log, and what to do.
     pub(crate) reason: String,
     /// A restart makes the node join another cluster. That is not so if the node has a part of the log on its disk.
@@ -78,7 +78,7 @@ pub(crate) struct Shared {
     pub(super) autopilot: watch::Sender<String>,
     pub(super) contact: Arc<LeaderContact>,
     /// The report on the log's loss, if the log is gone for good.
-    pub(super) lost: watch::Sender<Option<Lost>>,
+    pub(super) lost: watch::Sender<Option<LogLoss>>,
     /// The log may be gone for good.
     pub(super) doubtful: AtomicBool,
     pub(super) leases: Mutex<Leases>,

@@ -9,6 +9,10 @@ use std::{
 };
 
 use futures_util::StreamExt as _;
+use outpost_placement::{
+    AssignmentChange, Kind, Node, Registration,
+    scheduler::world::{declared, module},
+};
 use outpost_proto::{
     cluster::v1::{WatchRequest, placement_server::Placement as _, watch_response::Change},
     id::{Incarnation, ModuleName, RaftId, Timestamp},
@@ -27,13 +31,7 @@ use tonic::transport::Server;
 use tower::Service as _;
 
 use super::{leadership::Role, *};
-use crate::{
-    membership::{Lifecycle, Member},
-    placement::{
-        AssignmentChange, Kind, Node, Registration,
-        scheduler::world::{declared, module},
-    },
-};
+use crate::membership::{Lifecycle, Member};
 
 /// The longest time that a fact may take to become true.
 const PATIENCE: Duration = Duration::from_secs(30);
@@ -177,7 +175,9 @@ impl<'a> Setup<'a> {
         });
         let server = Server::builder().serve_with_incoming(both, TcpListenerStream::new(listener));
         tasks.spawn(until(stop.clone(), async move { drop(server.await) }));
-        let (mut cluster, told, me) = (log.cluster(), gossip.clone(), node.clone());
+        let mut cluster = log.cluster();
+        let told = gossip.clone();
+        let me = node.clone();
         tasks.spawn(until(stop.clone(), async move {
             loop {
                 let found = cluster.borrow_and_update().clone();
@@ -491,7 +491,9 @@ async fn growing_from_one_to_five_voters_loses_no_entries() {
     // A task proposes without a pause, and remembers what was answered.
     let applied: Arc<Mutex<Vec<u64>>> = Arc::default();
     let mut writes = JoinSet::new();
-    let (log, node, noted) = (a.log.clone(), a.node.clone(), applied.clone());
+    let log = a.log.clone();
+    let node = a.node.clone();
+    let noted = applied.clone();
     writes.spawn(async move {
         for turn in 0.. {
             let command = Command::SetSpec { expect: turn, spec: Default::default(), why: String::new() };
@@ -563,7 +565,8 @@ async fn replaced_dead_voter_returns_as_watcher() {
     let leads = leader_of(&nodes.iter().collect::<Vec<_>>()).unwrap().node.clone();
     let at = (0..3).find(|at| nodes[*at].node != leads).unwrap();
     let gone = nodes.remove(at);
-    let (node, raft_id) = (gone.node.clone(), gone.log.inner.shared.me());
+    let node = gone.node.clone();
+    let raft_id = gone.log.inner.shared.me();
     gone.kill().await;
     let rest: Vec<&Running> = nodes.iter().collect();
     wait("the spare votes instead", &rest, || {
@@ -593,10 +596,12 @@ async fn wiped_voter_returns_under_a_new_raft_id() {
     let leads = leader_of(&nodes.iter().collect::<Vec<_>>()).unwrap().node.clone();
     let at = (0..3).find(|at| nodes[*at].node != leads).unwrap();
     let gone = nodes.remove(at);
-    let (node, old) = (gone.node.clone(), gone.log.inner.shared.me());
+    let node = gone.node.clone();
+    let old = gone.log.inner.shared.me();
     gone.kill().await;
     let fresh = tempfile::tempdir().unwrap();
-    let (dir, initial_voters) = (Some(fresh.path()), &["a", "b", "c"]);
+    let dir = Some(fresh.path());
+    let initial_voters = &["a", "b", "c"];
     let setup = Setup { dir, generation: 2, initial_voters, seeds: true, ..Setup::new(node.as_str(), 99) };
     let back = setup.start(&gossip).await;
     back.register(2).await;
@@ -648,7 +653,8 @@ async fn the_only_voter_of_two_nodes_hands_over_when_it_drains() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn only_voter_that_gives_its_vote_to_three_others_stops_leading() {
-    let (gossip, dirs) = (Gossip::default(), dirs::<3>().await);
+    let gossip = Gossip::default();
+    let dirs = dirs::<3>().await;
     // A log in memory gives way to three logs on disk.
     let a = Setup::new("a", 11).start(&gossip).await;
     a.register(1).await;
@@ -730,7 +736,7 @@ async fn watcher_fails_over_and_operator_shrinks_voter_set() {
     w.cordon(false).await;
     wait("one state", &rest, || rest.iter().all(|node| node.state() == w.state())).await;
     let refused = w.log.propose(set_voters(2)).await.unwrap();
-    assert_eq!(refused, Err(crate::placement::CommandRejected::Voters(2)));
+    assert_eq!(refused, Err(outpost_placement::CommandRejected::Voters(2)));
 }
 
 fn set_voters(count: u32) -> Proposal {

@@ -3,10 +3,9 @@
 use std::fmt;
 
 use openraft::type_config::alias::{EntryOf, LogIdOf, SnapshotMetaOf, SnapshotOf, VoteOf};
+use outpost_placement::{Outcome, Proposal};
 use outpost_proto::id::{NodeId, RaftId};
 use serde::{Deserialize, Serialize};
-
-use crate::placement::{Outcome, Proposal};
 
 openraft::declare_raft_types!(
     /// The types that Raft has here.

@@ -33,8 +33,10 @@ impl Parent {
             HEXLOWER.decode_mut(digits.filter(|digits| digits.len() == 2 * N)?, &mut bytes).ok().map(|_| bytes)
         }
         let mut parts = text.split(|byte| *byte == b'-');
-        let ([version], trace, span, [flags]) =
-            (hex(parts.next())?, hex(parts.next())?, hex(parts.next())?, hex(parts.next())?);
+        let [version] = hex(parts.next())?;
+        let trace = hex(parts.next())?;
+        let span = hex(parts.next())?;
+        let [flags] = hex(parts.next())?;
         // A later version may have more fields.
         let is_valid = version != 0xff && (version > 0 || parts.next().is_none()) && trace != [0; 16] && span != [0; 8];
         is_valid.then(|| Self { trace: TraceId::from_bytes(trace), span: SpanId::from_bytes(span), flags })

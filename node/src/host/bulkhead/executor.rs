@@ -47,7 +47,8 @@ impl Executor {
         // The task holds the threads, so they outlive a change of the budget.
         let this = self.clone();
         let task = AbortOnDropHandle::new(self.threads.handle().spawn(async move {
-            let (this, mut work) = (this, pin!(context.around(work)));
+            let this = this;
+            let mut work = pin!(context.around(work));
             poll_fn(|cx| this.workers.enter(|| site.enter(|| work.as_mut().poll(cx)))).await
         }));
         async move {

@@ -73,7 +73,8 @@ impl Limiter {
         if position > most {
             return Err(BudgetLimit::Queue(most));
         }
-        let (now, usual) = (Instant::now(), Duration::from_micros(self.usual_us.load(Ordering::Relaxed)));
+        let now = Instant::now();
+        let usual = Duration::from_micros(self.usual_us.load(Ordering::Relaxed));
         let mut end = (wait, BudgetLimit::Timeout(wait));
         if let Some(deadline) = deadline {
             // Little's law gives the wait. A quarter of the time is kept for calls that take longer than usual.
@@ -114,7 +115,8 @@ impl Permit {
 impl Drop for Permit {
     fn drop(&mut self) {
         let Some(since) = self.since else { return };
-        let (usual, took) = (&self.limiter.usual_us, u64::try_from(since.elapsed().as_micros()).unwrap_or_default());
+        let usual = &self.limiter.usual_us;
+        let took = u64::try_from(since.elapsed().as_micros()).unwrap_or_default();
         // TCP smoothes its round trips with the same weight (RFC 6298). A lost update does no harm.
         let before = Some(usual.load(Ordering::Relaxed)).filter(|before| *before > 0).unwrap_or(took);
         usual.store((before * 7 + took) / 8, Ordering::Relaxed);

@@ -48,8 +48,11 @@ mod tests {
 
     /// Serves calls of 10 ms with a timeout of 1 s on one thread. Returns how many were answered in time, and refused.
     fn serve(arrivals: impl Iterator<Item = Duration>) -> (u32, u32) {
-        let (shedding, start) = (Shedding::default(), Instant::now());
-        let (mut now, mut in_time, mut refused) = (Duration::ZERO, 0, 0);
+        let shedding = Shedding::default();
+        let start = Instant::now();
+        let mut now = Duration::ZERO;
+        let mut in_time = 0;
+        let mut refused = 0;
         for arrived in arrivals {
             now = now.max(arrived);
             if shedding.refuses(start + now, now - arrived, || 1000 * MS) {

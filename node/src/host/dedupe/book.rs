@@ -193,7 +193,9 @@ impl<R> Book<R> {
         let answers: Vec<(Key, Reply)> = answers.collect::<Result<_, _>>()?;
         let running = std::mem::take(&mut self.running);
         *self = Self { running, ..Self::new(self.bounds) };
-        answers.into_iter().for_each(|(key, reply)| self.finish(key, reply.into()));
+        for (key, reply) in answers {
+            self.finish(key, reply.into());
+        }
         Ok(())
     }
 }
@@ -248,7 +250,8 @@ fn unkept(answer: KeptAnswer) -> Result<(Key, Reply), BookError> {
 fn headers_of(fields: Vec<KeptHeader>) -> Option<HeaderMap> {
     let mut headers = HeaderMap::new();
     for KeptHeader { name, value } in fields {
-        let (name, value) = (HeaderName::try_from(name).ok()?, HeaderValue::from_bytes(&value).ok()?);
+        let name = HeaderName::try_from(name).ok()?;
+        let value = HeaderValue::from_bytes(&value).ok()?;
         headers.try_append(name, value).ok()?;
     }
     Some(headers)
@@ -338,7 +341,9 @@ mod tests {
     #[test]
     fn decoding_into_smaller_book_keeps_newest_answers() {
         let mut large = book(10, 10_000);
-        ["a", "b", "c"].iter().for_each(|call_id| run(&mut large, call_id, b"x"));
+        for call_id in ["a", "b", "c"].iter() {
+            run(&mut large, call_id, b"x");
+        }
         let mut small = book(2, 10_000);
         run(&mut small, "own", b"x");
         small.decode(&large.encode(&reply(b""))).unwrap();
@@ -379,9 +384,9 @@ mod tests {
     fn headers() -> impl Strategy<Value = HeaderMap> {
         proptest::collection::vec(field(), 0..5).prop_map(|fields| {
             let mut headers = HeaderMap::new();
-            fields.into_iter().for_each(|(name, value)| {
+            for (name, value) in fields {
                 headers.append(name, value);
-            });
+            }
             headers
         })
     }

@@ -49,10 +49,13 @@ pub(crate) struct Connection {
 impl Watcher {
     /// Connects, and waits for the server's first frame. A server sends that even if all its handlers are busy.
     pub(super) async fn connect(&self, address: &Address, server: SocketAddr) -> Result<Arc<Connection>, String> {
-        let (trust, doubt, abort) = (self.contract.trust.clone(), Arc::new(Notify::new()), CancellationToken::new());
+        let trust = self.contract.trust.clone();
+        let doubt = Arc::new(Notify::new());
+        let abort = CancellationToken::new();
         let unfinished = abort.clone().drop_guard();
         let connecting = async {
-            let (name, port) = (trust.server_name(address), server.port());
+            let name = trust.server_name(address);
+            let port = server.port();
             let host = if name.contains(':') { format!("[{name}]") } else { name };
             let (scheme, usual) = if address.tls { (Scheme::HTTPS, 443) } else { (Scheme::HTTP, 80) };
             let origin = (scheme, if port == usual { host } else { format!("{host}:{port}") }.parse()?);
@@ -61,7 +64,8 @@ impl Watcher {
             let stream = InspectReader::new(trust.connect(address, server).await?, move |_| {
                 speaks.take().map(|speaks| speaks.send(()));
             });
-            let (streams, turn) = (StreamExecutor::staying(), YieldOnce::default());
+            let streams = StreamExecutor::staying();
+            let turn = YieldOnce::default();
             let (sender, connection) = http2::Builder::new(streams.clone())
                 .initial_stream_window_size(STREAM_WINDOW)
                 .initial_connection_window_size(CONNECTION_WINDOW)
@@ -91,9 +95,11 @@ impl Connection {
     pub(crate) async fn send(&self, request: Request) -> Result<Response, SendError> {
         let mut request = prepared(request);
         let mut uri = std::mem::take(request.uri_mut()).into_parts();
-        (uri.scheme, uri.authority) = (Some(self.origin.0.clone()), Some(self.origin.1.clone()));
+        uri.scheme = Some(self.origin.0.clone());
+        uri.authority = Some(self.origin.1.clone());
         *request.uri_mut() = Uri::from_parts(uri).unwrap_or_default();
-        (*request.method_mut(), *request.version_mut()) = (Method::POST, Version::HTTP_2);
+        *request.method_mut() = Method::POST;
+        *request.version_mut() = Version::HTTP_2;
         if let Some(token) = self.trust.token() {
             request.headers_mut().insert(header::AUTHORIZATION, token);
         }

@@ -51,7 +51,8 @@ impl Watcher {
                 // A busy server still takes connections. The calls of a dead one would wait for ever.
                 self.connect(address, server).await.inspect_err(|_| connection.abort.cancel())?;
             }
-            let (unwell, known) = (checked.flatten(), fit.as_ref());
+            let unwell = checked.flatten();
+            let known = fit.as_ref();
             let is_up = unwell.is_none() && known.is_some_and(|fit| !fit.breaks);
             let late = is_slow.then(|| "it answers its health check too late".to_owned());
             let problem = unwell.or(late).or_else(|| known?.difference.clone());

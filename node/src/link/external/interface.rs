@@ -101,8 +101,8 @@ async fn files_for(
 async fn ask(question: MessageRequest, connection: &Arc<Connection>) -> Result<MessageResponse, Status> {
     let request = ServerReflectionRequest { host: String::new(), message_request: Some(question) };
     for path in PATHS {
-        let (request, codec) =
-            (Request::new(stream::iter([request.clone()])), ProstCodec::<_, ServerReflectionResponse>::default());
+        let request = Request::new(stream::iter([request.clone()]));
+        let codec = ProstCodec::<_, ServerReflectionResponse>::default();
         let answer =
             Grpc::new(connection.transport()).client_streaming(request, PathAndQuery::from_static(path), codec).await;
         match answer.map(|answer| answer.into_inner().message_response) {

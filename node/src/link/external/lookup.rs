@@ -29,7 +29,8 @@ impl Watcher {
             Ok(address) => address,
             Err(error) => return self.change(|servers| servers.lookup = Some(error.to_string())),
         };
-        let (mut watched, mut servers) = (JoinMap::new(), self.servers.subscribe());
+        let mut watched = JoinMap::new();
+        let mut servers = self.servers.subscribe();
         loop {
             let found = timeout(LOOKUP_LIMIT, look_up(&address)).await.unwrap_or_else(|_| Err("no answer".into()));
             match found.and_then(|found| if found.is_empty() { Err("it has no address".into()) } else { Ok(found) }) {
@@ -37,9 +38,9 @@ impl Watcher {
                     self.change(|servers| {
                         servers.lookup = None;
                         servers.all.retain(|server, _| found.contains_key(server));
-                        found.iter().for_each(|(server, priority)| {
+                        for (server, priority) in found.iter() {
                             servers.all.entry(*server).or_default().priority = *priority
-                        });
+                        }
                     });
                     watched.abort_matching(|server| !found.contains_key(server));
                     while watched.keys().any(|server| !found.contains_key(server)) {
@@ -75,7 +76,9 @@ async fn look_up(address: &Address) -> Result<BTreeMap<SocketAddr, u16>, BoxErro
         (_, None, None) => TokioResolver::builder_tokio()?.build()?,
         (_, _, Some(server)) => {
             let mut config = NameServerConfig::udp_and_tcp(server.ip());
-            config.connections.iter_mut().for_each(|connection| connection.port = server.port());
+            for connection in config.connections.iter_mut() {
+                connection.port = server.port();
+            }
             TokioResolver::builder_with_config(
                 ResolverConfig::from_name_servers(vec![config]),
                 TokioRuntimeProvider::default(),

@@ -29,7 +29,7 @@ use tokio::time::{sleep, timeout};
 use tokio_rustls::rustls::crypto::aws_lc_rs;
 use tracing::{Dispatch, instrument::WithSubscriber as _};
 
-use super::{Found, REFRESH_INTERVAL, RETRY_INTERVAL};
+use super::{Lookup, REFRESH_INTERVAL, RETRY_INTERVAL};
 use crate::config::{Service, seed::Port};
 
 /// The time that the API server has to accept a connection. It is shorter than [`REFRESH_INTERVAL`], so a failure is
@@ -39,8 +39,8 @@ const CONNECT_LIMIT: Duration = Duration::from_secs(5);
 const GONE: u16 = 410;
 
 /// Watches a Service, and passes its addresses to `tell`, until the future is dropped. `own` are this node's addresses.
-pub(super) async fn watch(service: Service, own: &[SocketAddr], tell: impl Fn(Found)) {
-    let problem = |text: String| Found { problems: BTreeSet::from([text]), ..Found::default() };
+pub(super) async fn watch(service: Service, own: &[SocketAddr], tell: impl Fn(Lookup)) {
+    let problem = |text: String| Lookup { problems: BTreeSet::from([text]), ..Lookup::default() };
     let client = loop {
         match connect().await {
             Ok(client) => break client,
@@ -77,7 +77,8 @@ pub(super) async fn watch(service: Service, own: &[SocketAddr], tell: impl Fn(Fo
                 // `Init` only begins a list, which may still fail. If it reset the pause, as it resets kube's own backoff,
                 // the pause would never grow.
                 if !matches!(event, Event::Init) {
-                    (trouble, pause) = (None, RETRY_INTERVAL);
+                    trouble = None;
+                    pause = RETRY_INTERVAL;
                 }
                 slices.apply(event);
             }
@@ -170,14 +171,15 @@ impl Slices {
         }
     }
 
-    fn found(&self, service: &Service, own: &[SocketAddr]) -> Found {
-        let Some(known) = &self.known else { return Found::default() };
+    fn found(&self, service: &Service, own: &[SocketAddr]) -> Lookup {
+        let Some(known) = &self.known else { return Lookup::default() };
         let mut problems = BTreeSet::new();
         if known.is_empty() {
             problems
                 .insert(format!("seed `{service}` has no EndpointSlices: is there such a Service? It is watched on"));
         }
-        let (mut serving, mut starting) = (BTreeSet::new(), BTreeSet::new());
+        let mut serving = BTreeSet::new();
+        let mut starting = BTreeSet::new();
         for (name, slice) in known {
             if !matches!(slice.address_type.as_str(), "IPv4" | "IPv6") {
                 let kind = &slice.address_type;
@@ -212,7 +214,7 @@ impl Slices {
                 }
             }
         }
-        Found { addresses: if serving.is_empty() { starting } else { serving }, problems }
+        Lookup { addresses: if serving.is_empty() { starting } else { serving }, problems }
     }
 }
 
@@ -310,7 +312,7 @@ mod tests {
     fn endpoint_changes_apply_and_a_full_list_replaces_all() {
         let at = |name: &str, ip: &str| slice(name, "IPv4", json!([{"addresses": [ip]}]));
         let mut slices = Slices::default();
-        assert_eq!(slices.found(&service("nodes:1"), &[]), Found::default(), "nothing is known yet");
+        assert_eq!(slices.found(&service("nodes:1"), &[]), Lookup::default(), "nothing is known yet");
         slices = listed([]);
         assert!(!slices.found(&service("nodes:1"), &[]).problems.is_empty(), "nobody made such a Service");
         slices.apply(Event::Apply(at("a", "10.0.0.1")));

@@ -150,7 +150,9 @@ async fn constant_load_changes_seldom_wake_subscribers() {
     wait_alive(&nodes[1].0, &["n-0", "n-1"]).await;
     let mut members = nodes[1].0.members();
     members.mark_unchanged();
-    let (start, mut woken, mut calls) = (Instant::now(), 0, 0);
+    let start = Instant::now();
+    let mut woken = 0;
+    let mut calls = 0;
     while start.elapsed() < ROUND * 20 {
         calls += 1;
         nodes[0].0.set_load(Load { calls_in_flight: calls, connections: 0 });
@@ -204,7 +206,8 @@ async fn all_nodes_learn_of_a_leave_within_a_second() {
 
 #[tokio::test]
 async fn leave_is_quick_at_the_default_gossip_interval() {
-    let (one, two) = (free_address().await, free_address().await);
+    let one = free_address().await;
+    let two = free_address().await;
     let slow = |name, address| {
         let usual = Duration::from_millis(500);
         Options { interval: usual, phi: 12.0, ..options(name, address, 1, &[one]) }
@@ -468,8 +471,7 @@ fn sealed(mut options: Options, keys: &[u8], plain: PlainGossip) -> Options {
     let path = folder.path().join("gossip.keys");
     let keys: Vec<_> = keys.iter().map(|byte| GossipKey::new([*byte; 32])).collect();
     std::fs::write(&path, keyring::render(&keys)).unwrap();
-    let mut settings = TrustSettings::default();
-    (settings.gossip_keys, settings.plain_gossip) = (Some(path), plain);
+    let settings = TrustSettings { gossip_keys: Some(path), plain_gossip: plain, ..TrustSettings::default() };
     options.seal = GossipKeys::load(&settings).unwrap();
     options
 }

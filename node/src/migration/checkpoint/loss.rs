@@ -2,13 +2,12 @@
 
 use std::time::Duration;
 
+use outpost_placement::LastOwner;
 use outpost_proto::id::Epoch;
-
-use crate::placement::LastOwner;
 
 /// The checkpoint that an instance has read.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Found {
+pub(super) struct CheckpointRead {
     pub(super) epoch: Epoch,
     /// Whether its writer has acknowledged nothing after it.
     pub(super) is_final: bool,
@@ -16,16 +15,16 @@ pub(super) struct Found {
 }
 
 /// Returns what is lost of the state that `owner` had. Only a final checkpoint of that owner has all of it.
-pub(super) fn since(owner: &LastOwner, found: Option<Found>) -> Option<String> {
+pub(super) fn since(owner: &LastOwner, found: Option<CheckpointRead>) -> Option<String> {
     let node = &owner.who.node;
     let unfound = format!("what it had on {node} is lost: no checkpoint of that node was found (checkpoints.url)");
     match found {
         None => Some(format!("{unfound}; it goes on from nothing")),
-        Some(Found { epoch, age, .. }) if epoch < owner.since => {
+        Some(CheckpointRead { epoch, age, .. }) if epoch < owner.since => {
             Some(format!("{unfound}; it goes on from an earlier checkpoint that is {age:.0?} old"))
         }
-        Some(Found { is_final: true, .. }) => None,
-        Some(Found { age, .. }) => Some(format!(
+        Some(CheckpointRead { is_final: true, .. }) => None,
+        Some(CheckpointRead { age, .. }) => Some(format!(
             "what came after the last checkpoint of {node} is lost; it goes on from a checkpoint that is {age:.0?} old"
         )),
     }

@@ -48,8 +48,8 @@ fn owner(checkpoints: &Checkpoints, epoch: u64) -> Writer {
     Writer {
         checkpoints: checkpoints.clone(),
         shard: cart(),
-        state: Held::maker::<Text>()(),
-        make_state: Held::maker::<Text>(),
+        state: ErasedState::maker::<Text>()(),
+        make_state: ErasedState::maker::<Text>(),
         replies: replies(),
         ownership,
         supervisor: Supervisor::detached(cart()),
@@ -75,7 +75,7 @@ async fn take_over(checkpoints: &Checkpoints, since: u64) -> Result<(String, Opt
         epoch: Epoch(20),
         is_confirmed: false,
         last_owner: Some(LastOwner { who, since: Epoch(since) }),
-        state: Held::maker::<Text>()(),
+        state: ErasedState::maker::<Text>()(),
         replies: replies(),
     };
     let loss = checkpoints.recover(&recovery).await.map_err(|error| error.to_string())?;

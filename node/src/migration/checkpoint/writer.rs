@@ -19,7 +19,7 @@ use crate::{
     BoxError,
     host::dedupe::Dedupe,
     machine::disk,
-    module::{Held, Ownership, SnapshotReader, SnapshotWriter},
+    module::{ErasedState, Ownership, SnapshotReader, SnapshotWriter},
     supervision::{Problem, Supervisor},
 };
 
@@ -33,9 +33,9 @@ const MIN_INTERVAL: Duration = Duration::from_millis(10);
 pub(crate) struct Writer {
     pub(crate) checkpoints: Checkpoints,
     pub(crate) shard: ModuleName,
-    pub(crate) state: Held,
+    pub(crate) state: ErasedState,
     /// Makes an empty state, which reads each checkpoint before the store gets it.
-    pub(crate) make_state: fn() -> Held,
+    pub(crate) make_state: fn() -> ErasedState,
     pub(crate) replies: Arc<Dedupe>,
     pub(crate) ownership: Ownership,
     pub(crate) supervisor: Arc<Supervisor>,

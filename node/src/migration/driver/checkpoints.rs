@@ -3,18 +3,13 @@
 use std::sync::{Arc, Mutex};
 
 use futures_util::FutureExt as _;
+use outpost_placement::{Assignment, Hosting, StateClass, migration::InstanceId};
 use outpost_proto::id::Epoch;
 use tokio::runtime::Handle;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::{Driver, Instance};
-use crate::{
-    migration::{
-        checkpoint::{Recovery, Writer},
-        core::InstanceId,
-    },
-    placement::{Assignment, Hosting, StateClass},
-};
+use crate::migration::checkpoint::{Recovery, Writer};
 
 impl Driver {
     /// Returns what an instance needs to read its checkpoint, if it has a state.

@@ -6,6 +6,11 @@ use std::{
 };
 
 use futures_util::{FutureExt as _, future::BoxFuture};
+use outpost_placement::{
+    Assignment, Hosting, MoveCause, State,
+    destination::Own,
+    migration::{Event, InstanceId, Release},
+};
 use outpost_proto::{
     id::{Epoch, Incarnation, ModuleName},
     text::with_causes,
@@ -14,18 +19,14 @@ use tokio::{
     sync::OwnedSemaphorePermit,
     time::{Instant, timeout},
 };
+use tokio_util::sync::CancellationToken;
 
-use super::{CUT_OFF, Closed, Driver, Opened};
+use super::{CUT_OFF, ClosedGate, Driver, Opening};
 use crate::{
     context::call_path::CallPath,
     host::gate::Cut,
     machine::probes::{self, Rule},
-    migration::{
-        core::{Event, InstanceId, Release},
-        destination::Own,
-        transfer::{NotReceived, Offer, StateReceiver},
-    },
-    placement::{Assignment, Hosting, MoveCause, State},
+    migration::transfer::{Offer, ReceiveError, StateReceiver},
 };
 
 impl Driver {
@@ -64,12 +65,12 @@ impl Driver {
                     Event::Given { module, id, move_id, bytes, release }
                 }
                 // The log will tell this node what becomes of the instance.
-                Err(NotReceived::Over) => Event::Look,
-                Err(NotReceived::Lost(error)) => {
+                Err(ReceiveError::Over) => Event::Look,
+                Err(ReceiveError::Lost(error)) => {
                     tracing::warn!(%module, from = %taking.from, error, "can't receive the module's state");
                     Event::Lost { module, id, error }
                 }
-                Err(NotReceived::CommandRejected(error)) => {
+                Err(ReceiveError::CommandRejected(error)) => {
                     tracing::warn!(%module, from = %taking.from, error, "the module did not accept its state");
                     Event::Failed { module, id, error }
                 }
@@ -122,8 +123,8 @@ impl Driver {
         async move { turns?.acquire_owned().await.ok() }
     }
 
-    pub(super) fn open(&mut self, module: &ModuleName, id: InstanceId, opened: Opened) {
-        let Opened { epoch, own, term } = opened;
+    pub(super) fn open(&mut self, module: &ModuleName, id: InstanceId, opened: Opening) {
+        let Opening { epoch, own, term } = opened;
         // Jobs for a move that was given up end here.
         self.stop_work(id);
         self.closed.remove(module);
@@ -154,7 +155,9 @@ impl Driver {
             tracing::debug!(%module, %epoch, "module is served here");
         }
         self.keep_checkpoints(id);
-        self.slots(module).iter().for_each(|slot| slot.opened());
+        for slot in self.slots(module).iter() {
+            slot.opened();
+        }
     }
 
     pub(super) fn seal(&mut self, module: ModuleName, id: InstanceId, move_id: u64, term: Option<u64>) {
@@ -176,10 +179,15 @@ impl Driver {
         let instance = self.instances.get_mut(&id)?;
         instance.opened = None;
         instance.leaves_for_balance = is_for_balance;
-        let (gate, tasks, empty) =
-            (Arc::clone(&instance.running.gate), instance.running.tasks.clone(), instance.empty.clone());
-        let (grace, limit, events) = (self.deps.stream_grace, self.deps.seal_timeout, self.events.0.clone());
-        let (kept, cut, opening) = (Arc::clone(&instance.kept), Arc::clone(&instance.cut), gate.opening());
+        let gate = Arc::clone(&instance.running.gate);
+        let tasks = instance.running.tasks.clone();
+        let empty = instance.empty.clone();
+        let grace = self.deps.stream_grace;
+        let limit = self.deps.seal_timeout;
+        let events = self.events.0.clone();
+        let kept = Arc::clone(&instance.kept);
+        let cut = Arc::clone(&instance.cut);
+        let opening = gate.opening();
         let travels = self.travels(&module);
         Some(Box::pin(async move {
             // Tasks and calls that go on by themselves should end, whether or not there is a stream.
@@ -240,7 +248,7 @@ impl Driver {
 
     /// Releases the module. From now on, the target serves.
     pub(super) fn release(&mut self, module: &ModuleName, id: InstanceId, move_id: u64) {
-        let closed = self.closed.entry(module.clone()).or_insert_with(Closed::now);
+        let closed = self.closed.entry(module.clone()).or_insert_with(ClosedGate::now);
         let waited = *closed.given.get_or_insert_with(|| {
             let waited = closed.since.elapsed();
             self.pauses.count(waited);
@@ -261,7 +269,8 @@ impl Driver {
         self.stop_work(id);
         let Some(instance) = self.instances.remove(&id) else { return };
         instance.running.gate.give_up();
-        let (limit, grace) = (self.deps.drain_timeout, self.deps.stream_grace);
+        let limit = self.deps.drain_timeout;
+        let grace = self.deps.stream_grace;
         if let Some(runnable) = self.modules.get(&module) {
             runnable.supervisor.module_left(&module);
             runnable.shard.usage().served_by(None, None);
@@ -291,14 +300,20 @@ impl Driver {
             };
             let known = known.get(module).filter(|offer| offer.id == id && offer.move_id == movement.id);
             let offer = known.cloned().unwrap_or_else(|| {
-                Arc::new(Offer::new(
-                    (module.clone(), id),
-                    (movement.id, movement.to.clone()),
-                    travels.then(|| (instance.running.state.clone(), Arc::clone(&instance.kept))),
-                    instance.empty.subscribe(),
-                    (self.events.0.clone(), self.installed.0.clone()),
-                    self.deps.max_state,
-                ))
+                Arc::new(Offer {
+                    module: module.clone(),
+                    id,
+                    move_id: movement.id,
+                    to: movement.to.clone(),
+                    state: travels.then(|| (instance.running.state.clone(), Arc::clone(&instance.kept))),
+                    empty: instance.empty.subscribe(),
+                    events: self.events.0.clone(),
+                    installed: self.installed.0.clone(),
+                    limit: self.deps.max_state,
+                    over: CancellationToken::new(),
+                    gone: CancellationToken::new(),
+                    sent: Default::default(),
+                })
             });
             offers.insert(module.clone(), offer);
         }

@@ -26,7 +26,7 @@ use crate::{
         local::Local,
     },
     migration::checkpoint::Writer,
-    module::{ACTIVATION, Built, Held, Ownership, Tasks},
+    module::{ACTIVATION, Built, ErasedState, Ownership, Tasks},
     supervision::Supervisor,
 };
 
@@ -42,7 +42,7 @@ pub(super) struct Instance {
     pub(super) running: Running,
     pub(super) services: Services,
     /// The terms on which the core wants the gate open; `None` while it wants the gate closed.
-    pub(super) opened: Option<Opened>,
+    pub(super) opened: Option<Opening>,
     /// The restart, if the module has failed.
     pub(super) down: Option<Down>,
     /// The move for which the instance is empty: no call is inside, and none will be.
@@ -62,7 +62,7 @@ pub(super) struct Instance {
 
 /// The values of [`Command::Open`](outpost_placement::migration::Command::Open).
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Opened {
+pub(super) struct Opening {
     pub(super) epoch: Epoch,
     pub(super) own: Epoch,
     pub(super) term: Option<u64>,
@@ -88,7 +88,8 @@ impl Instance {
 
     /// Ends a restart: replaces what the last run of the factory has made, and returns that.
     pub(super) fn replace(&mut self, running: Running, built: Vec<Built>) -> (Running, Services) {
-        (self.down, self.checkpoints) = (None, None);
+        self.down = None;
+        self.checkpoints = None;
         let services = services(&running, built, &self.kept);
         (std::mem::replace(&mut self.running, running), std::mem::replace(&mut self.services, services))
     }
@@ -97,7 +98,8 @@ impl Instance {
     pub(super) async fn end(mut self, limit: Duration, grace: Duration) -> usize {
         self.down = None;
         self.running.tasks.drain();
-        let (module, began) = (&self.module, Instant::now());
+        let module = &self.module;
+        let began = Instant::now();
         // Calls of a module without state finish here while the target serves. They delay nobody.
         let for_calls = if self.leaves_for_balance { Duration::MAX } else { limit };
         finish_calls(module, &self.running.gate, &self.kept, for_calls, grace).await;
@@ -135,7 +137,7 @@ pub(super) async fn finish_calls(module: &ModuleName, gate: &Gate, kept: &Dedupe
 #[derive(Debug)]
 pub(super) struct Running {
     pub(super) tasks: Tasks,
-    pub(super) state: Option<Held>,
+    pub(super) state: Option<ErasedState>,
     pub(super) ownership: Ownership,
     pub(super) gate: Arc<Gate>,
     _end: DropGuard,
@@ -145,7 +147,7 @@ impl Running {
     pub(super) fn new(
         name: &ModuleName,
         supervisor: &Arc<Supervisor>,
-        state: Option<Held>,
+        state: Option<ErasedState>,
         gate: Gate,
         ownership: Ownership,
     ) -> Self {
@@ -174,7 +176,8 @@ impl Running {
 
     /// Sets the epoch, and runs the module's hooks on its threads.
     pub(super) fn activate(&self, epoch: Epoch) -> impl Future<Output = Result<(), BoxError>> + use<> {
-        let (tasks, ownership) = (self.tasks.clone(), self.ownership.clone());
+        let tasks = self.tasks.clone();
+        let ownership = self.ownership.clone();
         async move {
             if ownership.has_hooks() {
                 tasks.end_late_tasks();
@@ -206,7 +209,8 @@ pub(super) struct CutOff {
 impl CutOff {
     /// Returns a text such as `1 call was cut off, 2 streams were ended`.
     pub(super) fn told(&self) -> String {
-        let (calls, streams) = (self.calls.load(Ordering::Relaxed), self.streams.load(Ordering::Relaxed));
+        let calls = self.calls.load(Ordering::Relaxed);
+        let streams = self.streams.load(Ordering::Relaxed);
         let told =
             [(calls, "call", "cut off"), (streams, "stream", "ended")].into_iter().filter(|(count, ..)| *count > 0);
         let told = told.map(|(count, what, how)| match count {

@@ -4,11 +4,11 @@
 //! long queue, proposals would time out and come again, and leases would wait behind them.
 
 use futures_util::FutureExt as _;
+use outpost_placement::{AssignmentChange, Command, Proposal, Version};
 use outpost_proto::{id::ModuleName, shard::abbreviate};
 use tokio::time::sleep;
 
 use super::{Done, Driver, POLL_INTERVAL};
-use crate::placement::{AssignmentChange, Command, Proposal, Version};
 
 /// The most proposals of a driver that wait for the log.
 pub(super) const IN_FLIGHT: usize = 4;
@@ -23,12 +23,16 @@ impl Driver {
     /// Proposes the waiting changes of shards, unless an earlier batch has no answer yet.
     pub(super) fn send_batch(&mut self) {
         if self.batches.is_empty() {
-            Command::batched(std::mem::take(&mut self.batch)).into_iter().for_each(|batch| self.send(batch));
+            for batch in Command::batched(std::mem::take(&mut self.batch)) {
+                self.send(batch);
+            }
         }
     }
 
     fn send(&mut self, command: Command) {
-        let (log, by, wake) = (self.deps.log.clone(), self.deps.me.node.to_string(), self.deps.wake.clone());
+        let log = self.deps.log.clone();
+        let by = self.deps.me.node.to_string();
+        let wake = self.deps.wake.clone();
         let counted = matches!(command, Command::Batch(_)).then(|| self.batches.token());
         let modules = command.members().iter().filter_map(|command| match command {
             Command::Assignment { module, .. } => Some(module.clone()),

@@ -13,6 +13,7 @@
 use std::{sync::Arc, time::Duration};
 
 use futures_util::FutureExt as _;
+use outpost_placement::{AssignmentChange, Version, migration::InstanceId};
 use outpost_proto::{
     id::{Epoch, ModuleName},
     text::with_causes,
@@ -25,17 +26,13 @@ use tokio::{
 use tokio_util::task::AbortOnDropHandle;
 
 use super::{Driver, Running, finish_calls};
-use crate::{
-    migration::core::InstanceId,
-    module::{Built, Replacement},
-    placement::{AssignmentChange, Version},
-};
+use crate::module::{Built, Replacement};
 
 /// The time after which the log is asked again for a new epoch.
 const ASK_AGAIN: Duration = Duration::from_secs(1);
 
 /// The result of a restart: the new life of the instance, or an error for people.
-type Restarted = Result<(Running, Vec<Built>), String>;
+type RestartResult = Result<(Running, Vec<Built>), String>;
 
 /// The state of an instance that has failed.
 #[derive(Debug)]
@@ -44,7 +41,7 @@ pub(super) struct Down {
     due: Instant,
     /// The last request for a new epoch: the version of the assignment that it has expected, and its time.
     asked: Option<(Version, Instant)>,
-    job: Option<(AbortOnDropHandle<()>, oneshot::Receiver<Restarted>)>,
+    job: Option<(AbortOnDropHandle<()>, oneshot::Receiver<RestartResult>)>,
 }
 
 impl Down {
@@ -86,7 +83,9 @@ impl Driver {
         let (Some(instance), Some(runnable)) = (self.instances.get_mut(&id), self.modules.get(module)) else { return };
         let supervisor = Arc::clone(&runnable.supervisor);
         let Some(opened) = instance.opened.filter(|_| !self.deps.offers.now().contains_key(module)) else {
-            instance.down.iter_mut().for_each(|down| down.job = None);
+            for down in instance.down.iter_mut() {
+                down.job = None;
+            }
             return;
         };
         let Running { gate, tasks, ownership, .. } = &instance.running;
@@ -134,7 +133,8 @@ impl Driver {
             }
         }
         let due = down.due;
-        let (restart, (done, result)) = (self.restart(module, id, opened.epoch, due), oneshot::channel());
+        let restart = self.restart(module, id, opened.epoch, due);
+        let (done, result) = oneshot::channel();
         let job = Handle::current().spawn(async move {
             let restarted = std::panic::AssertUnwindSafe(restart).catch_unwind().await;
             // The driver may have given the restart up.
@@ -153,13 +153,18 @@ impl Driver {
         id: InstanceId,
         epoch: Epoch,
         due: Instant,
-    ) -> impl Future<Output = Restarted> + use<> {
-        let (instance, deps) = (&self.instances[&id], &self.deps);
+    ) -> impl Future<Output = RestartResult> + use<> {
+        let instance = &self.instances[&id];
+        let deps = &self.deps;
         let Running { gate, tasks, state, .. } = &instance.running;
-        let (gate, tasks, state) = (Arc::clone(gate), tasks.clone(), state.clone());
-        let (kept, build, module) =
-            (Arc::clone(&instance.kept), self.run_factory(self.prepare(module)), module.clone());
-        let (seal_timeout, start_timeout) = (deps.seal_timeout, deps.start_timeout);
+        let gate = Arc::clone(gate);
+        let tasks = tasks.clone();
+        let state = state.clone();
+        let kept = Arc::clone(&instance.kept);
+        let build = self.run_factory(self.prepare(module));
+        let module = module.clone();
+        let seal_timeout = deps.seal_timeout;
+        let start_timeout = deps.start_timeout;
         let turn = self.turn_to_activate(&module);
         async move {
             // Callers wait already, so streams get no time.

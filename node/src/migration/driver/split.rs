@@ -11,6 +11,10 @@ use std::{panic::AssertUnwindSafe, sync::Arc};
 
 use bytes::Bytes;
 use futures_util::{FutureExt as _, future::try_join_all};
+use outpost_placement::{
+    State,
+    migration::{Event, InstanceId},
+};
 use outpost_proto::{id::ModuleName, shard::HashRange, text::with_causes};
 
 use super::{Done, Driver, Runnable, Running};
@@ -18,9 +22,7 @@ use crate::{
     BoxError,
     call::slot::Slot,
     machine::probes::{self, Rule},
-    migration::core::{Event, InstanceId},
-    module::{Built, Held},
-    placement::State,
+    module::{Built, ErasedState},
 };
 
 /// The instance of a new shard, before the log has the shard.
@@ -56,7 +58,8 @@ impl Driver {
             let built = self.run_factory(self.prepare_as(parent, &name, range));
             async move { built.await.map(|(running, built)| Child { name, range, running, built }) }.boxed()
         });
-        let (starts, state) = (try_join_all(starts.collect::<Vec<_>>()), instance.running.state.clone());
+        let starts = try_join_all(starts.collect::<Vec<_>>());
+        let state = instance.running.state.clone();
         let split = async move {
             let children = starts.await?;
             let early = match &state {
@@ -93,7 +96,8 @@ impl Driver {
     /// Makes the children of a parent instances of their own, with the ids from `first` on.
     pub(super) fn adopt(&mut self, parent: InstanceId, first: InstanceId) {
         let Some(parent) = self.instances.get_mut(&parent) else { return };
-        let (children, kept) = (std::mem::take(&mut parent.children), Arc::clone(&parent.kept));
+        let children = std::mem::take(&mut parent.children);
+        let kept = Arc::clone(&parent.kept);
         for (id, Child { name, range, running, built }) in (first..).zip(children) {
             self.install(name, id, running, built);
             self.instances[&id].kept.inherit(&kept, range);
@@ -103,11 +107,12 @@ impl Driver {
 
 /// Gives each state its part of a snapshot. The snapshot is halved again and again, so that 256 shards read it 16 times
 /// in all, and not 256 times.
-async fn divide(snapshot: Bytes, parts: &[(Held, HashRange)]) -> Result<(), BoxError> {
+async fn divide(snapshot: Bytes, parts: &[(ErasedState, HashRange)]) -> Result<(), BoxError> {
     let mut pending = vec![(snapshot, parts)];
     while let Some((snapshot, parts)) = pending.pop() {
         for half in parts.chunks(parts.len().div_ceil(2)) {
-            let ((state, first), (_, last)) = (&half[0], &half[half.len() - 1]);
+            let (state, first) = &half[0];
+            let (_, last) = &half[half.len() - 1];
             state.load(snapshot.clone()).await?;
             state.hooks.retain(first.join(*last))?;
             if half.len() > 1 {

@@ -17,6 +17,7 @@ use std::{
 use bytes::BytesMut;
 use futures_util::{FutureExt as _, StreamExt as _, future::BoxFuture, stream};
 use http_body_util::Full;
+use outpost_placement::StateClass;
 use outpost_proto::{keys::metadata::CALL_ID, shard::Key};
 use tokio::time::{Instant, sleep_until, timeout};
 use tonic::{Status, body::Body};
@@ -25,10 +26,11 @@ use tower::ServiceExt as _;
 use super::{Entities, EntityState, reminder::SavedReminder, schedule::Alarm};
 use crate::{
     BoxError,
-    context::message,
-    context::{error::CallError, message::Reply},
+    context::{
+        error::CallError,
+        message::{self, Reply},
+    },
     module::Context,
-    placement::StateClass,
 };
 
 /// The most firings of one shard at a time. So one slow method delays no other entity.

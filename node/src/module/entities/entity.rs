@@ -70,7 +70,9 @@ impl<T: Default> Entity<T> {
         if let Some(rare) = &mut self.rare {
             rare.reminders.clear();
         }
-        (self.state, self.exists, self.is_touched) = (T::default(), false, true);
+        self.state = T::default();
+        self.exists = false;
+        self.is_touched = true;
     }
 }
 
@@ -97,7 +99,8 @@ impl<T> Entity<T> {
             )));
         }
         self.rare.get_or_insert_default().reminders.push(kept);
-        (self.exists, self.is_touched) = (true, true);
+        self.exists = true;
+        self.is_touched = true;
         Ok(())
     }
 
@@ -156,7 +159,8 @@ impl<T> Deref for Entity<T> {
 impl<T> DerefMut for Entity<T> {
     #[inline]
     fn deref_mut(&mut self) -> &mut T {
-        (self.exists, self.is_touched) = (true, true);
+        self.exists = true;
+        self.is_touched = true;
         &mut self.state
     }
 }

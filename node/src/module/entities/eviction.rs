@@ -101,7 +101,8 @@ impl<T: EntityState> Entities<T> {
 
     /// Measures the entities that have changed, and removes those that hold nothing. Cancel safe.
     async fn measure(&self) {
-        let (mut encoded, count) = (Vec::new(), self.table.cells().unmeasured.len());
+        let mut encoded = Vec::new();
+        let count = self.table.cells().unmeasured.len();
         for _ in 0..count {
             consume_budget().await;
             let key = self.table.cells().unmeasured.pop_front();

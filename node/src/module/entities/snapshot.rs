@@ -109,7 +109,8 @@ impl<T: EntityState> Table<T> {
         let key = Key::new(&key);
         self.schedule.set(&key, &reminders);
         let mut entity = Entity::<T>::empty(key.clone(), true);
-        (entity.exists, entity.is_unsaved) = (!state.is_empty(), is_unsaved);
+        entity.exists = !state.is_empty();
+        entity.is_unsaved = is_unsaved;
         if entity.exists {
             entity.state = T::deserialize(&mut Deserializer::from_read_ref(&state).with_human_readable())
                 .map_err(|error| format!("can't read entity {key:?}: {error}"))?;
@@ -155,7 +156,9 @@ impl<T: EntityState> Snapshot for Table<T> {
         cells.removed = track.then(Vec::new);
         if track {
             // A writer that has set its mark already still holds its lock, or has ended. So the snapshot has its change.
-            cells.iter().for_each(|cell| cell.is_changed.store(false, Relaxed));
+            for cell in cells.iter() {
+                cell.is_changed.store(false, Relaxed);
+            }
         }
         true
     }
@@ -194,14 +197,14 @@ mod tests {
     use std::{collections::BTreeMap, sync::Arc};
 
     use super::*;
-    use crate::module::Held;
+    use crate::module::ErasedState;
 
     #[tokio::test(start_paused = true)]
     async fn snapshot_keeps_what_json_would_not_and_names_a_stuck_entity() {
-        let (table, state) =
-            (Arc::new(Table::default()), BTreeMap::from([((1, 2), f64::INFINITY), ((3, 4), 0.1 + 0.2)]));
+        let table = Arc::new(Table::default());
+        let state = BTreeMap::from([((1, 2), f64::INFINITY), ((3, 4), 0.1 + 0.2)]);
         table.cells().insert(Entity::new("ada", state.clone()), 0);
-        let held = Held::of(Arc::clone(&table), None);
+        let held = ErasedState::of(Arc::clone(&table), None);
         held.load(held.save().await.unwrap()).await.unwrap();
         let cell = table.cells().get(&Key::new("ada")).unwrap();
         let writer = cell.entity.write().await;

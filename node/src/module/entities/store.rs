@@ -9,6 +9,7 @@ use std::{
 };
 
 use futures_util::{FutureExt as _, StreamExt as _, future::BoxFuture, stream};
+use outpost_placement::StateClass;
 use outpost_proto::{
     shard::{HashRange, Key},
     text::with_causes,
@@ -23,7 +24,6 @@ use super::{
 use crate::{
     BoxError,
     context::{error::CallError, panics::panic_text},
-    placement::StateClass,
 };
 
 /// An entity as a store keeps it.

@@ -158,7 +158,8 @@ impl<T> Cells<T> {
     pub(super) fn insert(&mut self, entity: Entity<T>, size: usize) -> Arc<Cell<T>> {
         self.uses += 1;
         let (bytes, is_changed, is_listed, method, baggage) = Default::default();
-        let (key, used) = (entity.key().clone(), self.uses.into());
+        let key = entity.key().clone();
+        let used = self.uses.into();
         let cell = Arc::new(Cell { key, entity: entity.into(), used, bytes, is_changed, is_listed, method, baggage });
         self.measured(&cell, size);
         self.all.insert(CellByKey(Arc::clone(&cell)));

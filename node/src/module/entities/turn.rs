@@ -184,7 +184,8 @@ impl<T: EntityState> Visit<'_, T> {
             let chain = baggage.map(BaggageId::entities).filter(|chain| !chain.is_empty());
             chain.map(|chain| format!("{words} {}", describe(chain.iter()))).unwrap_or_default()
         };
-        let (EntityService { name, methods }, Cell { key, method, baggage, .. }) = (self.service, &*self.cell);
+        let EntityService { name, methods } = self.service;
+        let Cell { key, method, baggage, .. } = &*self.cell;
         let holder = methods.get(usize::from(method.load(Relaxed))).map_or("a method", |(name, _)| name);
         let origin = from(" from", NonZeroU64::new(baggage.load(Relaxed)).map(BaggageId));
         let own = from("; it comes from", self.baggage);

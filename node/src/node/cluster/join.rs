@@ -10,6 +10,9 @@ use std::{
 };
 
 use futures_util::FutureExt as _;
+use outpost_placement::{
+    Command, CommandRejected, Declared, Interface, Limits, Node as Record, Proposal, Registration, Versions,
+};
 use outpost_proto::{
     cluster::v1::handoff_server::HandoffServer,
     id::{Epoch, Incarnation, ModuleName, NodeId, Timestamp},
@@ -28,7 +31,7 @@ use crate::{
     call::{slot::Slot, table::Table},
     config::{IncompatibleVersions, Settings},
     consensus::{
-        Leader, Log, Lost, ProposeError, known_addresses, lease_renewal,
+        Leader, Log, LogLoss, ProposeError, known_addresses, lease_renewal,
         log::{self, timing::Timing},
     },
     host::local::Tonic,
@@ -37,9 +40,6 @@ use crate::{
     migration::{Offers, Source},
     module::StartError,
     node::credentials::Credentials,
-    placement::{
-        Command, CommandRejected, Declared, Interface, Limits, Node as Record, Proposal, Registration, Versions,
-    },
     security::Acceptor,
     server::{Facts, Front, MuxServer, Server, View, reports, seats},
 };
@@ -424,7 +424,8 @@ impl Newcomer<'_> {
             told = problem;
             let new = self.interfaces.iter().filter(|(digest, _)| !state.interfaces.contains_key(*digest));
             let brings = new.map(|(digest, interface)| (digest.clone(), interface.clone())).collect();
-            let (node, record) = (self.me.node.clone(), self.record.clone());
+            let node = self.me.node.clone();
+            let record = self.record.clone();
             let before = self.before.clone();
             let command = Command::Register(Registration { node, record, brings, compared, before });
             let proposal = Proposal::new(log.clock().now(), self.me.node.to_string(), command);
@@ -432,7 +433,7 @@ impl Newcomer<'_> {
             let proposed = tokio::select! {
                 proposed = log.propose(proposal) => proposed,
                 Ok(lost) = lost.wait_for(Option::is_some) => {
-                    let Some(Lost { reason, restart_helps }) = lost.clone() else { continue };
+                    let Some(LogLoss { reason, restart_helps }) = lost.clone() else { continue };
                     let epoch = highest_epoch(&log.state().borrow()).max(self.record.epochs_above.0);
                     return Err(if restart_helps { StartError::LogLost { reason, epoch } } else { StartError::Cluster(reason) });
                 }

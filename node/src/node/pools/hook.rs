@@ -23,7 +23,8 @@ pub(super) struct Hook {
 
 impl Hook {
     pub(super) fn start(module: ModuleName, settings: PoolSettings) -> Self {
-        let ((wanted, mut asked), (tell, heard)) = (watch::channel((0, false)), watch::channel(Ok(0)));
+        let (wanted, mut asked) = watch::channel((0, false));
+        let (tell, heard) = watch::channel(Ok(0));
         let mut task = JoinSet::new();
         task.spawn(async move {
             loop {

@@ -57,7 +57,8 @@ struct Pace {
 
 impl Pace {
     fn after_sample(self, now: Instant) -> Self {
-        let (samples, elapsed) = (self.samples + 1, now.saturating_duration_since(self.since));
+        let samples = self.samples + 1;
+        let elapsed = now.saturating_duration_since(self.since);
         if samples < SAMPLES && elapsed < WINDOW {
             return Self { samples, ..self };
         }
@@ -81,13 +82,17 @@ mod tests {
 
     /// Returns the samples, and the estimates of two methods that take turns.
     fn estimate(calls: u32, rate: u32) -> (u32, [u32; 2]) {
-        let (began, mut random) = (Instant::now(), StdRng::seed_from_u64(1));
-        let (mut pace, mut call, mut samples, mut counts) =
-            (Pace { weight: 1, since: began, samples: 0 }, 0, 0, [0; 2]);
+        let began = Instant::now();
+        let mut random = StdRng::seed_from_u64(1);
+        let mut pace = Pace { weight: 1, since: began, samples: 0 };
+        let mut call = 0;
+        let mut samples = 0;
+        let mut counts = [0; 2];
         while call < calls {
             counts[call as usize % 2] += pace.weight;
             pace = pace.after_sample(began + WINDOW * call / rate);
-            (call, samples) = (call + pace.gap(random.random()), samples + 1);
+            call += pace.gap(random.random());
+            samples += 1;
         }
         (samples, counts)
     }

@@ -41,7 +41,8 @@ fn good(issuer: &Issuer) -> String {
 fn client_is_identified_by_token_and_certificate() {
     let folder = tempfile::tempdir().unwrap();
     let (policy, issuer) = load(folder.path(), "", CallersMode::Enforce);
-    let certified = Certified { client: Arc::new(Client::new(Some("web".to_owned()), None)), expires: Duration::MAX };
+    let certified =
+        ClientCertificate { client: Arc::new(Client::new(Some("web".to_owned()), None)), expires: Duration::MAX };
     let token = good(&issuer);
     let client = |authorization: &[&str], certified| policy.client(&headers(authorization), certified);
 
@@ -60,7 +61,7 @@ fn client_is_identified_by_token_and_certificate() {
     assert_eq!(client(&[&other], None), bad(BadToken::Signature));
     assert_eq!(client(&["Bearer"], None), bad(BadToken::NotAToken));
     assert_eq!(client(&[&format!("Bearer\t{token}")], None).unwrap().unwrap().token().unwrap().subject(), "alice");
-    let expired = Certified { expires: Duration::from_secs(1_000_000_000), ..certified.clone() };
+    let expired = ClientCertificate { expires: Duration::from_secs(1_000_000_000), ..certified.clone() };
     assert_eq!(client(&[&twice], Some(&expired)), Err(CallDenied::Expired), "it goes on with its connection");
 }
 
@@ -73,15 +74,15 @@ fn module_exposure_decides_where_the_policy_is_silent() {
     let admits = |name: &str, exposed, client: Option<&Arc<Client>>| {
         policy.admits(&module(name), exposed, "/shop.v1.X/Y", client.map(|client| &**client))
     };
-    assert_eq!(admits("orders", Exposed::Public, None), Err(CallDenied::Nameless(module("orders"))));
-    assert_eq!(admits("orders", Exposed::Unmarked, alice.as_ref()), Ok(()), "the policy says that it may be called");
-    assert_eq!(admits("cart", Exposed::Public, None), Ok(()));
-    assert!(admits("cart", Exposed::Unmarked, alice.as_ref()).is_err(), "as `ingress.unmarked_modules` has it");
-    let internal = policy.admit(&module("payment"), Exposed::Internal, "/shop.v1.X/Y", &HeaderMap::new(), None);
+    assert_eq!(admits("orders", Exposure::Public, None), Err(CallDenied::Nameless(module("orders"))));
+    assert_eq!(admits("orders", Exposure::Unmarked, alice.as_ref()), Ok(()), "the policy says that it may be called");
+    assert_eq!(admits("cart", Exposure::Public, None), Ok(()));
+    assert!(admits("cart", Exposure::Unmarked, alice.as_ref()).is_err(), "as `ingress.unmarked_modules` has it");
+    let internal = policy.admit(&module("payment"), Exposure::Internal, "/shop.v1.X/Y", &HeaderMap::new(), None);
     assert!(matches!(internal, Err(CallDenied::Client { .. })), "no policy opens what is internal: {internal:?}");
     let exposes = |name, exposed| policy.exposes(&module(name), exposed);
-    assert!(exposes("orders", Exposed::Unmarked) && exposes("cart", Exposed::Public));
-    assert!(!exposes("cart", Exposed::Unmarked) && !exposes("payment", Exposed::Internal));
+    assert!(exposes("orders", Exposure::Unmarked) && exposes("cart", Exposure::Public));
+    assert!(!exposes("cart", Exposure::Unmarked) && !exposes("payment", Exposure::Internal));
 }
 
 #[test]
@@ -90,12 +91,12 @@ fn audit_mode_refuses_only_what_modules_refuse_anyway() {
     let text = "[orders]\nclients = []\nmodules = []";
     let (policy, _) = load(folder.path(), text, CallersMode::Audit);
     assert_eq!(policy.client(&headers(&["Bearer nonsense"]), None), Ok(None));
-    assert_eq!(policy.admits(&module("orders"), Exposed::Public, "/shop.v1.Orders/Get", None), Ok(()));
+    assert_eq!(policy.admits(&module("orders"), Exposure::Public, "/shop.v1.Orders/Get", None), Ok(()));
     assert_eq!(policy.admits_module(&module("cart"), &module("orders"), "/shop.v1.Orders/Get"), Ok(()));
     assert_eq!(policy.undeclared(&module("cart"), &module("orders"), "/shop.v1.Orders/Get"), Ok(()));
     // Without a policy, the module itself would refuse these calls.
-    assert!(policy.admits(&module("orders"), Exposed::Unmarked, "/shop.v1.Orders/Get", None).is_err());
-    let internal = policy.admit(&module("orders"), Exposed::Internal, "/shop.v1.Orders/Get", &HeaderMap::new(), None);
+    assert!(policy.admits(&module("orders"), Exposure::Unmarked, "/shop.v1.Orders/Get", None).is_err());
+    let internal = policy.admit(&module("orders"), Exposure::Internal, "/shop.v1.Orders/Get", &HeaderMap::new(), None);
     assert!(internal.is_err());
     assert!(policy.is_first("something else") && !policy.is_first("something else"));
 }
@@ -105,7 +106,8 @@ fn audit_mode_refuses_only_what_modules_refuse_anyway() {
 fn changed_policy_applies_to_existing_handles() {
     let folder = tempfile::tempdir().unwrap();
     let (policy, _) = load(folder.path(), "[orders]\nmodules = [\"cart\"]", CallersMode::Enforce);
-    let (cart, to) = (CallingModule::new(module("cart")), module("orders"));
+    let cart = CallingModule::new(module("cart"));
+    let to = module("orders");
     let admits = |method: &str| policy.admits_caller(&cart, &to, &format!("/shop.v1.Orders/{method}")).is_ok();
     let change = |text: &str| {
         fs::write(folder.path().join("policy.toml"), text).unwrap();

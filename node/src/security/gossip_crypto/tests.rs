@@ -23,7 +23,7 @@ fn from() -> SocketAddr {
 }
 
 /// Returns a message as [`Opener::open`] does.
-fn said(message: &[u8]) -> Result<Option<PlainMessage>, Dropped> {
+fn said(message: &[u8]) -> Result<Option<PlainMessage>, DropReason> {
     Ok(Some(PlainMessage { from: from(), message: message.to_vec() }))
 }
 
@@ -56,7 +56,7 @@ fn sealed_datagram_opens_only_once() {
     let datagrams = sealed(b"hello");
     assert_eq!(datagrams.len(), 1);
     assert_eq!(opener.open(&ring(&[1]), &datagrams[0], NOW), said(b"hello"));
-    assert_eq!(opener.open(&ring(&[1]), &datagrams[0], NOW), Err(Dropped::Replayed));
+    assert_eq!(opener.open(&ring(&[1]), &datagrams[0], NOW), Err(DropReason::Replayed));
 }
 
 #[test]
@@ -92,20 +92,20 @@ fn pieces_of_incomplete_messages_are_forgotten() {
 #[test]
 fn datagram_is_not_opened_without_its_key() {
     let datagram = &sealed(b"hello")[0];
-    assert_eq!(opener().open(&ring(&[2]), datagram, NOW), Err(Dropped::UnknownKey));
+    assert_eq!(opener().open(&ring(&[2]), datagram, NOW), Err(DropReason::UnknownKey));
     // Each key of the ring decrypts, not only the first.
     assert_eq!(opener().open(&ring(&[2, 1]), datagram, NOW), said(b"hello"));
     let mut plain = datagram.clone();
     plain[..2].copy_from_slice(&45_139u16.to_le_bytes());
-    assert_eq!(opener().open(&ring(&[1]), &plain, NOW), Err(Dropped::NotSealed));
+    assert_eq!(opener().open(&ring(&[1]), &plain, NOW), Err(DropReason::NotSealed));
 }
 
 #[test]
 fn datagrams_for_other_nodes_or_clusters_are_dropped() {
     let datagram = &sealed(b"hello")[0];
     let other = "10.0.0.3:7002".parse().unwrap();
-    assert_eq!(Opener::new("shop", other).open(&ring(&[1]), datagram, NOW), Err(Dropped::ForAnother));
-    assert_eq!(Opener::new("bank", to()).open(&ring(&[1]), datagram, NOW), Err(Dropped::NotAuthentic));
+    assert_eq!(Opener::new("shop", other).open(&ring(&[1]), datagram, NOW), Err(DropReason::ForAnother));
+    assert_eq!(Opener::new("bank", to()).open(&ring(&[1]), datagram, NOW), Err(DropReason::NotAuthentic));
     // An IPv4 address may be written as an IPv6 address.
     let mapped = SocketAddr::new("::ffff:10.0.0.2".parse().unwrap(), 7002);
     assert_eq!(Opener::new("shop", mapped).open(&ring(&[1]), datagram, NOW), said(b"hello"));
@@ -117,15 +117,17 @@ fn old_datagrams_are_accepted_only_from_known_senders() {
     let mut sealer = sealer();
     let mut nonces = nonces();
     let mut at = |seconds| sealer.seal(&ring(&[1]), b"a", to(), seconds, &mut nonces).unwrap().remove(0);
-    let (old, new, late) = (at(NOW - SKEW - 1), at(NOW), at(NOW - SKEW - 1));
-    assert_eq!(opener.open(&ring(&[1]), &old, NOW), Err(Dropped::OldOrClocksDiffer));
+    let old = at(NOW - SKEW - 1);
+    let new = at(NOW);
+    let late = at(NOW - SKEW - 1);
+    assert_eq!(opener.open(&ring(&[1]), &old, NOW), Err(DropReason::OldOrClocksDiffer));
     let difference = opener.clock.expect("the sender's clock is known").to_string();
     assert!(difference.contains(" is 1m 1s behind this node's clock"), "{difference}");
     assert!(opener.open(&ring(&[1]), &new, NOW).is_ok());
     assert!(opener.open(&ring(&[1]), &late, NOW).is_ok());
     // Once the boot is forgotten, the time of its old datagrams gives them away.
     let later = NOW + REMEMBERED + 1;
-    assert_eq!(opener.open(&ring(&[1]), &new, later), Err(Dropped::OldOrClocksDiffer));
+    assert_eq!(opener.open(&ring(&[1]), &new, later), Err(DropReason::OldOrClocksDiffer));
 }
 
 #[test]
@@ -139,7 +141,7 @@ fn memory_is_bounded_even_for_senders_with_a_key() {
         assert!(opener.open(&ring(&[1]), &datagram, NOW).is_ok());
     }
     let one_more = sealer().seal(&ring(&[1]), b"a", to(), NOW, &mut nonces).unwrap().remove(0);
-    assert_eq!(opener.open(&ring(&[1]), &one_more, NOW), Err(Dropped::TooMany));
+    assert_eq!(opener.open(&ring(&[1]), &one_more, NOW), Err(DropReason::TooMany));
 
     let mut opener = self::opener();
     let mut sealer = sealer();
@@ -147,7 +149,7 @@ fn memory_is_bounded_even_for_senders_with_a_key() {
     for _ in 0..2 * MAX_PARTIAL {
         let datagrams = sealer.seal(&ring(&[1]), &[0; 60_000], to(), NOW, &mut nonces).unwrap();
         for datagram in &datagrams[1..] {
-            dropped += usize::from(opener.open(&ring(&[1]), datagram, NOW) == Err(Dropped::TooMany));
+            dropped += usize::from(opener.open(&ring(&[1]), datagram, NOW) == Err(DropReason::TooMany));
         }
         assert!(opener.waiting <= MAX_WAITING);
     }

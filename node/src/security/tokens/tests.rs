@@ -113,7 +113,8 @@ fn cached_token_still_expires_on_time() {
 
 #[test]
 fn only_keys_of_the_jwk_set_are_trusted() {
-    let (issuer, other) = (Issuer::new("1"), Issuer::new("2"));
+    let issuer = Issuer::new("1");
+    let other = Issuer::new("2");
     let tokens = Tokens::new(&set(&[issuer.jwk()]), &settings()).unwrap();
     assert_eq!(tokens.check(&other.token(&claims(&json!({}))), NOW), Err(BadToken::Signature));
     // The token names the known key, but another key has signed it.

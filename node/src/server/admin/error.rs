@@ -1,16 +1,13 @@
 //! Defines why an operator's request can fail, and the gRPC code of each reason.
 
+use outpost_placement::{CommandRejected, Fault};
 use outpost_proto::{
     id::{ModuleName, NodeId},
     text::lines,
 };
 use tonic::{Code, Status};
 
-use crate::{
-    consensus::ProposeError,
-    placement::{CommandRejected, Fault},
-    security::Forbidden,
-};
+use crate::{consensus::ProposeError, security::Forbidden};
 
 /// The reason why an operator's request has failed.
 #[derive(Debug, thiserror::Error)]

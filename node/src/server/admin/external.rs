@@ -2,6 +2,9 @@
 //!
 //! Such a move is a change of the placement. The scheduler makes the switch when the other side is ready.
 
+use outpost_placement::{
+    Assignment, AssignmentChange, Command, Count, Declared, Hosting, Kind, KindName, State, scheduler,
+};
 use outpost_proto::{
     admin::v1::{Changed, ClusterModule, MoveRequest, NodeVerdict},
     external::{Address, TARGET},
@@ -12,7 +15,6 @@ use tonic::{Response, Status};
 use super::{AdminError, Operators, edited};
 use crate::{
     membership::{Members, Reach},
-    placement::{Assignment, AssignmentChange, Command, Count, Declared, Hosting, Kind, KindName, State, scheduler},
     security::Operator,
 };
 
@@ -30,7 +32,8 @@ impl Operators {
     ) -> Result<Response<Changed>, Status> {
         let state = self.state();
         let (_, declared) = self.module(&state, module.as_str())?;
-        let (version, mut spec) = (state.spec().0, state.spec().1.clone());
+        let version = state.spec().0;
+        let mut spec = state.spec().1.clone();
         let rules = spec.modules.entry(module.clone()).or_default();
         let known = rules.address.clone().or_else(|| self.externals.contract(&module)?.address.clone());
         let address = Some(request.address).filter(|address| !address.is_empty()).or(known.clone());
@@ -55,7 +58,9 @@ impl Operators {
             (Some(KindName::Replicated), Kind::Exclusive) => rules.replicas = rules.replicas.or(Some(Count::Every)),
             _ => {}
         }
-        (rules.kind, rules.address, rules.lose_state) = (Some(KindName::External), Some(address.clone()), loses);
+        rules.kind = Some(KindName::External);
+        rules.address = Some(address.clone());
+        rules.lose_state = loses;
         let document = edited("move", spec);
         self.check(&state, &document)?;
         let upstream = self.externals.open(&module, &address);
@@ -81,10 +86,12 @@ impl Operators {
         if self.module(&state, module.as_str())?.1.kind == Kind::External {
             return Err(cannot(&module, node.as_str(), "the program has no code for it").into());
         }
-        let (version, mut spec) = (state.spec().0, state.spec().1.clone());
+        let version = state.spec().0;
+        let mut spec = state.spec().1.clone();
         let rules = spec.modules.entry(module.clone()).or_default();
         let kind = (!rules.pool.is_empty()).then_some(KindName::Pool).or(rules.replicas.map(|_| KindName::Replicated));
-        (rules.kind, rules.lose_state) = (kind, false);
+        rules.kind = kind;
+        rules.lose_state = false;
         let verdicts = self
             .with_facts(&state, &spec, |facts| scheduler::explain(facts, &module))
             .into_iter()

@@ -80,7 +80,8 @@ impl GrpcService for Program {
     fn call(&self, request: Request) -> BoxFuture<'static, Result<Response, BoxError>> {
         let in_flight = Some(InFlight::new(Some(self.in_flight.token()), CutOff::default()));
         let call = IncomingCall { in_flight, ..IncomingCall::new(Arc::clone(&self.slot), request) };
-        let (workers, answer) = (self.workers.clone(), call.serve().map(|response| Ok((response, ()))));
+        let workers = self.workers.clone();
+        let answer = call.serve().map(|response| Ok((response, ())));
         async move { workers.respond(Site::default(), CallContext::default(), answer).await }.boxed()
     }
 }
@@ -98,7 +99,8 @@ pub(crate) fn table(
     let workers = Executor::new(workers.clone(), workers.clone());
     let strangers = Arc::default();
     let guarded = |service: &str, right, served: Box<dyn GrpcService>| {
-        let (admission, strangers) = (admission.clone(), Arc::clone(&strangers));
+        let admission = admission.clone();
+        let strangers = Arc::clone(&strangers);
         Arc::new(Slot::built_in(service, Box::new(GuardedService { service: served, right, admission, strangers })))
     };
     let of_program = |slot: &Arc<Slot>, right| {
@@ -141,7 +143,8 @@ impl GrpcService for GuardedService {
 }
 
 fn shown(request: &Request) -> ShownCredentials<'_> {
-    let (headers, extensions) = (request.headers(), request.extensions());
+    let headers = request.headers();
+    let extensions = request.extensions();
     let tls = extensions.get::<TlsConnectInfo<TcpConnectInfo>>().map(TlsConnectInfo::get_ref);
     let info = extensions.get::<TcpConnectInfo>().or(tls);
     let address = info.and_then(TcpConnectInfo::remote_addr);

@@ -2,6 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use outpost_placement::{
+    Assignment, Count, Declared, Event, Explanation, Hosting, Kind, Node, Plan, Shortfall, SpecVersion, State,
+    document, scheduler,
+};
 use outpost_proto::{
     admin::v1::{self as proto, ExplainResponse},
     id::{ModuleName, NodeId, RaftId, Timestamp},
@@ -11,10 +15,6 @@ use super::{external, summary};
 use crate::{
     consensus::{Foreseen, Leadership, view},
     membership::{Inside, Lifecycle, Member, Members, Stage, protocol_problems},
-    placement::{
-        Assignment, Count, Declared, Event, Explanation, Hosting, Kind, Node, Plan, Shortfall, SpecVersion, State,
-        document, scheduler,
-    },
     server::view::View,
 };
 
@@ -321,7 +321,9 @@ fn movement(
     let inside = hosted(&found.from).and_then(|hosted| hosted.inside).unwrap_or_default();
     let error = hosted(&found.to).and_then(|hosted| hosted.error.as_ref()).map(|error| format!(" ({error})"));
     let silent = |node: &str| !members.iter().any(|(name, member)| name.as_str() == node && member.alive);
-    let (from, to, error) = (&found.from, &found.to, error.unwrap_or_default());
+    let from = &found.from;
+    let to = &found.to;
+    let error = error.unwrap_or_default();
     let count =
         |count: u64, one: &str, more: &str| if count == 1 { format!("1 {one}") } else { format!("{count} {more}") };
     let waits_for = match found.phase.as_str() {
@@ -348,7 +350,8 @@ fn phase_of(module: &ModuleName, assignment: &Assignment, members: &Members) -> 
     let movement = assignment.movement()?;
     let from =
         assignment.source().map_or_else(|| assignment.hosts().into_iter().next(), |from| Some(&from.who.node))?;
-    let (target, source) = (hosted(&movement.to.node), hosted(from));
+    let target = hosted(&movement.to.node);
+    let source = hosted(from);
     let sealed = source.is_some_and(|hosted| hosted.state == Stage::Draining);
     let phase = match (assignment.source(), target.map(|hosted| hosted.state)) {
         _ if movement.split.is_some() => "splitting",

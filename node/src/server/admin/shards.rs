@@ -2,16 +2,14 @@
 
 use std::sync::Arc;
 
+use outpost_placement::{Assignment, AssignmentChange, Command, MoveCause, Split, State};
 use outpost_proto::{
     admin::v1::{SplitRequest, SplitResponse},
     id::{Incarnation, ModuleName},
 };
 
 use super::{AdminError, Operators, ended};
-use crate::{
-    placement::{Assignment, AssignmentChange, Command, MoveCause, Split, State},
-    security::Operator,
-};
+use crate::security::Operator;
 
 impl Operators {
     /// Splits a module or a shard, and waits for the end of the split.

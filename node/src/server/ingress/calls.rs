@@ -23,7 +23,7 @@ use crate::{
     context::{arrival::Arrival, caller::BaggageGuard, error::CallError, headers, origin::Origin},
     machine::StreamExecutor,
     observe::figures::Source,
-    security::{CallPolicy, Certified, Client},
+    security::{CallPolicy, Client, ClientCertificate},
 };
 
 /// The size from which an error's fields are sent as trailers. nginx takes no headers of more than 4,000 bytes.
@@ -84,8 +84,11 @@ impl tower::Service<Request<Body>> for Calls {
 
 impl Calls {
     pub(super) fn of(table: Arc<Table>, callers: Callers) -> Self {
-        let (in_flight, refusing, parcels) = (TaskTracker::new(), Arc::default(), LargeResponses::default());
-        let (policy, max_headers) = (CallPolicy::default(), usize::MAX);
+        let in_flight = TaskTracker::new();
+        let refusing = Arc::default();
+        let parcels = LargeResponses::default();
+        let policy = CallPolicy::default();
+        let max_headers = usize::MAX;
         Self { table, in_flight, callers, policy, max_headers, refusing, parcels, cluster: None }
     }
 
@@ -100,13 +103,14 @@ impl Calls {
         if slot.is_built_in() {
             return Ok(None);
         }
-        let (extensions, path) = (request.extensions(), request.uri().path());
+        let extensions = request.extensions();
+        let path = request.uri().path();
         Ok(self.policy.admit(
             slot.module(),
             slot.facts().exposed,
             path,
             request.headers(),
-            extensions.get::<Certified>(),
+            extensions.get::<ClientCertificate>(),
         )?)
     }
 
@@ -133,7 +137,8 @@ impl Calls {
     /// Finds the service of a call, and checks that the caller may call it now.
     pub(super) fn admit(&self, request: &Request<Body>) -> Result<AdmittedCall, Status> {
         let call = AdmittedCall { slot: Arc::clone(self.table.find(request.uri().path())?), client: None };
-        let (slot, is_client) = (&call.slot, self.callers == Callers::Clients);
+        let slot = &call.slot;
+        let is_client = self.callers == Callers::Clients;
         let refused = match if is_client { self.client(slot, request) } else { Ok(None) } {
             Ok(client) if slot.is_built_in() || !self.refusing.is_given() => {
                 return Ok(AdmittedCall { client, ..call });

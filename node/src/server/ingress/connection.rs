@@ -36,7 +36,7 @@ use crate::{
         CoalescedWrites, ConnectionTask, MovableStream, PollLoop, Relocation, Runtimes, StreamExecutor, TcpStream,
         YieldOnce,
     },
-    security::{Accepted, Acceptor, Passes, Until},
+    security::{Acceptor, Passes, RemoteEnd, Until},
 };
 
 /// The largest headers that are read. Headers over the limit of the settings are refused with a status, so they have to be
@@ -94,8 +94,8 @@ impl Connection {
             return;
         }
         let relocation = self.runtimes.clone().map(Relocation::new);
-        let (stream, streams) =
-            (MovableStream::new(stream, relocation.clone()), StreamExecutor::following(relocation.clone()));
+        let stream = MovableStream::new(stream, relocation.clone());
+        let streams = StreamExecutor::following(relocation.clone());
         match relocation {
             Some(relocation) => relocation.run(self.serve_tls(stream, streams)).await,
             None => self.serve_tls(stream, streams).await,
@@ -121,11 +121,13 @@ impl Connection {
         }
     }
 
-    async fn serve_http<S>(self, stream: S, streams: StreamExecutor, accepted: Option<Accepted>, mut until: Until)
+    async fn serve_http<S>(self, stream: S, streams: StreamExecutor, accepted: Option<RemoteEnd>, mut until: Until)
     where
         S: AsyncRead + AsyncWrite + Connected + Unpin + Send + 'static,
     {
-        let (ending, turn, calls) = (Ending::default(), YieldOnce::default(), CutOff::of_connection());
+        let ending = Ending::default();
+        let turn = YieldOnce::default();
+        let calls = CutOff::of_connection();
         let service = self.front.for_connection(
             stream.connect_info(),
             accepted,
@@ -143,10 +145,13 @@ impl Connection {
         let mut connection = ConnectionTask::new(http.serve_connection(stream, service), streams);
         // A client that has sent nothing yet is not told to end its connection. The connection would be closed, with a
         // call that may be on its way.
-        let (mut ends, mut told, mut closed_at) = (false, false, None);
+        let mut ends = false;
+        let mut told = false;
+        let mut closed_at = None;
         let cut = self.cut.child_token();
         let age = self.settings.max_connection_age.map(|age| age.get().mul_f64(rand::random_range(0.9..1.1)));
-        let (mut old, mut old_at) = (false, age.map(|age| Instant::now() + age));
+        let mut old = false;
+        let mut old_at = age.map(|age| Instant::now() + age);
         loop {
             tokio::select! {
                 biased; // what has come is read first

@@ -33,7 +33,7 @@ use crate::{
     context::error::CallError,
     link::{CARRY, cluster_check, received_body::ReceivedBody},
     machine::{StreamExecutor, YieldOnce},
-    security::{Accepted, CallPolicy},
+    security::{CallPolicy, RemoteEnd},
 };
 
 type Web = Cors<GrpcWebService<Calls>>;
@@ -182,7 +182,7 @@ impl Front {
     pub(crate) fn for_connection<I>(
         &self,
         info: I,
-        accepted: Option<Accepted>,
+        accepted: Option<RemoteEnd>,
         ending: Ending,
         cut: CutOff,
         streams: StreamExecutor,
@@ -202,7 +202,7 @@ pub(crate) type Ending = Arc<Signal>;
 pub(crate) struct ConnectionService<I> {
     front: Front,
     info: I,
-    accepted: Option<Accepted>,
+    accepted: Option<RemoteEnd>,
     ending: Ending,
     cut: CutOff,
     streams: StreamExecutor,
@@ -242,8 +242,8 @@ impl<I: Clone + Send + Sync + 'static> hyper::service::Service<Request<Incoming>
 impl<I> ConnectionService<I> {
     fn answer(&self, mut request: Request<Body>) -> BoxFuture<'static, Result<Response<Body>, Infallible>> {
         match &self.accepted {
-            Some(Accepted::Peer(peer)) => drop(request.extensions_mut().insert(peer.clone())),
-            Some(Accepted::Client(certified)) => drop(request.extensions_mut().insert(certified.clone())),
+            Some(RemoteEnd::Peer(peer)) => drop(request.extensions_mut().insert(peer.clone())),
+            Some(RemoteEnd::Client(certified)) => drop(request.extensions_mut().insert(certified.clone())),
             None => {}
         }
         let kind = kind(&request);

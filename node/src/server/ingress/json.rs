@@ -70,7 +70,9 @@ impl JsonIngress {
     fn api(&self) -> &Arc<Api> {
         self.api.get_or_init(|| {
             let api = Api::new(&self.descriptors, outpost_proto::descriptors::decode);
-            api.problems.iter().for_each(|problem| tracing::warn!("{problem}"));
+            for problem in api.problems.iter() {
+                tracing::warn!("{problem}");
+            }
             Arc::new(api)
         })
     }

@@ -286,7 +286,8 @@ async fn serve(
 ) {
     let mut running: JoinMap<u64, ()> = JoinMap::new();
     let mut last = 0;
-    let (mut open, mut told) = (true, false);
+    let mut open = true;
+    let mut told = false;
     loop {
         to.room().await;
         while let Some((id, ended)) = running.join_next().now_or_never().flatten() {
@@ -295,7 +296,8 @@ async fn serve(
             }
         }
         if !told && ending.is_given() {
-            (open, told) = (false, true);
+            open = false;
+            told = true;
             // The other node then makes later calls elsewhere at once, however long the running ones take.
             to.put(carry_response::Frame::Last(last));
         }
@@ -371,7 +373,8 @@ impl SlowMethods {
         if !self.0.any.load(Ordering::Relaxed) {
             return false;
         }
-        let (method, mut spared) = (method(), self.lock());
+        let method = method();
+        let mut spared = self.lock();
         let Some(left) = spared.get_mut(method) else { return false };
         *left -= 1;
         if *left == 0 {
@@ -447,7 +450,8 @@ impl InlineStarter {
         self.frames += 1;
         let full = self.spent >= SLICE || self.frames >= AT_ONCE;
         if full {
-            (self.spent, self.frames) = (Duration::ZERO, 0);
+            self.spent = Duration::ZERO;
+            self.frames = 0;
         }
         full
     }
@@ -620,7 +624,8 @@ mod tests {
         let uri = format!("http://peer/test.Service/{method}");
         let request = http::Request::post(uri).version(http::Version::HTTP_2);
         let request = request.header("content-type", "application/grpc").body(Body::new(Full::new(body))).unwrap();
-        let (module, way) = (ModuleName::parse("test").unwrap(), Arrival { hops: 1, ..Arrival::default() });
+        let module = ModuleName::parse("test").unwrap();
+        let way = Arrival { hops: 1, ..Arrival::default() };
         let (parts, body) = link.send(&module, request, way, is_unary).await?.into_parts();
         let body = body.collect().await.unwrap();
         let ok = body.trailers().is_some_and(|trailers| trailers["grpc-status"] == "0");
@@ -669,7 +674,8 @@ mod tests {
     async fn certificate_renewal_reconnects_without_losing_calls() {
         for renewed in ["here", "there"] {
             let realm = TestCa::new();
-            let (ours, theirs) = (realm.trust("here"), realm.trust("peer"));
+            let ours = realm.trust("here");
+            let theirs = realm.trust("peer");
             let mut peer = peer_with(&theirs, ours.clone()).await;
             let link = Arc::clone(&peer.link);
             let mut calling = Box::pin(call(&link, "Hold", Bytes::new()));
@@ -696,7 +702,8 @@ mod tests {
     #[tokio::test]
     async fn certificate_renewal_keeps_calls_without_mux() {
         let realm = TestCa::new();
-        let (ours, theirs) = (realm.trust("here"), realm.trust("peer"));
+        let ours = realm.trust("here");
+        let theirs = realm.trust("peer");
         let mut peer = peer_with(&theirs, ours).await;
         let link = Arc::clone(&peer.link);
         let mut calling = Box::pin(send(&link, "Hold", Bytes::new(), false));
@@ -740,8 +747,10 @@ mod tests {
 
     #[tokio::test]
     async fn connection_ends_when_peer_drops_our_authority() {
-        let (realm, next) = (TestCa::new(), TestCa::new());
-        let (ours, theirs) = (realm.trust("here"), realm.trust("peer"));
+        let realm = TestCa::new();
+        let next = TestCa::new();
+        let ours = realm.trust("here");
+        let theirs = realm.trust("peer");
         let peer = peer_with(&theirs, ours).await;
         call(&peer.link, "Echo", Bytes::new()).await.unwrap();
         let both = format!("{}{}", realm.pem, next.pem);
@@ -767,7 +776,8 @@ mod tests {
         for revoked in ["here", "peer"] {
             let realm = TestCa::new();
             realm.revoke(&[], A_DAY);
-            let (ours, theirs) = (realm.trust("here"), realm.trust("peer"));
+            let ours = realm.trust("here");
+            let theirs = realm.trust("peer");
             let other = if revoked == "here" { theirs.clone() } else { ours.clone() };
             let peer = peer_with(&theirs, ours).await;
             call(&peer.link, "Echo", Bytes::new()).await.unwrap();
@@ -856,7 +866,8 @@ mod tests {
     #[test]
     fn answers_are_sent_before_further_calls_begin() {
         let outgoing = AnswerQueue::default();
-        let (to, begun) = (outgoing.clone(), Arc::new(std::sync::atomic::AtomicU64::new(0)));
+        let to = outgoing.clone();
+        let begun = Arc::new(std::sync::atomic::AtomicU64::new(0));
         let begins = Arc::clone(&begun);
         let serving = async move {
             for id in 1..=3 {

@@ -57,7 +57,9 @@ pub(super) fn durations(page: &mut String, facts: &Facts, is_openmetrics: bool) 
             }
             let labels: String = labels.iter().map(|(name, value)| format!("{name}=\"{value}\",")).collect();
             let labels = format!("{labels}estimated=\"{is_sampled}\"");
-            let ((counts, sum), exemplars, mut count) = (tally.durations.counts(), tally.exemplars(), 0);
+            let (counts, sum) = tally.durations.counts();
+            let exemplars = tally.exemplars();
+            let mut count = 0;
             for (bucket, own) in counts.into_iter().enumerate() {
                 count += own;
                 let bound = BOUNDS_US.get(bucket).map_or("+Inf".to_owned(), |us| format!("{:?}", *us as f64 / 1e6));

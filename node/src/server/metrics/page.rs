@@ -80,7 +80,8 @@ impl<'a> Page<'a> {
         about: Description,
         values: impl IntoIterator<Item = (Labels<'v, N>, &'v Durations)>,
     ) -> fmt::Result {
-        let (unit, kind) = (Unit::Seconds, MetricType::Histogram);
+        let unit = Unit::Seconds;
+        let kind = MetricType::Histogram;
         self.family(&about, Some(&unit), kind, values, |mut encoder, durations| {
             let (counts, sum) = durations.counts();
             let bounds = BOUNDS_US.iter().map(|us| *us as f64 / 1e6).chain([f64::INFINITY]);

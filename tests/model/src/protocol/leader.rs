@@ -59,10 +59,13 @@ impl Protocol {
                 new.budget.elections -= 1;
                 for proposal in new.proposals.iter_mut().flatten() {
                     if let Proposal::Assign { leads, hold, .. } = proposal {
-                        (*leads, *hold) = (false, false);
+                        *leads = false;
+                        *hold = false;
                     }
                 }
-                new.hosts.iter_mut().for_each(|host| host.heard = false);
+                for host in new.hosts.iter_mut() {
+                    host.heard = false;
+                }
             });
         }
     }

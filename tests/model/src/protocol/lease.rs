@@ -14,7 +14,8 @@ impl Protocol {
         if !host.up {
             return go(Step::Restart(id), &|new| {
                 let host = &mut new.hosts[index(id)];
-                (host.up, host.view) = (true, new.log);
+                host.up = true;
+                host.view = new.log;
                 host.generation += 1;
             });
         }
@@ -26,7 +27,8 @@ impl Protocol {
                     go(Step::Renew(id), &|new| {
                         let must = new.log.version;
                         let host = &mut new.hosts[index(id)];
-                        (host.lease, host.heard) = (Lease::Granted { must, old: false }, true);
+                        host.lease = Lease::Granted { must, old: false };
+                        host.heard = true;
                     });
                 }
                 if !self.has(Rule::GrantConfirmed) && world.budget.elections < self.budget.elections {
@@ -68,7 +70,9 @@ impl Protocol {
                 if !held {
                     go(Step::Resume(id), &|new| {
                         let host = &mut new.hosts[index(id)];
-                        (host.view, host.lease, host.heard) = (new.log, Lease::Held { old: false }, true);
+                        host.view = new.log;
+                        host.lease = Lease::Held { old: false };
+                        host.heard = true;
                     });
                 }
             }

@@ -227,7 +227,8 @@ impl World {
     pub fn initial(budget: Budget) -> Self {
         let log = Log { last: 1, entries: Default::default() };
         let mut members = [Member { term: 1, log, ..Member::default() }; MEMBERS];
-        (members[0].leads, members[0].settled) = (true, true);
+        members[0].leads = true;
+        members[0].settled = true;
         Self { members, committed: log, newest: 1, request: TimedRequest::default(), budget, broken: None }
     }
 
@@ -266,11 +267,17 @@ impl World {
     fn each_term(&mut self, visit: &mut impl FnMut(&mut Term)) {
         let mut log = |log: &mut Log| {
             visit(&mut log.last);
-            log.entries.iter_mut().for_each(|entry| visit(&mut entry.term));
+            for entry in log.entries.iter_mut() {
+                visit(&mut entry.term);
+            }
         };
         log(&mut self.committed);
-        self.members.iter_mut().for_each(|member| log(&mut member.log));
-        self.members.iter_mut().for_each(|member| visit(&mut member.term));
+        for member in self.members.iter_mut() {
+            log(&mut member.log);
+        }
+        for member in self.members.iter_mut() {
+            visit(&mut member.term);
+        }
         visit(&mut self.newest);
     }
 

@@ -37,7 +37,9 @@ impl World {
             }
         };
         record(&mut self.log);
-        self.hosts.iter_mut().for_each(|host| record(&mut host.view));
+        for host in self.hosts.iter_mut() {
+            record(&mut host.view);
+        }
         for host in &mut self.hosts {
             if let Lease::Granted { must, .. } = &mut host.lease {
                 visit(must);
@@ -45,9 +47,13 @@ impl World {
             if let Some(instance) = &mut host.instance {
                 visit(&mut instance.of);
             }
-            host.core.moves.iter_mut().for_each(&mut *visit);
+            for id in &mut host.core.moves {
+                visit(id);
+            }
         }
-        self.messages.iter_mut().flatten().for_each(|message| visit(&mut message.of));
+        for message in self.messages.iter_mut().flatten() {
+            visit(&mut message.of);
+        }
         for proposal in self.proposals.iter_mut().flatten() {
             match proposal {
                 Proposal::OfHost { expect, .. } | Proposal::Assign { expect, .. } => visit(expect),
@@ -66,14 +72,18 @@ impl World {
             }
         };
         record(&mut self.log);
-        self.hosts.iter_mut().for_each(|host| record(&mut host.view));
+        for host in self.hosts.iter_mut() {
+            record(&mut host.view);
+        }
         for host in &mut self.hosts {
             if let Some(instance) = &mut host.instance {
                 visit(&mut instance.epoch);
                 visit(&mut instance.own);
                 visit(&mut instance.fence);
             }
-            host.core.epochs.iter_mut().for_each(&mut *visit);
+            for epoch in &mut host.core.epochs {
+                visit(epoch);
+            }
         }
         for call in &mut self.calls {
             visit(&mut call.epoch);
@@ -99,11 +109,14 @@ impl World {
             };
             (stage, epoch, fence, excused, retried, applied)
         };
-        let (swaps, both) = (call(0) > call(1), call(0) == call(1));
+        let swaps = call(0) > call(1);
+        let both = call(0) == call(1);
         let mut best: Option<Self> = None;
         for order in ORDERS {
             let mut sorted = [0; HOSTS];
-            keys.iter().zip(order).for_each(|(key, place)| sorted[usize::from(place)] = *key);
+            for (key, place) in keys.iter().zip(order) {
+                sorted[usize::from(place)] = *key;
+            }
             if !sorted.is_sorted() {
                 continue;
             }
@@ -121,7 +134,8 @@ impl World {
     fn key(&self, id: HostId) -> u64 {
         let is = |incarnation: Option<Incarnation>| incarnation.is_some_and(|incarnation| incarnation.host == id);
         let roles = |record: &Record| {
-            let (to, from) = (record.moving.map(|moving| moving.to), record.from.map(|from| from.who));
+            let to = record.moving.map(|moving| moving.to);
+            let from = record.from.map(|from| from.who);
             [is(record.owner), is(to), is(from)]
         };
         let host = &self.hosts[usize::from(id)];

@@ -6,14 +6,14 @@ fn set(ids: &[RaftId]) -> BTreeSet<RaftId> {
     ids.iter().copied().collect()
 }
 
-fn good(raft_id: RaftId) -> Facet {
-    Facet { name: format!("n{raft_id}"), persistent: true, alive: true, spare: true, ..Facet::default() }
+fn good(raft_id: RaftId) -> NodeFacts {
+    NodeFacts { name: format!("n{raft_id}"), persistent: true, alive: true, spare: true, ..NodeFacts::default() }
 }
 
 fn facts(voters: &[RaftId], nodes: impl IntoIterator<Item = RaftId>) -> Facts {
     let nodes = nodes.into_iter().map(|raft_id| {
         let votes = voters.contains(&raft_id);
-        (raft_id, Facet { close: votes, told: votes, ..good(raft_id) })
+        (raft_id, NodeFacts { close: votes, told: votes, ..good(raft_id) })
     });
     Facts { me: voters[0], set: 0, max: 5, configs: vec![set(voters)], learners: set(&[]), nodes: nodes.collect() }
 }
@@ -25,7 +25,8 @@ fn carry_out(facts: &mut Facts, step: Step) {
         Step::Learn(raft_id) => {
             facts.learners.insert(raft_id);
             if let Some(facet) = facts.nodes.get_mut(&raft_id) {
-                (facet.close, facet.told) = (true, true);
+                facet.close = true;
+                facet.told = true;
             }
         }
         Step::Vote(voters) => {
@@ -108,7 +109,9 @@ fn operator_may_shrink_the_voter_set() {
 fn a_dead_voter_is_swapped_for_a_spare() {
     let mut facts = facts(&[1, 2, 3], 1..=4);
     let dead = facts.nodes.get_mut(&2).unwrap();
-    (dead.alive, dead.spare, dead.close) = (false, false, false);
+    dead.alive = false;
+    dead.spare = false;
+    dead.close = false;
     assert_eq!(next(&facts), None, "it may come back");
     facts.nodes.get_mut(&2).unwrap().dead = true;
     assert_eq!(settle(&mut facts), [Step::Learn(4), Step::Vote(set(&[1, 3, 4])), Step::Drop(2)]);
@@ -119,7 +122,10 @@ fn voters_stay_unchanged_without_healthy_majority() {
     let mut facts = facts(&[1, 2, 3], 1..=4);
     for dead in [2, 3] {
         let dead = facts.nodes.get_mut(&dead).unwrap();
-        (dead.alive, dead.spare, dead.close, dead.dead) = (false, false, false, true);
+        dead.alive = false;
+        dead.spare = false;
+        dead.close = false;
+        dead.dead = true;
     }
     facts.learners.insert(4);
     facts.nodes.get_mut(&4).unwrap().close = true;
@@ -129,9 +135,9 @@ fn voters_stay_unchanged_without_healthy_majority() {
 #[test]
 fn wiped_voter_is_replaced_by_its_new_raft_id() {
     let mut facts = facts(&[1, 2, 3], 1..=3);
-    *facts.nodes.get_mut(&3).unwrap() = Facet { name: "n3".to_owned(), retired: true, ..Facet::default() };
+    *facts.nodes.get_mut(&3).unwrap() = NodeFacts { name: "n3".to_owned(), retired: true, ..NodeFacts::default() };
     assert_eq!(next(&facts), None);
-    facts.nodes.insert(33, Facet { name: "n3".to_owned(), ..good(33) });
+    facts.nodes.insert(33, NodeFacts { name: "n3".to_owned(), ..good(33) });
     assert_eq!(settle(&mut facts), [Step::Learn(33), Step::Vote(set(&[1, 2, 33])), Step::Drop(3)]);
 }
 
@@ -145,7 +151,9 @@ fn begun_membership_change_is_finished_first() {
 /// Makes a node one that is about to end, or is drained.
 fn goes(facts: &mut Facts, raft_id: RaftId, ends: bool) {
     let facet = facts.nodes.get_mut(&raft_id).unwrap();
-    (facet.going, facet.ends, facet.spare) = (true, ends, false);
+    facet.going = true;
+    facet.ends = ends;
+    facet.spare = false;
 }
 
 #[test]
@@ -174,7 +182,8 @@ fn stopping_voter_keeps_vote_if_others_are_a_majority() {
 fn absent_voter_is_replaced_along_with_a_stopping_one() {
     let mut facts = facts(&[1, 2, 3], 1..=5);
     let away = facts.nodes.get_mut(&3).unwrap();
-    (away.alive, away.spare) = (false, false);
+    away.alive = false;
+    away.spare = false;
     assert_eq!(next(&facts), None, "it may be back");
     goes(&mut facts, 2, true);
     settle(&mut facts);
@@ -192,7 +201,7 @@ fn planned_stop_plus_one_failure_leaves_a_majority() {
         settle(&mut facts);
         for away in [stops, fails] {
             let facet = facts.nodes.get_mut(&away).unwrap();
-            *facet = Facet { name: facet.name.clone(), persistent: true, ..Facet::default() };
+            *facet = NodeFacts { name: facet.name.clone(), persistent: true, ..NodeFacts::default() };
             if facts.me != stops && facts.me != fails {
                 settle(&mut facts);
             }
@@ -220,7 +229,8 @@ fn drained_voter_is_replaced_once_spare_is_long_ready() {
     let mut facts = facts(&[1, 2, 3], 1..=4);
     goes(&mut facts, 3, false);
     let late = facts.nodes.get_mut(&4).unwrap();
-    (late.spare, late.ready) = (false, true);
+    late.spare = false;
+    late.ready = true;
     assert_eq!(next(&facts), None, "it votes on until then");
     facts.nodes.get_mut(&4).unwrap().spare = true;
     settle(&mut facts);
@@ -240,7 +250,8 @@ fn newly_ready_node_votes_if_majority_is_at_risk() {
     let mut facts = facts(&[1], 1..=2);
     goes(&mut facts, 1, true);
     let late = facts.nodes.get_mut(&2).unwrap();
-    (late.spare, late.ready) = (false, true);
+    late.spare = false;
+    late.ready = true;
     assert_eq!(settle(&mut facts), [Step::Learn(2), Step::Vote(set(&[2])), Step::Drop(1)]);
 }
 
@@ -248,7 +259,8 @@ fn newly_ready_node_votes_if_majority_is_at_risk() {
 fn the_only_voter_is_swapped_when_it_drains() {
     let mut facts = facts(&[1], 1..=2);
     let going = facts.nodes.get_mut(&1).unwrap();
-    (going.going, going.spare) = (true, false);
+    going.going = true;
+    going.spare = false;
     assert_eq!(settle(&mut facts), [Step::Learn(2), Step::Vote(set(&[2])), Step::Drop(1)]);
 }
 
@@ -256,7 +268,8 @@ fn the_only_voter_is_swapped_when_it_drains() {
 fn founder_without_disk_votes_only_as_sole_voter() {
     let mut facts = facts(&[1], 1..=3);
     let founder = facts.nodes.get_mut(&1).unwrap();
-    (founder.persistent, founder.spare) = (false, false);
+    founder.persistent = false;
+    founder.spare = false;
     assert_eq!(next(&facts), None);
     facts.nodes.insert(4, good(4));
     settle(&mut facts);
@@ -286,9 +299,9 @@ fn voters_are_spread_over_zones_again_when_a_zone_is_back() {
 
 prop_compose! {
     fn any_facet()(alive: bool, persistent: bool, going: bool, ends: bool, zone in prop::option::of("[xyz]"), dead: bool, retired in prop::bool::weighted(0.2),
-        close: bool, settled: bool, ready: bool) -> Facet
+        close: bool, settled: bool, ready: bool) -> NodeFacts
     {
-        Facet {
+        NodeFacts {
             alive: alive && !retired,
             persistent,
             going: going && alive && !retired,
@@ -300,7 +313,7 @@ prop_compose! {
             told: close,
             ready: ready && alive && persistent && !going && !retired,
             spare: settled && ready && alive && persistent && !going && !retired,
-            ..Facet::default()
+            ..NodeFacts::default()
         }
     }
 }
@@ -311,10 +324,13 @@ prop_compose! {
         learners in prop::collection::btree_set(5u64..12, 0..3), set in prop::sample::select(vec![0u32, 0, 0, 1, 3, 5]),
         max in prop::sample::select(vec![1u32, 3, 5])) -> Facts
     {
-        let mut nodes: BTreeMap<RaftId, Facet> = (0..).zip(facets).collect();
+        let mut nodes: BTreeMap<RaftId, NodeFacts> = (0..).zip(facets).collect();
         // The leader is alive, and knows its own log.
         let me = nodes.get_mut(&0).unwrap();
-        (me.alive, me.close, me.dead, me.retired) = (true, true, false, false);
+        me.alive = true;
+        me.close = true;
+        me.dead = false;
+        me.retired = false;
         for (raft_id, facet) in &mut nodes {
             facet.name = format!("n{raft_id}");
         }

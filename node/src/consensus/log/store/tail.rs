@@ -76,7 +76,8 @@ impl Tail {
         if start < first || Some(end) > self.next() {
             return None;
         }
-        let (skip, count) = (usize::try_from(start - first).ok()?, usize::try_from(end.saturating_sub(start)).ok()?);
+        let skip = usize::try_from(start - first).ok()?;
+        let count = usize::try_from(end.saturating_sub(start)).ok()?;
         Some(self.entries.iter().skip(skip).take(count).map(|(entry, _)| entry.clone()).collect())
     }
 }
@@ -94,7 +95,9 @@ mod tests {
 
     fn tail(indices: impl IntoIterator<Item = u64>) -> Tail {
         let mut tail = Tail::default();
-        indices.into_iter().for_each(|index| tail.push(entry(index), 10));
+        for index in indices {
+            tail.push(entry(index), 10);
+        }
         tail
     }
 

@@ -1,11 +1,9 @@
 use openraft::{EntryPayload, storage::RaftLogStorageExt as _, testing::log_id};
+use outpost_placement::{Command, Proposal};
 use outpost_proto::id::Timestamp;
 
 use super::*;
-use crate::{
-    consensus::log::types::Request,
-    placement::{Command, Proposal},
-};
+use crate::consensus::log::types::Request;
 
 pub(in crate::consensus::log) fn owner() -> Owner {
     Owner { raft_id: 7, marker: "seven".to_owned() }

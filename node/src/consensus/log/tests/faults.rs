@@ -107,7 +107,8 @@ async fn acknowledged_writes_survive_crashes_and_partitions() {
         Arc::new(Mutex::new(nodes.iter().map(|node| node.as_ref().map(|node| node.log.clone())).collect()));
     let mut writers = JoinSet::new();
     for writer in 0..3 {
-        let (acknowledged, logs) = (acknowledged.clone(), logs.clone());
+        let acknowledged = acknowledged.clone();
+        let logs = logs.clone();
         writers.spawn(async move {
             for turn in 0usize.. {
                 let log = logs.lock().unwrap()[(turn + writer) % 5].clone();
@@ -133,11 +134,14 @@ async fn acknowledged_writes_survive_crashes_and_partitions() {
         let pause = Duration::from_millis(100 + dice.roll(600) as u64);
         if dice.roll(2) == 0 {
             let gone = nodes[at].take().unwrap();
-            let (node, raft_id) = (gone.node.clone(), gone.log.inner.shared.me());
+            let node = gone.node.clone();
+            let raft_id = gone.log.inner.shared.me();
             logs.lock().unwrap()[at] = None;
             gone.kill().await;
             sleep(pause).await;
-            let (dir, initial_voters, generation) = (Some(dirs[at].path()), &["a", "b", "c"], 2 + round);
+            let dir = Some(dirs[at].path());
+            let initial_voters = &["a", "b", "c"];
+            let generation = 2 + round;
             let setup = Setup { dir, generation, initial_voters, seeds: true, ..Setup::new(node.as_str(), raft_id) };
             let back = setup.start(&gossip).await;
             logs.lock().unwrap()[at] = Some(back.log.clone());

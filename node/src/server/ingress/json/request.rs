@@ -74,9 +74,12 @@ fn wrong_type(found: &str, remedy: &str) -> Response {
 impl Translation {
     /// Reads the head of a request, and gives it the path of its method. The error is the answer to a request that is no call.
     pub(super) fn of(door: &JsonIngress, table: &Table, request: &mut Request) -> Result<Self, Response> {
-        let (api, url, is_get) = (door.api(), request.uri().clone(), request.method() == Verb::GET);
+        let api = door.api();
+        let url = request.uri().clone();
+        let is_get = request.method() == Verb::GET;
         let media_type = text(request.headers(), &header::CONTENT_TYPE).split(';').next().unwrap_or_default();
-        let (media_type, path) = (media_type.trim().to_ascii_lowercase(), url.path());
+        let media_type = media_type.trim().to_ascii_lowercase();
+        let path = url.path();
         let method = api.method(path);
         let is_connect = method.is_some() && (request.method() == Verb::POST || parameter(&url, "encoding").is_some());
         let rule = if is_connect { Err(Vec::new()) } else { api.rule(request.method().as_str(), path) };
@@ -113,7 +116,8 @@ impl Translation {
             most: self.max_message,
         };
         grpc_headers(request.headers_mut())?;
-        (*request.method_mut(), *request.version_mut()) = (Verb::POST, Version::HTTP_2);
+        *request.method_mut() = Verb::POST;
+        *request.version_mut() = Version::HTTP_2;
         let body = mem::take(request.body_mut());
         let message = if is_connect && self.streams {
             let mut envelopes = Envelopes::new(body, self.max_message, CallError::BadRequest);

@@ -126,8 +126,11 @@ fn item(codec: &Codec, message: &[u8]) -> Result<Bytes, CallError> {
 
 fn end(codec: &Codec, error: Option<&Status>, trailers: HeaderMap) -> Bytes {
     let mut end = error.map_or(json!({}), |status| json!({"error": error::to_json(status)}));
-    let (trailers, mut lists) = (metadata(trailers), BTreeMap::<_, Vec<_>>::new());
-    trailers.iter().for_each(|(name, value)| lists.entry(name.as_str()).or_default().extend(value.to_str()));
+    let trailers = metadata(trailers);
+    let mut lists = BTreeMap::<_, Vec<_>>::new();
+    for (name, value) in trailers.iter() {
+        lists.entry(name.as_str()).or_default().extend(value.to_str());
+    }
     if !lists.is_empty() {
         end["metadata"] = json!(lists);
     }
