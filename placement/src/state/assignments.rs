@@ -70,7 +70,10 @@ impl Edit<'_> {
 
     /// Records that what the module had in memory on a node is lost, and adds that to the text of an event.
     pub(super) fn lose_memory(&mut self, node: &NodeId, text: &mut String) {
-        let lost = format!("what it had in memory on {node} is lost");
+        self.lose(format!("what it had in memory on {node} is lost"), text);
+    }
+
+    fn lose(&mut self, lost: String, text: &mut String) {
         *text = format!("{text}; {lost}");
         self.assignment.lost = Some(self.state.loss(self.proposal, lost));
     }
@@ -97,11 +100,12 @@ impl Edit<'_> {
         };
         let mut text = format!("{module} is for {} to serve", to.node);
         // The new owner of a checkpointed module reports the loss, once it has seen which checkpoint there is.
-        if let Some(owner) = served
-            && since == epoch
-            && matches!(class, StateClass::Fixed | StateClass::Ephemeral)
-        {
-            self.lose_memory(&owner.node, &mut text);
+        if matches!(class, StateClass::Fixed | StateClass::Ephemeral) {
+            if let Some(owner) = served.filter(|_| since == epoch) {
+                self.lose_memory(&owner.node, &mut text);
+            } else if let Some(lost) = loss_of_handover(&before, to, class) {
+                self.lose(lost, &mut text);
+            }
         }
         match &before.hosting {
             // A module that returns replaces no owner. Calls of its last one may still finish.
@@ -234,5 +238,21 @@ impl Edit<'_> {
             self.assignment.lost = Some(self.state.loss(self.proposal, loss.to_owned()));
         }
         Ok(EventDraft::new("activated", format!("{} serves {}", owner.node, self.module)).on(&owner.node))
+    }
+}
+
+/// Says what may be lost if a handover is cut short, and one of its two nodes goes on. The log does not know whether the
+/// source has released the module. Before that, the target's copy counts for nothing. After it, the target has served.
+fn loss_of_handover(before: &Assignment, to: &Incarnation, class: StateClass) -> Option<String> {
+    let Hosting::Exclusive { owner: target, from: Some(source), .. } = &before.hosting else { return None };
+    let source = &source.who;
+    if source == target {
+        None
+    } else if source == to {
+        Some(format!("what it had in memory on {} is lost, if that node had begun to serve", target.node))
+    } else if class == StateClass::Fixed {
+        Some(format!("what it had in memory on {} is lost", source.node))
+    } else {
+        Some(format!("what it had in memory on {} is lost, unless the move was complete", source.node))
     }
 }

@@ -222,6 +222,28 @@ fn takeover_reports_lost_state() {
     assert!(world.0.events.iter().any(|event| event.text.ends_with("; what it had in memory on a is lost")));
 }
 
+#[test]
+fn handover_that_a_crash_cuts_short_reports_what_may_be_lost() {
+    for (class, survivor, told) in [
+        (StateClass::Ephemeral, "b", Some("what it had in memory on a is lost, unless the move was complete")),
+        (StateClass::Ephemeral, "a", Some("what it had in memory on b is lost, if that node had begun to serve")),
+        (StateClass::Fixed, "b", Some("what it had in memory on a is lost")),
+        (StateClass::Durable, "b", None),
+    ] {
+        let mut world = World::default();
+        for name in ["a", "b"] {
+            world.register(name, "", &[], &[("cart", class)], 0).unwrap();
+        }
+        world.assign("cart", "a");
+        world.change("cart", AssignmentChange::Activated, "");
+        let to = world.0.incarnation(&node("b")).unwrap();
+        world.change("cart", AssignmentChange::BeginMove { to, cause: crate::assignment::MoveCause::Operator }, "");
+        world.change("cart", AssignmentChange::Handover, "");
+        world.assign("cart", survivor);
+        assert_eq!(world.lost("cart"), told, "{class:?}, {survivor}");
+    }
+}
+
 /// The store of a module would refuse what an owner of a lower epoch writes.
 #[test]
 fn epochs_go_on_above_those_of_an_earlier_cluster() {
