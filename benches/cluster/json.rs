@@ -130,7 +130,8 @@ pub(crate) fn run(plan: &Plan, report: &mut Report) {
         for round in 0..plan.rounds {
             progress("json", round, plan.rounds);
             for turn in turns(SERVERS.len(), round) {
-                rounds[turn].push(runtime(1).block_on(measure(&servers[turn], &json, lines, plan)));
+                let (process, addresses) = &servers[turn];
+                rounds[turn].push(runtime(1).block_on(measure(process, addresses, &json, lines, plan)));
             }
         }
         for (server, own) in SERVERS.iter().zip(&rounds) {
@@ -145,7 +146,7 @@ pub(crate) fn run(plan: &Plan, report: &mut Report) {
     report.table(&format!("{CONNECTIONS} connections"), &columns, rows);
 }
 
-async fn measure((process, addresses): &(Process, Vec<SocketAddr>), json: &str, lines: u32, plan: &Plan) -> Sample {
+async fn measure(process: &Process, addresses: &[SocketAddr], json: &str, lines: u32, plan: &Plan) -> Sample {
     let mut clients = Vec::new();
     for _ in 0..CONNECTIONS {
         let mut client = Client::connect(addresses[0], json).await;

@@ -143,9 +143,9 @@ async fn node_cannot_act_in_the_name_of_another() {
     let leave = json!({"at": 1, "by": "n2", "command": {"leave": {"node": "n2", "generation": generation}}});
     let forged = json!({
         "at": 1, "by": "alice", "asked": {"id": 1, "node": "n2", "from": "10.0.0.1:5", "kind": "drain", "text": "n2"},
-        "command": {"drain": {"node": "n2", "why": ""}},
+        "command": {"drain": {"node": "n2", "why": "", "lose_state": false}},
     });
-    let unasked = json!({"at": 1, "by": "alice", "command": {"drain": {"node": "n2", "why": ""}}});
+    let unasked = json!({"at": 1, "by": "alice", "command": {"drain": {"node": "n2", "why": "", "lose_state": false}}});
     for proposal in [leave, forged, unasked] {
         let request = ProposeRequest { cluster: view.id.clone(), proposal: proposal.to_string().into_bytes() };
         let answer = PlacementClient::new(channel("n3")).propose(request).await;

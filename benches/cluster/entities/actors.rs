@@ -60,9 +60,10 @@ impl ractor::Actor for Scorer {
     async fn handle(
         &self,
         _: ActorRef<Self::Msg>,
-        (_, reply): Self::Msg,
+        message: Self::Msg,
         score: &mut Score,
     ) -> Result<(), ActorProcessingErr> {
+        let (_, reply) = message;
         Ok(reply.send(score.add())?)
     }
 }

@@ -51,7 +51,10 @@ pub fn start(ctx: &Context, admit: Admit) -> Result<Admit, BoxError> {
 
 /// Makes the next runs of a module's task and of its factory fail.
 pub fn doom(module: &'static str, crashes: u32, failed_starts: u32) {
-    with(module, |pulse| (pulse.crashes, pulse.failed_starts) = (crashes, failed_starts));
+    with(module, |pulse| {
+        pulse.crashes = crashes;
+        pulse.failed_starts = failed_starts;
+    });
 }
 
 /// Returns whether the task of a module has just run.

@@ -415,22 +415,7 @@ fn story(
     report: &mut Report,
     given_up: &Rc<Cell<u64>>,
 ) {
-    let fine = || book::first_violation().is_none();
-    // It begins.
-    let begun_by = world.now + BEGIN;
-    while fine() {
-        world.tick();
-        // The same document changes nothing the second time.
-        if world.now.is_multiple_of(SECOND) && world.sites[0].serves() {
-            world.sites[0].apply(replicas::document());
-        }
-        match world.missing() {
-            None => break,
-            Some(missing) if world.now >= begun_by => book::violation("a cluster begins", missing),
-            Some(_) => {}
-        }
-    }
-    tracing::info!("the cluster has begun");
+    begin(world);
     if plan.hog {
         hog(world, plan.seconds);
     }
@@ -460,7 +445,57 @@ fn story(
         }
         world.tick();
     }
-    // They do not any more.
+    recover(world, chaos, report);
+    world.orders.borrow_mut().calm = true;
+    let until = world.now + CALM;
+    while fine() && world.now < until {
+        world.tick();
+    }
+    world.orders.borrow_mut().stop = true;
+    let until = world.now + LAST;
+    while fine() && world.orders.borrow().under_way > 0 {
+        world.tick();
+        if world.now >= until {
+            book::violation("INV-4", "a call does not end".to_owned());
+        }
+    }
+    book::last_check();
+    shards::last_check();
+    if fine() {
+        for site in &mut world.sites {
+            let waiting = site.look(|seen| seen.waiting()).unwrap_or_default();
+            if waiting > 0 {
+                book::violation("I10", format!("{waiting} calls wait at {} although nobody calls", site.name));
+            }
+        }
+    }
+}
+
+/// Returns whether no promise is broken so far.
+fn fine() -> bool {
+    book::first_violation().is_none()
+}
+
+/// Runs until the cluster serves all modules.
+fn begin(world: &mut World) {
+    let begun_by = world.now + BEGIN;
+    while fine() {
+        world.tick();
+        // The same document changes nothing the second time.
+        if world.now.is_multiple_of(SECOND) && world.sites[0].serves() {
+            world.sites[0].apply(replicas::document());
+        }
+        match world.missing() {
+            None => break,
+            Some(missing) if world.now >= begun_by => book::violation("a cluster begins", missing),
+            Some(_) => {}
+        }
+    }
+    tracing::info!("the cluster has begun");
+}
+
+/// Ends all faults, and runs until the cluster is well.
+fn recover(world: &mut World, chaos: &mut Chaos, report: &mut Report) {
     tracing::info!("no more faults");
     let World { now, sites, network, .. } = &mut *world;
     chaos.end(*now, sites, network);
@@ -487,27 +522,4 @@ fn story(
         }
     }
     tracing::info!("the cluster is well");
-    world.orders.borrow_mut().calm = true;
-    let until = world.now + CALM;
-    while fine() && world.now < until {
-        world.tick();
-    }
-    world.orders.borrow_mut().stop = true;
-    let until = world.now + LAST;
-    while fine() && world.orders.borrow().under_way > 0 {
-        world.tick();
-        if world.now >= until {
-            book::violation("INV-4", "a call does not end".to_owned());
-        }
-    }
-    book::last_check();
-    shards::last_check();
-    if fine() {
-        for site in &mut world.sites {
-            let waiting = site.look(|seen| seen.waiting()).unwrap_or_default();
-            if waiting > 0 {
-                book::violation("I10", format!("{waiting} calls wait at {} although nobody calls", site.name));
-            }
-        }
-    }
 }
