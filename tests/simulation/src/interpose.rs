@@ -9,10 +9,12 @@ use std::cell::Cell;
 
 use tokio::{runtime::Handle, time::Instant};
 
-/// The reading of a runtime's clock at a time of the simulation, in nanoseconds.
+/// The reading of a runtime's clock at a time of the simulation.
 #[derive(Debug, Clone, Copy)]
 pub struct ClockBase {
+    /// The reading.
     pub shown: Instant,
+    /// The time of the simulation, in nanoseconds.
     pub at: u64,
 }
 
