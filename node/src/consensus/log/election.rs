@@ -60,11 +60,16 @@ pub(super) async fn run(shared: Arc<Shared>) {
         if let Some((_, node)) = seen.leader.as_ref().filter(|(raft_id, _)| *raft_id != shared.me()) {
             last_leader = Some(node.clone());
         }
-        let leads = seen.role == Role::Leader;
+        let leads = seen.role == Role::Leader && seen.own;
         publish(&shared, seen);
         let term = metrics.current_term;
-        if leads && proven != Some(term) && prove(&shared, term).await {
-            proven = Some(term);
+        if leads && proven != Some(term) {
+            if prove(&shared, term).await {
+                proven = Some(term);
+            } else {
+                // Raft refuses entries until a majority has answered. Even a refusal is reported, and would wake this task.
+                sleep(shared.timing.heartbeat / 10).await;
+            }
             continue;
         }
         tokio::select! {
