@@ -26,7 +26,7 @@ use std::{
 use cpu_time::ProcessTime;
 use outpost::{
     Node, Sources,
-    measure::{LeasedGate, Policed},
+    measure::{LeasedGate, PolicyFixture},
 };
 use outpost_tests::{
     authority::{Authority, Files},
@@ -160,7 +160,7 @@ fn local(rounds: usize) {
     }));
     println!("Of that, {passing:.1} ns are the gate: to let a call in, to look at the lease twice, to count it out.");
     let folder = tempfile::tempdir().expect("a folder for a policy");
-    let policed = Policed::by_a_file_in(folder.path()).expect("a good policy");
+    let policed = PolicyFixture::by_a_file_in(folder.path()).expect("a good policy");
     let asking = median((0..rounds).map(|_| {
         const TIMES: u32 = 10_000_000;
         let before = ProcessTime::now();

@@ -19,7 +19,7 @@ use tonic::transport::Channel;
 
 use crate::{
     nodes::{Nodes, is_served_by, module},
-    plan::Plan,
+    plan::{Plan, Workload},
     proxies::{self, Proxy, Tls},
     report::{Cell, Report, hundredths, tenths, whole},
     rounds::{middle, progress, ratio, turns},

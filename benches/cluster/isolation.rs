@@ -73,7 +73,7 @@ async fn start(setup: &str, connections: usize) -> (Process, Vec<Channel>) {
 
 async fn spin(channel: Channel, work: Duration, deadline: Option<Duration>) -> Result<(), Code> {
     let mut request = Request::new(Ask { count: work.as_micros() as u32, ..Ask::default() });
-    for deadline in deadline {
+    if let Some(deadline) = deadline {
         request.set_timeout(deadline);
     }
     RelayClient::new(channel).unary(request).await.map(drop).map_err(|status| status.code())

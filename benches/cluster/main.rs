@@ -139,7 +139,7 @@ fn main() {
                 let (bytes, in_flight) =
                     load.split_once('x').unwrap_or_else(|| misuse("--load takes BYTESxCALLS: 100x64"));
                 plan.loads
-                    .push(remote::Workload::new(number(Some(bytes.to_owned())), number(Some(in_flight.to_owned()))));
+                    .push(plan::Workload::new(number(Some(bytes.to_owned())), number(Some(in_flight.to_owned()))));
             }
             size if size.parse::<usize>().is_ok() => sizes.push(number(Some(word))),
             _ => misuse(&format!("`{word}` is unknown")),

@@ -6,8 +6,8 @@ use futures_util::future::join;
 use outpost_tests::measure::{Loaded, runtime};
 
 use crate::{
-    plan::Plan,
-    remote::{Sides, Way, Workload},
+    plan::{Plan, Workload},
+    remote::{Sides, Way},
     report::{Cell, Report, hundredths, tenths, whole},
     rounds::{middle, progress, turns},
 };

@@ -45,7 +45,7 @@ use tonic::transport::{Channel, Server, ServerTlsConfig};
 
 use crate::{
     nodes::{Nodes, is_served_by, module},
-    plan::Plan,
+    plan::{Plan, Workload},
     report::{Cell, Report, hundredths, tenths, whole},
     rounds::{Part, Sample, middle, progress, ratio, turns},
     served,
@@ -168,19 +168,6 @@ pub(crate) enum Way {
     Tarpc(EchoesClient),
     /// A connection for each call in flight. Calls do not share connections.
     Tcp(Arc<[Mutex<Messages>]>),
-}
-
-/// The calls of one round: the size of each message, and how many are in flight.
-#[derive(Debug, Clone, Copy)]
-pub(crate) struct Workload {
-    pub(crate) bytes: usize,
-    pub(crate) in_flight: usize,
-}
-
-impl Workload {
-    pub(crate) const fn new(bytes: usize, in_flight: usize) -> Self {
-        Self { bytes, in_flight }
-    }
 }
 
 impl Way {
