@@ -685,10 +685,16 @@ mod networks {
     /// All nodes see the same.
     async fn agree(fleet: &Fleet, limit: Duration) {
         let began = Instant::now();
+        let left = || limit.saturating_sub(began.elapsed());
+        // A node that is back hears of the leader by a heartbeat, which comes before the entries that it has missed.
+        let mut newest = 0;
+        for index in 0..fleet.nodes().len() {
+            newest = newest.max(fleet.until(index, "its view", left(), |_| true).await.index);
+        }
         let mut views = Vec::new();
         for index in 0..fleet.nodes().len() {
-            let left = limit.saturating_sub(began.elapsed());
-            views.push(fleet.settled(index, fleet.nodes().len(), left).await);
+            fleet.until(index, "the entries that others have", left(), |view| view.index >= newest).await;
+            views.push(fleet.settled(index, fleet.nodes().len(), left()).await);
         }
         for view in &views {
             assert_eq!((&view.leader, view.term, &view.id), (&views[0].leader, views[0].term, &views[0].id));

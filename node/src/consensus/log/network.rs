@@ -33,9 +33,13 @@ use super::{
     types::{Peer, Snapshot, SnapshotMeta, Types, Vote},
 };
 
-/// The number of heartbeats that an append with entries may take. Raft proposes one, which a slow link or a slow disk
-/// would miss at each try.
-const APPEND_HEARTBEATS: u32 = 12;
+/// The size from which an append may take longer than a heartbeat, in bytes. On a slow link, it would never arrive.
+///
+/// A small append keeps the short limit. Raft sends nothing new while it waits, and a member whose answers are held up
+/// needs the next entries for its lease.
+const LARGE: usize = 16 << 10;
+/// The number of heartbeats that a large append may take.
+const LARGE_HEARTBEATS: u32 = 12;
 
 /// The answer to a request for a vote.
 #[derive(Debug, Serialize, Deserialize)]
@@ -96,7 +100,7 @@ fn unreachable(error: impl ToString) -> Unreachable<Types> {
 }
 
 impl Connection {
-    /// Calls the member, and returns its answer within the limit.
+    /// Calls the member, and returns its answer within the limit. A large append gets more time.
     async fn call<T: DeserializeOwned>(
         &self,
         method: Method,
@@ -107,11 +111,14 @@ impl Connection {
         let Some((node, member)) = peers.find(self.target, self.node.as_ref()) else {
             return Err(unreachable(format!("gossip does not know where member {:x} is", self.target)));
         };
+        let body = serde_json::to_vec(message).map_err(unreachable)?;
+        let is_large = matches!(method, Method::Append) && body.len() >= LARGE;
+        let limit = if is_large { limit * LARGE_HEARTBEATS } else { limit };
         let mut request = Request::new(ConsensusRequest {
             cluster: cluster.borrow().clone(),
             from: *me,
             to: self.target,
-            body: serde_json::to_vec(message).map_err(unreachable)?,
+            body,
             snapshot: Vec::new(),
         });
         request.set_timeout(limit);
@@ -140,9 +147,7 @@ impl RaftNetworkV2<Types> for Connection {
         request: AppendEntriesRequest<Types>,
         option: RPCOption,
     ) -> Result<AppendEntriesResponse<Types>, RPCError<Types>> {
-        let heartbeats = if request.entries.is_empty() { 1 } else { APPEND_HEARTBEATS };
-        let limit = option.hard_ttl() * heartbeats;
-        Ok(self.call(Method::Append, &request, limit).await?)
+        Ok(self.call(Method::Append, &request, option.hard_ttl()).await?)
     }
 
     async fn vote(
@@ -260,17 +265,19 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn append_with_entries_may_take_longer_than_a_heartbeat() {
+    async fn only_a_large_append_may_take_longer_than_a_heartbeat() {
         let mut servers = JoinSet::new();
         let mut connection = connect(&mut servers).await;
-        let request = AppendEntriesRequest {
+        let request = |entries: u64| AppendEntriesRequest {
             vote: Vote::new_committed(1, 1),
             prev_log_id: None,
-            entries: vec![blank_ent::<Types>(1, 1, 0)],
+            entries: (0..entries).map(|index| blank_ent::<Types>(1, 1, index)).collect(),
             leader_commit: None,
         };
-        let appended = connection.append_entries(request, RPCOption::new(HEARTBEAT)).await;
-        assert_eq!(appended.unwrap(), AppendEntriesResponse::Success);
+        let large = connection.append_entries(request(500), RPCOption::new(HEARTBEAT)).await;
+        assert_eq!(large.unwrap(), AppendEntriesResponse::Success);
+        let small = connection.append_entries(request(1), RPCOption::new(HEARTBEAT)).await;
+        assert!(matches!(small, Err(RPCError::Unreachable(_))), "{small:?}");
     }
 
     #[tokio::test]
