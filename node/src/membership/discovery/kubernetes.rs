@@ -29,7 +29,7 @@ use tokio::time::{sleep, timeout};
 use tokio_rustls::rustls::crypto::aws_lc_rs;
 use tracing::{Dispatch, instrument::WithSubscriber as _};
 
-use super::{Lookup, REFRESH_INTERVAL, RETRY_INTERVAL};
+use super::{Findings, REFRESH_INTERVAL, RETRY_INTERVAL};
 use crate::config::{Service, seed::Port};
 
 /// The time that the API server has to accept a connection. It is shorter than [`REFRESH_INTERVAL`], so a failure is
@@ -39,8 +39,8 @@ const CONNECT_LIMIT: Duration = Duration::from_secs(5);
 const GONE: u16 = 410;
 
 /// Watches a Service, and passes its addresses to `tell`, until the future is dropped. `own` are this node's addresses.
-pub(super) async fn watch(service: Service, own: &[SocketAddr], tell: impl Fn(Lookup)) {
-    let problem = |text: String| Lookup { problems: BTreeSet::from([text]), ..Lookup::default() };
+pub(super) async fn watch(service: Service, own: &[SocketAddr], tell: impl Fn(Findings)) {
+    let problem = |text: String| Findings { problems: BTreeSet::from([text]), ..Findings::default() };
     let client = loop {
         match connect().await {
             Ok(client) => break client,
@@ -171,8 +171,8 @@ impl Slices {
         }
     }
 
-    fn found(&self, service: &Service, own: &[SocketAddr]) -> Lookup {
-        let Some(known) = &self.known else { return Lookup::default() };
+    fn found(&self, service: &Service, own: &[SocketAddr]) -> Findings {
+        let Some(known) = &self.known else { return Findings::default() };
         let mut problems = BTreeSet::new();
         if known.is_empty() {
             problems
@@ -214,7 +214,7 @@ impl Slices {
                 }
             }
         }
-        Lookup { addresses: if serving.is_empty() { starting } else { serving }, problems }
+        Findings { addresses: if serving.is_empty() { starting } else { serving }, problems }
     }
 }
 
@@ -312,7 +312,7 @@ mod tests {
     fn endpoint_changes_apply_and_a_full_list_replaces_all() {
         let at = |name: &str, ip: &str| slice(name, "IPv4", json!([{"addresses": [ip]}]));
         let mut slices = Slices::default();
-        assert_eq!(slices.found(&service("nodes:1"), &[]), Lookup::default(), "nothing is known yet");
+        assert_eq!(slices.found(&service("nodes:1"), &[]), Findings::default(), "nothing is known yet");
         slices = listed([]);
         assert!(!slices.found(&service("nodes:1"), &[]).problems.is_empty(), "nobody made such a Service");
         slices.apply(Event::Apply(at("a", "10.0.0.1")));
