@@ -99,8 +99,8 @@ impl TestCluster {
     pub async fn restart(&mut self, name: &str) {
         let given_up_at = Instant::now() + LIMIT;
         while let Err(error) = self.try_add(name).await {
-            // The threads of a killed node may hold its data for a moment.
-            let is_held = error.to_string().contains("is in use") && Instant::now() < given_up_at;
+            // The threads of a killed node may hold its data directory, or its placement log, for a moment.
+            let is_held = error.to_string().contains("by another process") && Instant::now() < given_up_at;
             assert!(is_held, "{name} did not start: {error}");
             sleep(Duration::from_millis(10)).await;
         }

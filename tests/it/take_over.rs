@@ -8,7 +8,7 @@ use outpost_tests::{
 };
 use tonic::Request;
 
-/// The crash of an owner that also leads is the slowest take-over.
+/// An owner that also leads needs an election and a take-over.
 #[tokio::test]
 #[ignore = "slow"]
 async fn call_outlasts_a_take_over_with_default_settings() {
