@@ -108,7 +108,7 @@ pub enum Kind {
     Exclusive,
     /// Several nodes. The module has no state, or synchronises its copies itself.
     Replicated(Count),
-    /// As many nodes as the demand needs, which are `hosts` now. Only a spec asks for this.
+    /// The module runs on as many nodes as its demand needs: now on `hosts`. Only a spec asks for this.
     Pool { size: PoolSize, hosts: u16 },
     /// No node, since the program has no code for the module.
     External,

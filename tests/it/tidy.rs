@@ -259,7 +259,8 @@ fn node_rooms_use_only_their_allowed_rooms() {
     let node = Crate::read(&root().join("node/src/lib.rs"));
     let mut wrong = BTreeSet::new();
     for import in node.imports() {
-        let (Some(room), Some(other)) = (import.from.first(), import.to.first()) else { continue };
+        let Some(room) = import.from.first() else { continue };
+        let Some(other) = import.to.first() else { continue };
         if rooms.get(room).is_some_and(|allowed| other != room && !allowed.contains(other)) {
             wrong.insert(format!("{} may not use `{}` of `{other}`", import.from.join("/"), import.path.join("::")));
         }

@@ -67,7 +67,8 @@ impl HostedModule {
         now: Instant,
         deadline: Option<Instant>,
     ) -> Result<(), CallError> {
-        let (Some(deadline), Some(lag)) = (deadline, &self.lag) else { return Ok(()) };
+        let Some(deadline) = deadline else { return Ok(()) };
+        let Some(lag) = &self.lag else { return Ok(()) };
         let waited = lag.get(now).max(now - arrived);
         if !self.shedding.refuses(now, waited, || deadline - arrived) {
             return Ok(());

@@ -481,7 +481,7 @@ fn begin(world: &mut World) {
     let begun_by = world.now + BEGIN;
     while fine() {
         world.tick();
-        // The same document changes nothing the second time.
+        // The log ignores a document that is in force, so the site may apply it again.
         if world.now.is_multiple_of(SECOND) && world.sites[0].serves() {
             world.sites[0].apply(replicas::document());
         }
