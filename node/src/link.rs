@@ -57,6 +57,7 @@ use tonic_prost::ProstDecoder;
 use crate::{
     context::{
         arrival::{self, Arrival},
+        error::cause,
         message,
     },
     machine::{
@@ -111,7 +112,7 @@ pub(crate) struct Link {
     pub(crate) node: NodeId,
     pub(crate) address: SocketAddr,
     streams: Opaque<KeptConnection<Sender>>,
-    /// The client of the shared stream; `None` if the node's version does not know that stream.
+    /// The client of the shared stream.
     carrier: KeptConnection<MuxClient>,
     in_flight: AtomicUsize,
     /// A moving average of the node's response time, in microseconds.
@@ -280,12 +281,11 @@ impl Link {
             }
             Err(status) => return Err(SendError::NotRun(status.message().to_owned())),
         };
-        let call = parts
-            .uri
-            .path_and_query()
-            .map(|path| EncodedCall::new(&frame::call(path, &parts.headers, body.clone(), way)));
-        let carried = match call {
-            Some(call) => self.carried(&carrier, module, call).await,
+        let carried = match parts.uri.path_and_query() {
+            Some(path) => {
+                let call = EncodedCall::new(&frame::call(path, &parts.headers, body.clone(), way));
+                self.carried(&carrier, module, call).await
+            }
             None => None,
         };
         match carried {
@@ -398,9 +398,12 @@ impl Link {
 
 impl<T: Clone> KeptConnection<T> {
     fn new() -> Self {
-        let made = AtomicU64::new(0);
-        let failed = AtomicU64::new(0);
-        Self { state: watch::Sender::new(State::Connecting), made, failed, wanted: Notify::new() }
+        Self {
+            state: watch::Sender::new(State::Connecting),
+            made: AtomicU64::new(0),
+            failed: AtomicU64::new(0),
+            wanted: Notify::new(),
+        }
     }
 
     fn is_down(&self) -> bool {
@@ -417,7 +420,7 @@ impl<T: Clone> KeptConnection<T> {
 
     /// Waits while the connection is being made. Fails at once if the last attempt failed.
     async fn get(&self, is_good: impl Fn(&T) -> bool) -> Result<T, String> {
-        // The common case.
+        // The common case needs no subscription.
         if let Some(up) = self.now(&is_good) {
             return Ok(up);
         }
@@ -531,8 +534,8 @@ impl<T: Clone> KeptConnection<T> {
         }
     }
 
-    fn close(&self, why: &str) {
-        self.state.send_replace(State::Down(why.into()));
+    fn close(&self) {
+        self.state.send_replace(State::Down("the node is not there any more".into()));
     }
 }
 
@@ -550,7 +553,7 @@ struct KeeperGuard<'a, T: Clone>(&'a KeptConnection<T>);
 
 impl<T: Clone> Drop for KeeperGuard<'_, T> {
     fn drop(&mut self) {
-        self.0.close("the node is not there any more");
+        self.0.close();
     }
 }
 
@@ -715,10 +718,8 @@ async fn connect(
             ConnectionTask::new(connection, streams).map(|ended| ended.err().map(|error| error.to_string())).boxed();
         Ok(NewConnection { up, connection, until })
     };
-    match timeout(CONNECT_LIMIT, connecting).await {
-        Ok(connected) => connected,
-        Err(_) => Err(format!("no connection within {}", humantime::format_duration(CONNECT_LIMIT))),
-    }
+    let late = |_| format!("no connection within {}", humantime::format_duration(CONNECT_LIMIT));
+    timeout(CONNECT_LIMIT, connecting).await.map_err(late)?
 }
 
 fn millis_since(moment: Instant) -> u64 {
@@ -728,14 +729,9 @@ fn millis_since(moment: Instant) -> u64 {
 /// Returns whether no part of the request was processed. HTTP/2 guarantees that for a stream that was refused, and for one
 /// that came after the last stream that the peer looked at.
 fn was_not_run(error: &hyper::Error) -> bool {
-    let mut cause: Option<&(dyn std::error::Error + 'static)> = Some(error);
-    while let Some(error) = cause {
-        if let Some(error) = error.downcast_ref::<h2::Error>() {
-            return error.reason() == Some(h2::Reason::REFUSED_STREAM) || (error.is_go_away() && error.is_remote());
-        }
-        cause = error.source();
-    }
-    false
+    cause::<h2::Error>(error).is_some_and(|error| {
+        error.reason() == Some(h2::Reason::REFUSED_STREAM) || (error.is_go_away() && error.is_remote())
+    })
 }
 
 /// A guard that counts one call until it is dropped.
@@ -791,9 +787,7 @@ impl Links {
         }
         let link = Link::new(node.clone(), address, self.trust.clone(), &self.cluster);
         let task = tasks.spawn(Arc::clone(&link).keep_connected().boxed());
-        if let Some(before) = links.insert(node.clone(), OpenLink { link: Arc::clone(&link), task }) {
-            close(&before);
-        }
+        links.insert(node.clone(), OpenLink { link: Arc::clone(&link), task });
         // Removes the tasks that have ended.
         while tasks.try_join_next().is_some() {}
         link
@@ -808,13 +802,7 @@ impl Links {
 
     /// Closes the links to nodes that are gone.
     pub(crate) fn keep(&self, mut there: impl FnMut(&NodeId) -> bool) {
-        self.lock().links.retain(|node, link| {
-            let keep = there(node);
-            if !keep {
-                close(link);
-            }
-            keep
-        });
+        self.lock().links.retain(|node, _| there(node));
     }
 
     fn lock(&self) -> MutexGuard<'_, OpenLinks> {
@@ -822,18 +810,13 @@ impl Links {
     }
 }
 
-impl Drop for Links {
+impl Drop for OpenLink {
     /// Ends all waits for a connection.
     fn drop(&mut self) {
-        self.keep(|_| false);
+        self.task.abort();
+        self.link.streams.close();
+        self.link.carrier.close();
     }
-}
-
-fn close(OpenLink { link, task }: &OpenLink) {
-    task.abort();
-    let why = "the node is not there any more";
-    link.streams.close(why);
-    link.carrier.close(why);
 }
 
 #[cfg(test)]

@@ -25,18 +25,17 @@ use futures_util::future::BoxFuture;
 use outpost_proto::{id::NodeId, options::MethodDelivery, v1::Delivery};
 use tokio::time::Instant;
 use tonic::Status;
-use tower::ServiceExt as _;
 
 use super::{
     attempt::{Answer, Attempt, Retry},
     retry::pending::PendingRequest,
     shard::{Address, fan_out},
     slot::Slot,
-    target::{RemoteTransport, Target},
+    target::Target,
     waiting::ModuleWait,
 };
 use crate::{
-    context::{CallContext, arrival::Arrival, deadline, error::CallError, message::Request, origin::Origin},
+    context::{CallContext, arrival::Arrival, error::CallError, message::Request, origin::Origin},
     host::{admission::AdmissionRequest, local::Local},
     observe::{figures::Locality, recorder::CallLocation},
 };
@@ -91,14 +90,10 @@ impl<'a> Dispatch<'a> {
         request: Request,
         first: Option<Box<Result<Answer, Status>>>,
     ) -> Result<Answer, Status> {
-        let target = Guard::into_inner(self.slot.target());
-        if let Target::Remote(remote) = &*target {
-            return Box::pin(self.pass_to(remote.clone(), request)).await;
-        }
         if self.method.delivery != Delivery::Once && self.arrival.hops == 0 {
-            drop(target);
             return Box::pin(self.repeat(request, first.map(|first| *first))).await;
         }
+        let target = Guard::into_inner(self.slot.target());
         let mut search = Search::new(request);
         // In the common case the module is here, and the call needs no box for the state of a wait.
         if let Target::Local(local) = &*target
@@ -167,6 +162,7 @@ impl<'a> Dispatch<'a> {
             Target::Split => self.attempt_shards(search).await.map(Attempt::Response),
             Target::Nowhere(why) => Ok(search.missed(why.to_string(), Retry::AfterChange)),
             Target::Starting => Ok(search.missed("it has yet to start", Retry::AfterStart)),
+            // A handle sends to its own transport itself, so that target never comes here.
             Target::Stopped | Target::Remote(_) => {
                 Err(CallError::Stopped { module: slot.module().clone(), epoch: slot.epoch() }.into())
             }
@@ -209,15 +205,6 @@ impl<'a> Dispatch<'a> {
                 None => Err(CallError::UnknownService(self.path.to_owned()).into()),
             }
         })
-    }
-
-    /// Passes the call to a transport that the program has given to a handle.
-    async fn pass_to(&self, transport: RemoteTransport, mut request: Request) -> Result<Answer, Status> {
-        if let Some(deadline) = self.context.deadline {
-            deadline::write(deadline, request.headers_mut());
-        }
-        self.location.elsewhere(self.slot.shard().place(Locality::Remote));
-        transport.oneshot(request).await.map(Answer::of).map_err(Status::from_error)
     }
 
     /// Returns the whole request, for the next attempt.

@@ -8,7 +8,7 @@ pub(crate) mod direct;
 mod observed;
 pub(crate) mod transport;
 
-use std::{error::Error as _, pin::pin, sync::Arc};
+use std::{pin::pin, sync::Arc};
 
 use arc_swap::Guard;
 use futures_util::future::BoxFuture;
@@ -28,8 +28,8 @@ use super::{
     shard::key_field,
     slot::Slot,
     stream::{
-        LocalStream, Streaming,
-        request_stream::{self, CallEnd},
+        LocalStream, StreamSource, Streaming,
+        request_stream::{self, CallEnd, CallGuard},
     },
     target::Target,
 };
@@ -37,7 +37,7 @@ use crate::{
     context::{
         CallContext, deadline, delivery,
         direct_answer::{BoxStream, CallFuture, without_reserved},
-        error::CallError,
+        error::{CallError, cause},
         headers,
         message::PREFIX,
         origin::Origin,
@@ -204,17 +204,12 @@ impl Route {
         let call = self.begin::<L, _>(path, &mut request)?;
         if let Some(service) = call.local::<L>() {
             let response = call.direct(|| direct(service, request)).await?;
-            return Ok(response.map(|stream| {
-                Streaming::local(call.stream(stream), call.context.deadline, None).observed(&call.observation)
-            }));
+            return Ok(response.map(|stream| call.streaming(call.local_stream(stream), None)));
         }
-        let response = call.over_wire(request, None, async move |mut grpc, request| {
-            grpc.ready().await.map_err(Status::from_error)?;
+        let response = call.over_wire(call.way(), request, None, async move |mut grpc, request| {
             grpc.server_streaming(request, PathAndQuery::from_static(path), codec).await
         });
-        Ok(response
-            .await?
-            .map(|stream| Streaming::wire(stream, call.context.deadline, None).observed(&call.observation)))
+        Ok(response.await?.map(|stream| call.streaming(StreamSource::Wire(Box::new(stream)), None)))
     }
 
     /// Makes a call with a stream of requests and one response.
@@ -242,8 +237,7 @@ impl Route {
             let request = request.map(|messages| request_stream::streaming(messages, ended));
             return call.direct(|| direct(service, request)).await;
         }
-        call.over_wire(request, Some(ended), async move |mut grpc, request| {
-            grpc.ready().await.map_err(Status::from_error)?;
+        call.over_wire(call.way(), request, Some(ended), async move |mut grpc, request| {
             grpc.client_streaming(request, PathAndQuery::from_static(path), codec).await
         })
         .await
@@ -273,17 +267,12 @@ impl Route {
         if let Some(service) = call.local::<L>() {
             let request = request.map(|messages| request_stream::streaming(messages, ended));
             let response = call.direct(|| direct(service, request)).await?;
-            return Ok(response.map(|stream| {
-                Streaming::local(call.stream(stream), call.context.deadline, Some(ongoing)).observed(&call.observation)
-            }));
+            return Ok(response.map(|stream| call.streaming(call.local_stream(stream), Some(ongoing))));
         }
-        let response = call.over_wire(request, Some(ended), async move |mut grpc, request| {
-            grpc.ready().await.map_err(Status::from_error)?;
+        let response = call.over_wire(call.way(), request, Some(ended), async move |mut grpc, request| {
             grpc.streaming(request, PathAndQuery::from_static(path), codec).await
         });
-        Ok(response
-            .await?
-            .map(|stream| Streaming::wire(stream, call.context.deadline, Some(ongoing)).observed(&call.observation)))
+        Ok(response.await?.map(|stream| call.streaming(StreamSource::Wire(Box::new(stream)), Some(ongoing))))
     }
 }
 
@@ -443,29 +432,25 @@ impl HandleCall<'_> {
         Res: Send + Sync + 'static,
         C: Codec<Encode = Req, Decode = Res> + Send + 'static,
     {
-        Box::pin(self.by(way, request, None, |grpc, request| one_message(grpc, request, self.path, codec)))
+        Box::pin(self.over_wire(way, request, None, async move |mut grpc, request| {
+            grpc.unary(request, PathAndQuery::from_static(self.path), codec).await
+        }))
     }
 
-    fn stream<T>(&self, stream: BoxStream<T>) -> LocalStream<T> {
+    fn local_stream<T>(&self, stream: BoxStream<T>) -> StreamSource<T> {
         // The stream outlives this `HandleCall`, so it takes over the place at the gate.
         let pass = match (self.entered.take(), &**self.target) {
             (Some(entered), Target::Local(local)) => Some(Pass::of(&local.gate, entered)),
             _ => None,
         };
-        LocalStream::new(Arc::clone(self.slot), self.path, self.route.source(), self.context, stream, pass)
+        let slot = Arc::clone(self.slot);
+        StreamSource::Local(LocalStream::new(slot, self.path, self.route.source(), self.context, stream, pass))
     }
 
-    /// Makes the call through a tonic client: within this process if the service is here, but can't be called directly.
-    async fn over_wire<Req, T, F>(
-        &self,
-        request: Request<Req>,
-        ended: Option<CallEnd>,
-        call: impl FnOnce(Grpc<Transport>, Request<Req>) -> F,
-    ) -> Result<Response<T>, Status>
-    where
-        F: Future<Output = Result<Response<T>, Status>>,
-    {
-        self.by(self.way(), request, ended, call).await
+    /// Returns the stream that the caller reads. It keeps the call's deadline and observation.
+    fn streaming<T>(&self, source: StreamSource<T>, ongoing: Option<CallGuard>) -> Streaming<T> {
+        self.outcome(Code::Cancelled);
+        Streaming::new(source, self.context.deadline, ongoing, self.observation.clone())
     }
 
     fn way(&self) -> Way {
@@ -475,7 +460,8 @@ impl HandleCall<'_> {
         }
     }
 
-    async fn by<Req, T, F>(
+    /// Makes the call through a tonic client: within this process if the service is here, but can't be called directly.
+    async fn over_wire<Req, T, F>(
         &self,
         way: Way,
         mut request: Request<Req>,
@@ -487,20 +473,17 @@ impl HandleCall<'_> {
     {
         self.step_out();
         if let Some(deadline) = self.context.deadline {
-            write_deadline(deadline, request.metadata_mut());
+            deadline::write(deadline, request.metadata_mut().as_mut());
         }
         Trace::pass_on(self.context.baggage, request.metadata_mut());
-        let transport = Transport { way, ended };
         // A module of the same program is trusted to send messages of a reasonable size. The direct path has no limit
         // either.
-        let call = call(Grpc::new(transport).max_decoding_message_size(usize::MAX), request);
-        let answer = match self.deadline {
-            None => Box::pin(call).await,
-            Some(deadline) => match Box::pin(deadline::enforce(deadline, call)).await {
-                Ok(answer) => answer.map_err(late_not_cancelled),
-                Err(late) => Err(late.into()),
-            },
-        };
+        let mut grpc = Grpc::new(Transport { way, ended }).max_decoding_message_size(usize::MAX);
+        let mut call = Box::pin(async move {
+            grpc.ready().await.map_err(Status::from_error)?;
+            call(grpc, request).await.map_err(late_not_cancelled)
+        });
+        let answer = deadline::within(self.deadline, call.as_mut()).await;
         self.outcome(answer.as_ref().map_or_else(Status::code, |_| Code::Ok));
         let mut response = answer?;
         response.extensions_mut().clear();
@@ -511,44 +494,16 @@ impl HandleCall<'_> {
 /// Checks the metadata of a call, and returns what [`CallContext::of_call`] does.
 fn context_of(metadata: &mut MetadataMap) -> Result<(CallContext, Option<Instant>), CallError> {
     without_reserved(metadata, headers::strip_request);
-    delivery::check_call_id(metadata)?;
+    delivery::identify(metadata.as_mut(), false)?;
     match CallContext::of_call(metadata.get(deadline::HEADER).map(|timeout| timeout.as_encoded_bytes()))? {
         (_, Some(deadline)) if deadline <= Instant::now() => Err(CallError::DeadlineExceeded),
         begun => Ok(begun),
     }
 }
 
-/// Makes a unary call through a tonic client.
-async fn one_message<Req, Res, C>(
-    mut grpc: Grpc<Transport>,
-    request: Request<Req>,
-    path: &'static str,
-    codec: C,
-) -> Result<Response<Res>, Status>
-where
-    Req: Send + Sync + 'static,
-    Res: Send + Sync + 'static,
-    C: Codec<Encode = Req, Decode = Res> + Send + 'static,
-{
-    grpc.ready().await.map_err(Status::from_error)?;
-    grpc.unary(request, PathAndQuery::from_static(path), codec).await
-}
-
-pub(crate) fn write_deadline(deadline: Instant, metadata: &mut MetadataMap) {
-    let mut headers = std::mem::take(metadata).into_headers();
-    deadline::write(deadline, &mut headers);
-    *metadata = MetadataMap::from_headers(headers);
-}
-
 /// Turns CANCELLED into DEADLINE_EXCEEDED where a deadline has passed: tonic's channel enforces the deadline too, and
 /// uses the wrong code if it comes first.
 fn late_not_cancelled(status: Status) -> Status {
-    let mut cause = status.source();
-    while let Some(error) = cause {
-        if error.is::<tonic::TimeoutExpired>() {
-            return CallError::DeadlineExceeded.into();
-        }
-        cause = error.source();
-    }
-    status
+    let is_late = cause::<tonic::TimeoutExpired>(&status).is_some();
+    if is_late { CallError::DeadlineExceeded.into() } else { status }
 }

@@ -53,15 +53,14 @@ impl StartupWaits {
         let edge = (self.names[from.index as usize].clone(), module.clone());
         let mut state = self.state();
         *state.waits.entry(edge.clone()).or_default() += 1;
-        if let Some(circle) = path(&state.graph(), &edge.0, &edge.0) {
-            state.circle = Some(circle.clone());
-            drop(state);
-            drop(Edge { waits: self, edge });
-            self.circle_found.notify_one();
-            return Err(CallError::WaitCycle(circle));
-        }
+        let circle = path(&state.graph(), &edge.0, &edge.0);
+        // The guard takes the lock when it is dropped.
         drop(state);
-        Ok(Some(Edge { waits: self, edge }))
+        let edge = Edge { waits: self, edge };
+        let Some(circle) = circle else { return Ok(Some(edge)) };
+        self.state().circle = Some(circle.clone());
+        self.circle_found.notify_one();
+        Err(CallError::WaitCycle(circle))
     }
 
     /// Returns the modules that wait, each with the modules that it waits for.

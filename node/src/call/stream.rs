@@ -44,7 +44,7 @@ pub struct Streaming<T> {
     observation: Option<Arc<Observation>>,
 }
 
-enum StreamSource<T> {
+pub(crate) enum StreamSource<T> {
     Local(LocalStream<T>),
     Wire(Box<tonic::Streaming<T>>),
     /// The stream has ended, and its rest was asked for.
@@ -114,10 +114,10 @@ impl<T> LocalStream<T> {
         let Some(pass) = &mut self.pass else { return next };
         match next {
             Poll::Pending => pass.poll_cut(cx).map(|()| Some(Err(moved().into()))),
-            Poll::Ready(next) => match pass.may_answer() {
-                Ok(()) => Poll::Ready(next),
-                Err(refusal) => Poll::Ready(Some(Err(refusal.of(self.slot.module(), epoch).into()))),
-            },
+            Poll::Ready(next) => {
+                self.slot.shard().may_answer(pass)?;
+                Poll::Ready(next)
+            }
         }
     }
 }
@@ -130,32 +130,14 @@ impl<T> Drop for LocalStream<T> {
 }
 
 impl<T> Streaming<T> {
-    pub(crate) fn local(stream: LocalStream<T>, deadline: Option<Instant>, ongoing: Option<CallGuard>) -> Self {
-        Self {
-            source: StreamSource::Local(stream),
-            timer: deadline.map(timer),
-            ongoing,
-            resume: None,
-            observation: None,
-        }
-    }
-
-    pub(crate) fn wire(stream: tonic::Streaming<T>, deadline: Option<Instant>, ongoing: Option<CallGuard>) -> Self {
-        Self {
-            source: StreamSource::Wire(Box::new(stream)),
-            timer: deadline.map(timer),
-            ongoing,
-            resume: None,
-            observation: None,
-        }
-    }
-
-    /// Keeps the call's observation until the stream ends.
-    pub(crate) fn observed(self, observation: &Option<Arc<Observation>>) -> Self {
-        if let Some(observation) = observation {
-            observation.outcome(Code::Cancelled);
-        }
-        Self { observation: observation.clone(), ..self }
+    pub(crate) fn new(
+        source: StreamSource<T>,
+        deadline: Option<Instant>,
+        ongoing: Option<CallGuard>,
+        observation: Option<Arc<Observation>>,
+    ) -> Self {
+        let timer = deadline.map(|deadline| Box::pin(tokio::time::sleep_until(deadline)));
+        Self { source, timer, ongoing, resume: None, observation }
     }
 
     /// Makes the stream continue by itself after a move.
@@ -178,10 +160,6 @@ fn end(observation: &mut Option<Arc<Observation>>, code: Code) {
     if let Some(observation) = observation.take() {
         observation.outcome(code);
     }
-}
-
-fn timer(deadline: Instant) -> Pin<Box<Sleep>> {
-    Box::pin(tokio::time::sleep_until(deadline))
 }
 
 impl<T> Stream for Streaming<T> {

@@ -1,11 +1,6 @@
 //! Lets a call wait for a module that is on no node now, within the limits of the module's queue.
 
-use std::{
-    future::{pending, poll_fn},
-    sync::atomic::Ordering,
-    task::Poll,
-    time::Duration,
-};
+use std::{future::pending, sync::atomic::Ordering, time::Duration};
 
 use tokio::{sync::futures::Notified, time::Instant};
 
@@ -83,8 +78,6 @@ impl<'a> ModuleWait<'a> {
         let _noted = self.slot.facts().waits.note(self.since, starts);
         let Self { slot, counted, edge, .. } = self;
         let most = if edge.is_none() { slot.facts().queue_limits.most_bytes } else { usize::MAX };
-        let too_much =
-            poll_fn(|cx| if counted.holds(request.read_ahead(cx), most) { Poll::Pending } else { Poll::Ready(()) });
         let pause = pause.map(|pause| now + pause);
         let until = until.into_iter().chain(pause).min();
         let over = async {
@@ -95,7 +88,7 @@ impl<'a> ModuleWait<'a> {
         };
         tokio::select! {
             biased;
-            () = too_much => Err(CallError::TooMuchWaiting { module: slot.module().clone(), most }),
+            () = counted.overflows(|cx| request.read_ahead(cx), most) => Err(CallError::TooMuchWaiting { module: slot.module().clone(), most }),
             () = changed => Ok(()),
             // The caller looks again. If the wait was too long, the next wait fails.
             () = over => Ok(()),

@@ -1,16 +1,17 @@
 //! Carries the context of a call from node to node, in the headers of its request.
 
-use super::{
-    CallContext,
-    call_path::CallPath,
-    caller::{BaggageGuard, BaggageId},
-    headers::{CHAIN, CLIENT, DEPTH, EPOCH, HOPS, number, strip_request},
-};
-use crate::machine::probes::Leg;
 use bytes::Bytes;
 use http::{HeaderMap, HeaderName, HeaderValue};
 use outpost_proto::{id::Epoch, keys::metadata as keys, shard::HashRange};
 use tonic::metadata::{Binary, MetadataMap, MetadataValue};
+
+use super::{
+    CallContext,
+    call_path::CallPath,
+    caller::{BaggageGuard, BaggageId},
+    headers::{CHAIN, CLIENT, DEPTH, EPOCH, HOPS, strip_request},
+};
+use crate::machine::probes::Leg;
 
 const RANGE: HeaderName = HeaderName::from_static(keys::RANGE);
 const ENTITIES: HeaderName = HeaderName::from_static(keys::ENTITIES);
@@ -75,9 +76,9 @@ pub(crate) fn write_arrival(
     headers: &mut HeaderMap,
     Arrival { hops, epoch, depth, call_path, baggage, range }: Arrival,
 ) {
-    headers.insert(HOPS, number(u64::from(hops)));
-    headers.insert(EPOCH, number(epoch.0));
-    headers.insert(DEPTH, number(u64::from(depth)));
+    headers.insert(HOPS, u16::from(hops).into());
+    headers.insert(EPOCH, epoch.0.into());
+    headers.insert(DEPTH, u16::from(depth).into());
     if !call_path.is_empty()
         && let Ok(call_path) = HeaderValue::try_from(call_path.to_text())
     {

@@ -71,7 +71,7 @@ impl SealingModules {
 
     /// Returns whether a call has come through a module that is being sealed.
     pub(crate) fn concerns(&self, call: CallPath) -> bool {
-        let [low, high] = [self.0[0].load(Ordering::SeqCst), self.0[1].load(Ordering::SeqCst)];
+        let [low, high] = self.0.each_ref().map(|half| half.load(Ordering::SeqCst));
         CallPath::from_bits(low, high).0 & call.0 != 0
     }
 }

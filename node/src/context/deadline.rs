@@ -36,14 +36,6 @@ pub(crate) fn write(deadline: Instant, headers: &mut HeaderMap) {
     headers.insert(HEADER, format(left));
 }
 
-/// Runs a future until a deadline. Does not start it if the deadline has passed.
-pub(crate) async fn enforce<F: Future>(deadline: Instant, future: F) -> Result<F::Output, CallError> {
-    if deadline <= Instant::now() {
-        return Err(CallError::DeadlineExceeded);
-    }
-    tokio::time::timeout_at(deadline, future).await.map_err(|_| CallError::DeadlineExceeded)
-}
-
 /// Waits for an answer until the deadline, if there is one. Does not start the future if the deadline has passed. Takes
 /// the future by reference, since it is too large to move.
 pub(crate) fn within<T, E: From<CallError>>(

@@ -5,11 +5,9 @@ use std::collections::HashMap;
 use arc_swap::ArcSwapOption;
 use http::{HeaderMap, HeaderValue};
 use outpost_proto::{
-    keys::metadata as keys,
     options::{self, MethodDelivery},
     v1::Delivery,
 };
-use tonic::metadata::MetadataMap;
 
 use super::{descriptors, error::CallError, headers::CALL_ID};
 
@@ -74,41 +72,27 @@ impl Deliveries {
 
 debug_fields!(Deliveries {});
 
-/// Checks the id that a caller gave, if it gave one.
-///
-/// # Errors
-/// The id is not valid. It is not replaced, since the caller's own retry would then be another call.
-pub(crate) fn check_call_id(metadata: &MetadataMap) -> Result<(), CallError> {
-    let mut given = metadata.get_all(keys::CALL_ID).iter().map(|id| id.as_encoded_bytes());
-    valid_or_none(given.next(), given.next())
-}
-
 /// Checks the id of a request. Adds an id if the request has none and one is `needed`.
 ///
 /// # Errors
-/// The errors of [`check_call_id`].
+/// The id is not valid. It is not replaced, since the caller's own retry would then be another call.
 pub(crate) fn identify(headers: &mut HeaderMap, needed: bool) -> Result<(), CallError> {
     let mut given = headers.get_all(CALL_ID).iter().map(HeaderValue::as_bytes);
-    let first = given.next();
-    valid_or_none(first, given.next())?;
-    if first.is_none() && needed {
-        let id = format!("{:032x}", rand::random::<u128>());
-        headers.insert(CALL_ID, HeaderValue::try_from(id).expect("hexadecimal digits are a header's value"));
+    match (given.next(), given.next()) {
+        (None, _) if needed => {
+            let id = format!("{:032x}", rand::random::<u128>());
+            headers.insert(CALL_ID, HeaderValue::try_from(id).expect("hexadecimal digits are a header's value"));
+            Ok(())
+        }
+        (None, _) => Ok(()),
+        (Some(id), None) if is_valid(id) => Ok(()),
+        (Some(_), _) => Err(CallError::BadCallId { most: MAX_ID }),
     }
-    Ok(())
 }
 
 /// Returns the id of a request.
 pub(crate) fn call_id(headers: &HeaderMap) -> Option<&str> {
     headers.get(CALL_ID)?.to_str().ok()
-}
-
-fn valid_or_none(id: Option<&[u8]>, second: Option<&[u8]>) -> Result<(), CallError> {
-    match (id, second) {
-        (None, None) => Ok(()),
-        (Some(id), None) if is_valid(id) => Ok(()),
-        _ => Err(CallError::BadCallId { most: MAX_ID }),
-    }
 }
 
 pub(crate) fn is_valid(id: &[u8]) -> bool {

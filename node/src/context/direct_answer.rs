@@ -4,11 +4,7 @@ use std::{error::Error as _, pin::Pin};
 
 use futures_util::Stream;
 use http::HeaderMap;
-use outpost_proto::keys::metadata as keys;
-use tonic::{
-    Code, Response, Status,
-    metadata::{KeyRef, MetadataMap},
-};
+use tonic::{Code, Response, Status, metadata::MetadataMap};
 
 use super::{error::CallError, headers};
 
@@ -23,16 +19,7 @@ pub(crate) fn without_reserved(metadata: &mut MetadataMap, strip: impl FnOnce(&m
     for key in ["te", "content-type", "grpc-status", "grpc-message", "grpc-message-type"] {
         metadata.remove(key);
     }
-    // The keys of nodes are reserved too.
-    let ours = |key: KeyRef<'_>| match key {
-        KeyRef::Ascii(key) => key.as_str().starts_with(keys::PREFIX),
-        KeyRef::Binary(key) => key.as_str().starts_with(keys::PREFIX),
-    };
-    if metadata.keys().any(ours) {
-        let mut headers = std::mem::take(metadata).into_headers();
-        strip(&mut headers);
-        *metadata = MetadataMap::from_headers(headers);
-    }
+    strip(metadata.as_mut());
 }
 
 /// Returns a status as it would arrive over a wire: without the error that caused it, and never with code OK.
@@ -45,12 +32,11 @@ pub(crate) fn as_from_wire(status: Status) -> Status {
         return status;
     }
     let details = bytes::Bytes::copy_from_slice(status.details());
-    let mut headers = status.metadata().clone().into_headers();
+    let mut metadata = status.metadata().clone();
     // A node's report on a call that the module made does not apply to this call.
     if CallError::behind(&status).is_none() {
-        headers::strip(&mut headers);
+        headers::strip(metadata.as_mut());
     }
-    let metadata = MetadataMap::from_headers(headers);
     Status::with_details_and_metadata(status.code(), status.message(), details, metadata)
 }
 

@@ -1,6 +1,6 @@
 //! The errors with which the framework ends calls, and the one table that turns them into gRPC codes.
 
-use std::{error::Error as _, sync::Arc, time::Duration};
+use std::{error::Error, iter, sync::Arc, time::Duration};
 
 use outpost_proto::{
     id::{Epoch, ModuleName, NodeId},
@@ -269,6 +269,11 @@ impl CallError {
             _ => None,
         }
     }
+}
+
+/// Returns the first error of a type among an error and its sources.
+pub(crate) fn cause<'a, T: Error + 'static>(error: &'a (dyn Error + 'static)) -> Option<&'a T> {
+    iter::successors(Some(error), |error| (*error).source()).find_map(<dyn Error>::downcast_ref)
 }
 
 impl From<CallError> for Status {

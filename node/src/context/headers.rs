@@ -24,10 +24,6 @@ pub(crate) fn size(headers: &HeaderMap) -> usize {
     headers.iter().map(|(name, value)| name.as_str().len() + value.len() + 32).sum()
 }
 
-pub(super) fn number(number: u64) -> HeaderValue {
-    HeaderValue::from(number)
-}
-
 /// Removes the headers that only nodes may write. The call's id stays, since the caller may choose it. The mark of a
 /// repeat stays with the id: a false one can only keep its own call from running.
 pub(crate) fn strip_request(headers: &mut HeaderMap) {
@@ -45,26 +41,20 @@ pub(crate) fn strip_request(headers: &mut HeaderMap) {
 
 /// Marks a request as a repeat of tries that may have run at `epoch` or later.
 pub(crate) fn write_repeat(headers: &mut HeaderMap, epoch: Epoch) {
-    headers.insert(REPEAT, number(epoch.0));
+    headers.insert(REPEAT, epoch.0.into());
 }
 
 /// Removes the mark that [`write_repeat`] writes, and returns its epoch.
 pub(crate) fn take_repeat(headers: &mut HeaderMap) -> Option<Epoch> {
-    headers.remove(REPEAT)?.to_str().ok()?.parse().ok().map(Epoch)
+    epoch_in(&headers.remove(REPEAT)?)
 }
 
 /// Removes the headers that only nodes may write. A client that sends them lies. A module sends them by accident, for
 /// example when it returns the status of a call that it made.
 pub(crate) fn strip(headers: &mut HeaderMap) {
-    if !headers.keys().any(|name| name.as_str().starts_with(keys::PREFIX)) {
-        return;
-    }
-    for name in [HOPS, EPOCH, FENCE, DEPTH, CHAIN, CLIENT, MOVED, OUTCOME] {
-        headers.remove(name);
-    }
-    let left: Vec<HeaderName> =
+    let ours: Vec<HeaderName> =
         headers.keys().filter(|name| name.as_str().starts_with(keys::PREFIX)).cloned().collect();
-    for name in left.iter() {
+    for name in ours {
         headers.remove(name);
     }
 }
@@ -113,18 +103,22 @@ pub(crate) const NOT_SAVED: &str = "not-saved";
 
 /// Tells the calling node the epoch at which a call was served, and the fence that ends earlier epochs.
 pub(crate) fn write_epoch(headers: &mut HeaderMap, epoch: Epoch, fence: Epoch) {
-    headers.insert(EPOCH, number(epoch.0));
-    headers.insert(FENCE, number(fence.0));
+    headers.insert(EPOCH, epoch.0.into());
+    headers.insert(FENCE, fence.0.into());
 }
 
 /// Returns the fence that an answer names: the answers of epochs before it do not count any more.
 pub(crate) fn fence_of(headers: &HeaderMap) -> Option<Epoch> {
-    headers.get(FENCE)?.to_str().ok()?.parse().ok().map(Epoch)
+    epoch_in(headers.get(FENCE)?)
 }
 
 /// Returns the epoch that an answer was served at.
 pub(crate) fn epoch_of(headers: &HeaderMap) -> Option<Epoch> {
-    headers.get(EPOCH)?.to_str().ok()?.parse().ok().map(Epoch)
+    epoch_in(headers.get(EPOCH)?)
+}
+
+fn epoch_in(value: &HeaderValue) -> Option<Epoch> {
+    value.to_str().ok()?.parse().ok().map(Epoch)
 }
 
 /// Removes the headers that [`write_epoch`] writes.

@@ -5,7 +5,6 @@
 use std::{mem, sync::Arc, task::Context};
 
 use http::{Extensions, HeaderMap};
-use tokio::time::Instant;
 use tonic::Status;
 
 use super::{
@@ -110,14 +109,9 @@ async fn queue(
     request: &mut impl WaitingRequest,
     replaced: impl Future<Output = ()>,
 ) -> Result<Option<Permit>, CallError> {
-    let module = &call.shard.module;
-    let since = Instant::now();
     tokio::select! {
         biased;
-        permit = limiter.acquire(call.context.deadline, |cx| request.size(cx)) => {
-            module.observer.metrics.queued(since);
-            permit.map(Some).map_err(|limit| module.over_budget(limit))
-        }
+        permit = call.shard.module.permit(limiter, call.context.deadline, |cx| request.size(cx)) => permit.map(Some),
         () = replaced => Ok(None),
     }
 }

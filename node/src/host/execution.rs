@@ -143,8 +143,3 @@ impl<T> Drop for ModuleCall<'_, T> {
         }
     }
 }
-
-/// Checks whether the answer of a call in this process counts.
-pub(crate) fn may_answer(pass: &Pass, shard: &Shard) -> Result<(), CallError> {
-    pass.may_answer().map_err(|refusal| refusal.of(&shard.name, pass.epoch()))
-}

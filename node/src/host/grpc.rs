@@ -9,7 +9,7 @@ use tonic::Status;
 use super::{
     bulkhead::crossing::Crossing,
     dedupe::{Dedupe, EarlierTries, RunResult},
-    execution::{Execution, Work, may_answer},
+    execution::{Execution, Work},
     gate::Pass,
     local::GrpcService,
 };
@@ -81,7 +81,7 @@ impl Execution<'_> {
         };
         let (key, request) = kept.take_in(self.path, self.context.baggage, request).await?;
         let reply = kept.answer(key.with_hash(hash), earlier, || self.detached(request)).await?;
-        may_answer(&self.pass, self.shard)?;
+        self.shard.may_answer(&self.pass)?;
         Ok(reply.response())
     }
 

@@ -22,17 +22,16 @@ struct Gates {
 impl Gates {
     /// Adds up the calls of gates that nobody else holds any more, and drops those gates.
     fn settle(&mut self) {
-        let Self { there, past, .. } = self;
-        there.retain_mut(|gate| match Arc::get_mut(gate) {
-            Some(gone) => {
-                for (past, ended) in past.iter_mut().zip(gone.ended()) {
-                    *past += ended;
-                }
-                false
-            }
-            None => true,
-        });
+        for gone in self.there.extract_if(.., |gate| Arc::get_mut(gate).is_some()) {
+            self.past = with_calls_of(self.past, &gone);
+        }
     }
+}
+
+/// Adds the calls that have left a gate to the counts of other calls.
+fn with_calls_of(counts: [u64; 3], gate: &Arc<Gate>) -> [u64; 3] {
+    let ended = gate.ended();
+    std::array::from_fn(|origin| counts[origin] + ended[origin])
 }
 
 impl Instances {
@@ -70,12 +69,7 @@ impl Instances {
     pub(crate) fn admitted(&self) -> ([u64; 3], usize) {
         let mut gates = self.lock();
         gates.settle();
-        let mut ended = gates.past;
-        for gate in &gates.there {
-            for (all, ended) in ended.iter_mut().zip(gate.ended()) {
-                *all += ended;
-            }
-        }
+        let ended = gates.there.iter().fold(gates.past, with_calls_of);
         (ended, gates.there.iter().map(|gate| gate.inside()).sum())
     }
 

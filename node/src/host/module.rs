@@ -1,17 +1,22 @@
 //! The facts that all instances of one module on this node share.
 
-use std::sync::{Arc, atomic::Ordering};
+use std::{
+    sync::{Arc, atomic::Ordering},
+    task::Context,
+};
 
 use outpost_proto::id::ModuleName;
 use tokio::time::Instant;
 
-use super::{bulkhead::shedding::Shedding, instances::Instances};
-use crate::{
-    context::{
-        call_path::CallPath,
-        error::{BudgetLimit, CallError},
-        marks::Site,
+use super::{
+    bulkhead::{
+        limiter::{Limiter, Permit},
+        shedding::Shedder,
     },
+    instances::Instances,
+};
+use crate::{
+    context::{call_path::CallPath, error::CallError, marks::Site},
     machine::Lag,
     observe::module::ModuleObserver,
 };
@@ -27,7 +32,7 @@ pub(crate) struct HostedModule {
     pub(crate) observer: Arc<ModuleObserver>,
     /// The lag of the shared workers; `None` if no call is refused for overload.
     lag: Option<Arc<Lag>>,
-    shedding: Shedding,
+    shedder: Shedder,
 }
 
 impl HostedModule {
@@ -38,7 +43,7 @@ impl HostedModule {
             instances: Instances::default(),
             observer,
             lag,
-            shedding: Shedding::default(),
+            shedder: Shedder::default(),
         })
     }
 
@@ -49,10 +54,20 @@ impl HostedModule {
         self.observer.metrics.of_clients().max(self.instances.admitted().1)
     }
 
-    /// Counts a call that the budget has no room for, and returns its error.
-    pub(crate) fn over_budget(&self, exceeded: BudgetLimit) -> CallError {
-        self.observer.metrics.over_budget.fetch_add(1, Ordering::Relaxed);
-        CallError::OverBudget { module: self.observer.name.clone(), exceeded }
+    /// Waits for a permit as [`Limiter::acquire`] does, and counts the wait or the refusal.
+    pub(crate) async fn permit(
+        &self,
+        limiter: &Arc<Limiter>,
+        deadline: Option<Instant>,
+        size: impl FnMut(&mut Context<'_>) -> usize,
+    ) -> Result<Permit, CallError> {
+        let since = Instant::now();
+        let permit = limiter.acquire(deadline, size).await;
+        self.observer.metrics.queued(since);
+        permit.map_err(|exceeded| {
+            self.observer.metrics.over_budget.fetch_add(1, Ordering::Relaxed);
+            CallError::OverBudget { module: self.observer.name.clone(), exceeded }
+        })
     }
 
     /// Checks whether a call of `shard` should begin that has waited for a thread from `arrived` until `now`.
@@ -70,7 +85,7 @@ impl HostedModule {
         let Some(deadline) = deadline else { return Ok(()) };
         let Some(lag) = &self.lag else { return Ok(()) };
         let waited = lag.get(now).max(now - arrived);
-        if !self.shedding.refuses(now, waited, || deadline - arrived) {
+        if !self.shedder.refuses(now, waited, || deadline - arrived) {
             return Ok(());
         }
         self.observer.metrics.shed.fetch_add(1, Ordering::Relaxed);

@@ -1,7 +1,9 @@
 //! Counts waiting calls, and the bytes of their requests.
 
 use std::{
+    future::poll_fn,
     sync::atomic::{AtomicUsize, Ordering},
+    task::{Context, Poll},
     time::Duration,
 };
 
@@ -39,16 +41,20 @@ pub(crate) struct QueuePlace<'a> {
 }
 
 impl QueuePlace<'_> {
-    /// Counts the bytes of the call that are on this node. Returns `false` if all waiting calls have more than `most`
-    /// now.
-    pub(crate) fn holds(&mut self, bytes: usize, most: usize) -> bool {
-        let more = bytes.saturating_sub(self.bytes);
-        if more == 0 {
-            return true;
-        }
-        let before = self.queue.bytes.fetch_add(more, Ordering::Relaxed);
-        self.bytes += more;
-        before.saturating_add(more) <= most
+    /// Counts the bytes of the call as they arrive, and waits until all waiting calls have more than `most`. `size` returns
+    /// the bytes of the call that are on this node.
+    ///
+    /// # Cancel safety
+    /// The bytes stay counted for as long as the place is held.
+    pub(crate) async fn overflows(&mut self, mut size: impl FnMut(&mut Context<'_>) -> usize, most: usize) {
+        poll_fn(|cx| {
+            let more = size(cx).saturating_sub(self.bytes);
+            self.bytes += more;
+            let all = self.queue.bytes.fetch_add(more, Ordering::Relaxed).saturating_add(more);
+            // Only the call that brings the bytes is refused.
+            if more > 0 && all > most { Poll::Ready(()) } else { Poll::Pending }
+        })
+        .await;
     }
 }
 

@@ -14,7 +14,11 @@ use outpost_proto::{
 };
 use tokio::time::Instant;
 
-use super::{census::Census, gate::Gate, module::HostedModule};
+use super::{
+    census::Census,
+    gate::{Gate, Pass},
+    module::HostedModule,
+};
 use crate::{
     context::error::CallError,
     machine::probes::{self, Rule},
@@ -132,6 +136,11 @@ impl Shard {
     /// Returns the shard as the place that a call has reached.
     pub(crate) fn place(&self, locality: Locality) -> Place<'_> {
         Place { locality, is_external: false, shard: &self.name, epoch: self.known_epoch() }
+    }
+
+    /// Checks whether the answer of a call in this process counts: see [`Gate::may_answer`].
+    pub(crate) fn may_answer(&self, pass: &Pass) -> Result<(), CallError> {
+        pass.may_answer().map_err(|refusal| refusal.of(&self.name, pass.epoch()))
     }
 
     /// Returns the error that ends a stream because its module moves. The stream was served at `epoch`. The error names

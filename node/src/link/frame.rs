@@ -3,6 +3,7 @@
 //! Pure. Whatever a peer sends is checked here, and refused at worst.
 
 use std::{
+    mem,
     pin::Pin,
     task::{Context, Poll},
     time::Duration,
@@ -379,12 +380,9 @@ impl BodyStart {
 
     fn data(&mut self) -> Bytes {
         if self.more.is_empty() {
-            return std::mem::take(&mut self.first);
+            return mem::take(&mut self.first);
         }
-        let mut all = BytesMut::with_capacity(self.size());
-        all.extend_from_slice(&std::mem::take(&mut self.first));
-        all.extend_from_slice(&std::mem::take(&mut self.more));
-        all.freeze()
+        [mem::take(&mut self.first), mem::take(&mut self.more).freeze()].concat().into()
     }
 }
 

@@ -181,14 +181,12 @@ impl MuxClient {
 
     /// Ends the calls after `last`, since the other node does not take them.
     fn end_after(&self, last: u64) {
-        let after: Vec<(u64, PendingCall)> = self.change(|calls| {
+        let why = "the other node takes no more calls on this connection";
+        let after = self.change(|calls| {
             calls.retired = true;
-            calls.waiting.extract_if(|id, _| *id > last).collect()
+            calls.waiting.keys().filter(|id| **id > last).map(|id| (*id, MuxOutcome::NotRun(why.to_owned()))).collect()
         });
-        for (_, waiting) in after {
-            let why = "the other node takes no more calls on this connection".to_owned();
-            let _ = waiting.answer.send(MuxOutcome::NotRun(why));
-        }
+        self.end(after);
     }
 
     /// Takes no more calls, and closes the stream after the last call in flight.

@@ -21,7 +21,12 @@ pub(crate) struct ModuleObserver {
 
 impl ModuleObserver {
     pub(crate) fn new(name: ModuleName, layers: Interceptors) -> Arc<Self> {
-        let metrics = ModuleMetrics::default();
-        Arc::new(Self { name, metrics, methods: MethodMetrics::default(), layers, tracer: OnceLock::new() })
+        Arc::new(Self {
+            name,
+            metrics: ModuleMetrics::default(),
+            methods: MethodMetrics::default(),
+            layers,
+            tracer: OnceLock::new(),
+        })
     }
 }

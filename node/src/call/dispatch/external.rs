@@ -10,7 +10,12 @@ use crate::{
         attempt::{Answer, Attempt, Responder, Retry},
         target::External,
     },
-    context::{deadline, error::CallError, headers, message::Response},
+    context::{
+        deadline,
+        error::CallError,
+        headers,
+        message::{Response, code_in},
+    },
     link::SendError,
     observe::{figures::Locality, observation::Place},
 };
@@ -26,12 +31,8 @@ impl Dispatch<'_> {
         let outgoing = search.request.remember();
         let mut permit = None;
         if let Some(limiter) = limiter {
-            let since = Instant::now();
-            let acquired = limiter.acquire(self.context.deadline, |cx| outgoing.read_ahead(cx)).await;
-            self.slot.facts().observer.metrics.queued(since);
-            permit = Some(
-                acquired.map_err(|exceeded| self.slot.facts().host.over_budget(exceeded))?.used(self.method.unary),
-            );
+            let granted = self.slot.facts().host.permit(limiter, self.context.deadline, |cx| outgoing.read_ahead(cx));
+            permit = Some(granted.await?.used(self.method.unary));
         }
         let mut tried = Vec::new();
         while let Some(connection) = upstream.choose(&tried) {
@@ -75,7 +76,7 @@ impl Dispatch<'_> {
 
     /// Returns the answer of a server as a module would give it.
     fn as_module(&self, mut response: Response) -> Result<Response, CallError> {
-        let code = response.headers().get(Status::GRPC_STATUS).map(|code| Code::from_bytes(code.as_bytes()));
+        let code = code_in(response.headers());
         // The timer of a tonic server may be quicker than this node's, and reports CANCELLED.
         let is_late = |deadline| deadline <= Instant::now() + std::time::Duration::from_millis(1);
         if code == Some(Code::Cancelled) && self.context.deadline.is_some_and(is_late) {

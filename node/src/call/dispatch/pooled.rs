@@ -1,6 +1,6 @@
 //! Sends a call to a host of a pool, once a host has a seat for it.
 
-use std::{future::poll_fn, sync::Arc, task::Poll};
+use std::sync::{Arc, atomic::Ordering};
 
 use tokio::time::{Instant, sleep, sleep_until};
 use tonic::Status;
@@ -23,9 +23,10 @@ impl<'a> Dispatch<'a> {
         search.wait = None;
         let QueueLimits { wait, most, most_bytes } = pool.limits;
         let (demand, calls) = pool.enter();
+        let metrics = &self.slot.facts().observer.metrics;
         let hosts = || self.pooled(pool).map_or(0, |pooled| pooled.count());
         let refuse = |exceeded| {
-            self.slot.facts().observer.metrics.over_budget.fetch_add(1, std::sync::atomic::Ordering::Relaxed);
+            metrics.over_budget.fetch_add(1, Ordering::Relaxed);
             Status::from(CallError::PoolFull { module: self.slot.module().clone(), hosts: hosts(), exceeded })
         };
         if calls > most + hosts() * pool.concurrency {
@@ -36,19 +37,16 @@ impl<'a> Dispatch<'a> {
             let (mut place, _) = pool.queue.join();
             let outgoing = search.request.remember();
             let since = Instant::now();
-            let too_large =
-                poll_fn(
-                    move |cx| {
-                        if place.holds(outgoing.read_ahead(cx), most_bytes) { Poll::Pending } else { Poll::Ready(()) }
-                    },
-                );
             let seat = tokio::select! {
                 biased;
                 () = sleep_until(until) => return Err(refuse(BudgetLimit::Timeout(wait))),
                 seat = self.seat(pool) => seat,
-                () = too_large => return Err(refuse(BudgetLimit::Bytes(most_bytes))),
+                () = place.overflows(|cx| outgoing.read_ahead(cx), most_bytes) => {
+                    return Err(refuse(BudgetLimit::Bytes(most_bytes)));
+                }
             };
-            self.slot.facts().observer.metrics.queued(since);
+            drop(place);
+            metrics.queued(since);
             let Some(seat) = seat else { return Ok(Attempt::NotRun(Retry::AtOnce)) };
             search.why = "its host left while the request was sent".into();
             search.nodes.clear();

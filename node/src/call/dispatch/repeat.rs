@@ -8,7 +8,7 @@ use super::{Dispatch, Search};
 use crate::{
     call::{
         attempt::Answer,
-        retry::{self, lost_hosts::LostHosts, pending::RememberedRequest},
+        retry::{self, TryOutcome, lost_hosts::LostHosts, pending::RememberedRequest},
         target::Target,
     },
     context::{error::CallError, headers, message::Request},
@@ -49,28 +49,20 @@ impl Dispatch<'_> {
                 Ok(answer) => self.whole(answer).await,
                 Err(status) => Err(status),
             };
-            let pause =
-                match (retry::TryOutcome::of(ended.as_ref().map(|answer| answer.response.headers())), lost.take()) {
-                    // This try did not run, but an earlier one may have.
-                    (retry::TryOutcome::NotRun, Some(lost)) => return lost,
-                    (retry::TryOutcome::NotRun, None) => return ended,
-                    (retry::TryOutcome::Answered, _) => {
-                        self.slot.service.retries.answered();
-                        return ended;
-                    }
-                    (retry::TryOutcome::MayHaveRun, _) => {
-                        let fields =
-                            ended.as_ref().map_or_else(|it| it.metadata().as_ref(), |it| it.response.headers());
-                        lost_hosts.note(fields, self.slot, self.path)?;
-                        let replicated = match &**self.slot.target() {
-                            Target::Hosts(hosts) => hosts.replicated,
-                            other => matches!(other, Target::Pool(_) | Target::External(_)),
-                        };
-                        let found =
-                            !replicated && self.slot.facts().answers_travel && began.elapsed() < REPEATED_WITHIN;
-                        tries.again(self.method.delivery, found, &self.slot.service.retries)
-                    }
-                };
+            let pause = match TryOutcome::of(ended.as_ref().map(|answer| answer.response.headers())) {
+                // This try did not run, but an earlier one may have.
+                TryOutcome::NotRun => return lost.unwrap_or(ended),
+                TryOutcome::Answered => {
+                    self.slot.service.retries.answered();
+                    return ended;
+                }
+                TryOutcome::MayHaveRun => {
+                    let fields = ended.as_ref().map_or_else(|it| it.metadata().as_ref(), |it| it.response.headers());
+                    lost_hosts.note(fields, self.slot, self.path)?;
+                    let found = self.finds_kept_answers() && began.elapsed() < REPEATED_WITHIN;
+                    tries.again(self.method.delivery, found, &self.slot.service.retries)
+                }
+            };
             match pause {
                 Some(pause) if self.context.deadline.is_none_or(|deadline| Instant::now() + pause < deadline) => {
                     lost = Some(ended);
@@ -78,6 +70,15 @@ impl Dispatch<'_> {
                 }
                 _ => return ended,
             }
+        }
+    }
+
+    /// Returns whether the next try meets the answers that the instance of the last one has kept.
+    fn finds_kept_answers(&self) -> bool {
+        match &**self.slot.target() {
+            Target::Hosts(hosts) if hosts.replicated => false,
+            Target::Pool(_) | Target::External(_) => false,
+            _ => self.slot.facts().answers_travel,
         }
     }
 

@@ -3,7 +3,7 @@
 use std::{
     pin::Pin,
     sync::Arc,
-    task::{Context, Poll},
+    task::{Context, Poll, ready},
 };
 
 use bytes::Bytes;
@@ -16,7 +16,7 @@ use super::remote_answer::fenced;
 use crate::{
     call::{attempt::Responder, ending::InFlight, slot::Slot, stream::request_stream::CallGuard},
     context::{CallContext, caller::BaggageGuard, error::CallError, headers, message::code_in},
-    host::{execution::may_answer, gate::Pass, panics},
+    host::{gate::Pass, panics},
     machine::probes,
     observe::recorder::CallRecorder,
 };
@@ -43,9 +43,8 @@ pub(crate) struct CallBody {
 
 impl CallBody {
     pub(crate) fn new(body: Body, slot: Arc<Slot>, path: PathAndQuery, context: CallContext) -> Self {
-        let body = Some(body);
         Self {
-            body,
+            body: Some(body),
             slot,
             path,
             context,
@@ -122,23 +121,19 @@ impl CallBody {
             Ok(Poll::Pending) if self.in_flight.as_mut().is_some_and(|call| call.poll_cut(cx).is_ready()) => {
                 self.cut(node_stops(&self.slot))
             }
-            Ok(Poll::Pending) => match &mut self.pass {
-                Some(pass) => {
-                    pass.streams();
-                    match pass.poll_cut(cx) {
-                        Poll::Ready(()) => self.end(),
-                        Poll::Pending => Poll::Pending,
-                    }
-                }
-                None => Poll::Pending,
-            },
+            Ok(Poll::Pending) => {
+                let Some(pass) = &mut self.pass else { return Poll::Pending };
+                pass.streams();
+                ready!(pass.poll_cut(cx));
+                self.end()
+            }
             Ok(Poll::Ready(Some(Err(broken)))) => match &self.from {
                 None => Poll::Ready(Some(Err(broken))),
                 Some(from) => self.cut(from.broken(&self.slot, outpost_proto::text::with_causes(&broken))),
             },
             Ok(Poll::Ready(Some(Ok(mut frame)))) => {
                 let counts = match (&self.pass, &self.from) {
-                    (Some(pass), _) => may_answer(pass, self.slot.shard()),
+                    (Some(pass), _) => self.slot.shard().may_answer(pass),
                     (None, Some(Responder::Node(link, epoch))) => fenced(&self.slot, link, *epoch),
                     (None, _) => Ok(()),
                 };

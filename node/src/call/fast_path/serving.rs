@@ -2,11 +2,13 @@
 
 use std::{mem, pin::pin, sync::Arc};
 
+use arc_swap::Guard;
 use bytes::Bytes;
 use http::{HeaderMap, HeaderName, uri::PathAndQuery};
 use outpost_proto::{
     cluster::v1::{MuxAnswer, MuxCall, MuxOwner, mux_answer::Trailers},
     options::MethodDelivery,
+    shard::AsKey as _,
     v1::Delivery,
 };
 use tokio::time::{Duration, Instant};
@@ -37,8 +39,6 @@ use crate::{
         recorder::CallRecorder,
     },
 };
-use arc_swap::Guard;
-use outpost_proto::shard::AsKey as _;
 
 // A name that is a constant is not parsed again for each call.
 const TIMEOUT: HeaderName = HeaderName::from_static(deadline::HEADER);

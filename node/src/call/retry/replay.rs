@@ -15,7 +15,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use http_body::{Frame, SizeHint};
+use http_body::Frame;
 use tonic::{Status, body::Body};
 
 use crate::context::{error::CallError, message::broken_off};
@@ -130,18 +130,14 @@ impl http_body::Body for ReplayBody {
             Some(frame) => Poll::Ready(Some(frame)),
             None => inner.poll_rest(cx),
         };
-        if let Poll::Ready(Some(Err(_))) = &polled {
-            // The bytes before the error are not the whole request.
-            inner.forgotten = true;
-            inner.sent.clear();
-        }
-        if let Poll::Ready(Some(Ok(frame))) = &polled {
-            match frame.data_ref() {
+        if let Poll::Ready(Some(frame)) = &polled {
+            match frame.as_ref().ok().and_then(Frame::data_ref) {
                 Some(data) if !inner.forgotten && inner.size + data.len() <= MAX_REMEMBERED => {
                     inner.size += data.len();
                     inner.sent.push(data.clone());
                     this.next += 1;
                 }
+                // After an error too: the bytes before it are not the whole request.
                 _ => {
                     inner.forgotten = true;
                     inner.sent.clear();
@@ -158,10 +154,6 @@ impl http_body::Body for ReplayBody {
             && self.next >= inner.sent.len()
             && inner.ahead.is_none()
             && inner.rest.is_end_stream()
-    }
-
-    fn size_hint(&self) -> SizeHint {
-        SizeHint::default()
     }
 }
 

@@ -68,7 +68,7 @@ impl KeyReader {
     }
 
     pub(crate) fn fault(&self, problem: &'static str) -> CallError {
-        CallError::BadKey { field: self.name.clone(), problem }
+        fault(&self.name, problem)
     }
 
     /// Notes each occurrence of the field at `path`. Returns `None` if the message is malformed.

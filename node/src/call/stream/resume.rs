@@ -10,7 +10,7 @@ use super::Streaming;
 use crate::{
     call::{
         retry::{self, lost_hosts::LostHosts},
-        route::{Method, Route, write_deadline},
+        route::{Method, Route},
         slot::Slot,
     },
     context::{CallContext, deadline, direct_answer::BoxStream},
@@ -116,7 +116,7 @@ where
         let mut request = Request::new(self.message.clone());
         *request.metadata_mut() = self.metadata.clone();
         if let Some(deadline) = self.deadline {
-            write_deadline(deadline, request.metadata_mut());
+            deadline::write(deadline, request.metadata_mut().as_mut());
         }
         (self.make)(request)
     }

@@ -3,11 +3,10 @@
 use opentelemetry::{
     Context, KeyValue,
     global::{BoxedSpan, BoxedTracer},
-    trace::SpanBuilder,
+    trace::{SpanBuilder, Tracer as _},
 };
 
 use super::parent::Parent;
-use opentelemetry::trace::Tracer as _;
 
 #[derive(Debug)]
 pub(crate) struct Sampling {

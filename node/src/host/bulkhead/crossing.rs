@@ -81,8 +81,7 @@ impl CrossingGuard {
     /// # Errors
     /// The call was cut off, the lease is lost, or the module's threads are overloaded.
     fn arrive(&self) -> Result<(), CallError> {
-        let Self { shard, pass, .. } = self;
-        pass.may_answer().map_err(|refusal| refusal.of(&shard.name, pass.epoch()))?;
-        shard.module.shed(&shard.name, self.sent, Instant::now(), self.deadline)
+        self.shard.may_answer(&self.pass)?;
+        self.shard.module.shed(&self.shard.name, self.sent, Instant::now(), self.deadline)
     }
 }

@@ -1,12 +1,11 @@
 //! Limits the calls that a module runs at once, and the queue of those that wait. The queue is first in, first out.
 
 use std::{
-    future::poll_fn,
     sync::{
         Arc,
         atomic::{AtomicU64, Ordering},
     },
-    task::{Context, Poll},
+    task::Context,
     time::Duration,
 };
 
@@ -63,7 +62,7 @@ impl Limiter {
     pub(crate) async fn acquire(
         self: &Arc<Self>,
         deadline: Option<Instant>,
-        mut size: impl FnMut(&mut Context<'_>) -> usize,
+        size: impl FnMut(&mut Context<'_>) -> usize,
     ) -> Result<Permit, BudgetLimit> {
         if let Some(permit) = self.try_acquire() {
             return Ok(permit);
@@ -86,11 +85,10 @@ impl Limiter {
                 end = (may_wait, BudgetLimit::Deadline(self.concurrency));
             }
         }
-        let too_large = poll_fn(|cx| if place.holds(size(cx), most_bytes) { Poll::Pending } else { Poll::Ready(()) });
         tokio::select! {
             biased;
             Ok(free) = Arc::clone(&self.permits).acquire_owned() => Ok(self.permit(free)),
-            () = too_large => Err(BudgetLimit::Bytes(most_bytes)),
+            () = place.overflows(size, most_bytes) => Err(BudgetLimit::Bytes(most_bytes)),
             () = sleep_until(now + end.0) => Err(end.1),
         }
     }

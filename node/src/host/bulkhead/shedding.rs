@@ -19,9 +19,9 @@ const INTERVAL: Duration = Duration::from_millis(100);
 
 /// The times of the first and of the last late call of the present overload.
 #[derive(Debug, Default)]
-pub(crate) struct Shedding(Mutex<Option<(Instant, Instant)>>);
+pub(crate) struct Shedder(Mutex<Option<(Instant, Instant)>>);
 
-impl Shedding {
+impl Shedder {
     /// Returns whether to refuse a call that has `waited` for a thread, and had `timeout` when it arrived.
     #[inline]
     pub(crate) fn refuses(&self, now: Instant, waited: Duration, timeout: impl FnOnce() -> Duration) -> bool {
@@ -48,7 +48,7 @@ mod tests {
 
     /// Serves calls of 10 ms with a timeout of 1 s on one thread. Returns how many were answered in time, and refused.
     fn serve(arrivals: impl Iterator<Item = Duration>) -> (u32, u32) {
-        let shedding = Shedding::default();
+        let shedding = Shedder::default();
         let start = Instant::now();
         let mut now = Duration::ZERO;
         let mut in_time = 0;

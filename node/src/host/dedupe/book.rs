@@ -14,7 +14,7 @@ use outpost_proto::{
 };
 use prost::Message as _;
 
-use crate::context::{delivery, message::Reply};
+use crate::context::{delivery, headers, message::Reply};
 
 /// The first byte of the encoding. A node that does not know this version reads no further.
 const VERSION: u8 = 1;
@@ -30,7 +30,7 @@ pub(crate) struct Key {
     /// The client that began the call, if it is known. Clients choose the ids of their calls, and two may choose the
     /// same.
     pub(crate) client: String,
-    /// The hash of the request's key. No part of the identity, since a version without keys may have kept the answer.
+    /// The hash of the request's key. No part of the identity, since a version of the program without keys may have kept the answer.
     pub(crate) hash: Option<u16>,
 }
 
@@ -202,10 +202,7 @@ impl<R> Book<R> {
 
 impl Reply {
     fn size(&self) -> usize {
-        let fields = self.headers.iter().chain(self.trailers.iter().flatten());
-        // HTTP/2 counts a field in the same way.
-        let fields: usize = fields.map(|(name, value)| name.as_str().len() + value.len() + 32).sum();
-        fields + self.body.len()
+        headers::size(&self.headers) + self.trailers.as_ref().map_or(0, headers::size) + self.body.len()
     }
 }
 
