@@ -10,6 +10,7 @@
 
 #![expect(clippy::print_stdout, reason = "what a benchmark prints is its product")]
 
+mod budget;
 mod clients;
 mod crash;
 mod entities;
@@ -44,8 +45,9 @@ use plan::Plan;
 use report::Report;
 
 /// The parts of the benchmark, in the order in which they run.
-const PARTS: [(&str, &str); 20] = [
+const PARTS: [(&str, &str); 21] = [
     ("remote", "a call from a handle on one node to a module on another, without TLS and by it"),
+    ("budget", "the same call, of a module with a budget and of one without"),
     ("mixed", "small calls while large ones are under way between the same two nodes"),
     ("streams", "the four kinds of calls, from one node to a module on another"),
     ("hop", "a call by way of a node that does not host its module, and of proxies"),
@@ -172,6 +174,7 @@ fn main() {
 fn run(part: &str, sizes: &[usize], plan: &Plan, report: &mut Report) {
     match part {
         "remote" => remote::run(plan, report),
+        "budget" => budget::run(plan, report),
         "mixed" => mixed::run(plan, report),
         "streams" => streams::run(plan, report),
         "hop" => hop::run(plan, report),

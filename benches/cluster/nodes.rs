@@ -11,7 +11,7 @@ use std::{
 };
 
 use outpost_proto::admin::v1::{
-    ApplyRequest, Cluster, ClusterModule, DescribeRequest, Document, MoveRequest, WatchRequest,
+    ApplyRequest, Cluster, ClusterModule, DescribeRequest, Document, MoveRequest, TreeRequest, WatchRequest,
     admin_client::AdminClient,
 };
 use outpost_tests::{
@@ -189,11 +189,32 @@ impl Nodes {
 
     /// Makes each node that matches a placement rule a host of the module. Waits until the module has `hosts` hosts.
     pub(crate) async fn host_where(&self, rule: &str, hosts: usize) {
-        let text = format!("[module.{MODULE}]\nkind = \"replicated\"\nreplicas = \"every\"\n{rule}\n");
+        self.apply(&format!("kind = \"replicated\"\nreplicas = \"every\"\n{rule}")).await;
+        self.hosted_by(hosts).await;
+    }
+
+    /// Gives the module one value of a budget, such as `concurrency = 8`. Waits until it is in force at the first node.
+    pub(crate) async fn give_budget(&self, value: &str) {
+        self.apply(value).await;
+        let mut admin = self.node("node-1").admin.clone();
+        let in_force = async {
+            loop {
+                let tree = admin.tree(TreeRequest {}).await.expect("a tree").into_inner();
+                let mut modules = tree.nodes.iter().filter(|node| node.name == "node-1").flat_map(|node| &node.modules);
+                if modules.any(|module| module.budget.iter().any(|own| own == value)) {
+                    return;
+                }
+            }
+        };
+        timeout(LIMIT, in_force).await.expect("the budget comes into force");
+    }
+
+    /// Applies a placement that has these lines for the module.
+    async fn apply(&self, lines: &str) {
+        let text = format!("[module.{MODULE}]\n{lines}\n");
         let document = Document { text, format: "toml".to_owned(), name: "placement.toml".to_owned() };
         let request = ApplyRequest { document: Some(document), ..ApplyRequest::default() };
         self.node("node-1").admin.clone().apply(request).await.expect("the placement is good");
-        self.hosted_by(hosts).await;
     }
 
     /// Waits until each node sees that each node serves the module.

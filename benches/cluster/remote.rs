@@ -220,7 +220,7 @@ pub(crate) struct Sides {
     tcp_at: SocketAddr,
     authority: Option<Arc<Authority>>,
     caller: Node,
-    nodes: Nodes,
+    pub(crate) nodes: Nodes,
     /// The servers of tonic, tarpc and TCP.
     servers: [Process; 3],
 }
