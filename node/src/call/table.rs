@@ -18,9 +18,11 @@ impl Table {
 
     /// Returns the slot for a path `/package.Service/Method`.
     pub(crate) fn find(&self, path: &str) -> Result<&Arc<Slot>, CallError> {
-        let method = path.strip_prefix('/').and_then(|path| path.split_once('/'));
-        match method {
-            Some((service, method)) if !method.is_empty() && !method.contains('/') => self.service(service),
+        // The search begins at the end, since the name of a method is shorter than that of its service.
+        let (service, method) = path.strip_prefix('/').and_then(|path| path.rsplit_once('/')).unwrap_or_default();
+        match self.slots.get(service) {
+            Some(slot) if !method.is_empty() => Ok(slot),
+            None if !method.is_empty() && !service.contains('/') => Err(CallError::UnknownService(service.to_owned())),
             _ => Err(CallError::NotAMethod(path.to_owned())),
         }
     }
