@@ -485,7 +485,8 @@ async fn deaths(mut scene: Scene, lease: Duration, kills: usize) {
         let after = history.served_again(killed).expect("somebody serves");
         assert!(after < limit, "served after {after:?}");
         println!("the owner died{}: served again after {after:?}", if dies == leader { ", and led" } else { "" });
-        if dies == leader { &mut of_leaders } else { &mut of_followers }.push(after);
+        let times = if dies == leader { &mut of_leaders } else { &mut of_followers };
+        times.push(after);
         let list = scene.list(target).await;
         for lost in history.lost(&list).iter().filter(|_| scene.class == Class::Checkpointed) {
             // Every 200 ms, and it takes as long as the machine takes.

@@ -19,10 +19,10 @@ fn read(path: &str) -> String {
     fs::read_to_string(root().join(path)).unwrap_or_else(|error| panic!("{path}: {error}"))
 }
 
-/// The code of a file, without its unit tests.
+/// Returns the code of a file, without the unit tests at its end. A `mod tests;` may stand above the code, so it ends nothing.
 fn code(path: &str) -> String {
     let text = read(path);
-    text.split("#[cfg(test)]").next().unwrap_or_default().to_owned()
+    text.split("#[cfg(test)]\nmod tests {").next().unwrap_or_default().to_owned()
 }
 
 #[test]
@@ -46,10 +46,10 @@ fn pure_cores_do_no_io() {
     ]
     .map(str::to_owned)
     .to_vec();
-    files.extend(self::files(&[".rs"]).into_iter().filter(|file| file.starts_with("placement/")));
-    for folder in ["cluster-cli/src/traffic", "json/src"] {
-        let entries = fs::read_dir(root().join(folder)).unwrap();
-        files.extend(entries.map(|entry| format!("{folder}/{}", entry.unwrap().file_name().into_string().unwrap())));
+    for folder in ["placement/", "json/src/", "cluster-cli/src/traffic/"] {
+        let before = files.len();
+        files.extend(self::files(&[".rs"]).into_iter().filter(|file| file.starts_with(folder)));
+        assert!(files.len() > before, "{folder} has moved");
     }
     for file in files.into_iter().filter(|file| !file.ends_with("tests.rs")) {
         let code = code(&file);
@@ -59,31 +59,20 @@ fn pure_cores_do_no_io() {
     }
 }
 
-/// All rust files below a folder.
-fn below(folder: &Path, files: &mut Vec<PathBuf>) {
-    for path in fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path()) {
-        match path.extension() {
-            _ if path.is_dir() => below(&path, files),
-            Some(extension) if extension == "rs" => files.push(path),
-            _ => {}
-        }
-    }
-}
-
 /// Or the simulation would simulate less than a whole node.
 #[test]
 fn only_room_machine_touches_network_disk_and_clocks() {
-    let source = root().join("node/src");
-    let mut files = Vec::new();
-    below(&source, &mut files);
-    let places = ["machine/net.rs", "machine/disk.rs", "machine/clock.rs", "cli.rs"].map(|place| source.join(place));
-    for path in files.into_iter().filter(|path| !places.contains(path) && !path.ends_with("tests.rs")) {
-        let text = fs::read_to_string(&path).unwrap();
-        let code = text.split("#[cfg(test)]\nmod tests").next().unwrap_or_default();
+    const PLACES: [&str; 4] = ["machine/net.rs", "machine/disk.rs", "machine/clock.rs", "cli.rs"];
+    for file in files(&[".rs"]) {
+        let Some(inside) = file.strip_prefix("node/src/") else { continue };
+        if PLACES.contains(&inside) || inside.ends_with("tests.rs") {
+            continue;
+        }
+        let code = code(&file);
         for word in
             ["tokio::net", "std::net::Tcp", "std::net::Udp", "spawn_blocking", "connect_lazy()", "clock_gettime"]
         {
-            assert!(!code.contains(word), "{} names `{word}`: see the room `machine`", path.display());
+            assert!(!code.contains(word), "{file} names `{word}`: see the room `machine`");
         }
     }
 }
