@@ -275,7 +275,7 @@ pub fn expires(shown: Option<&[CertificateDer<'_>]>) -> Option<Duration> {
 /// The name and expiry in a client's certificate. Any authority that is trusted for clients may have signed the
 /// certificate.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Shown {
+pub struct ClientCertificate {
     /// The certificate's first URI, or else its first DNS name, or else its common name.
     pub name: String,
     /// The time, since 1970, at which the certificate expires.
@@ -286,7 +286,7 @@ pub struct Shown {
 ///
 /// # Errors
 /// The reason why the certificate names nobody, in words.
-pub fn shown(certificates: &[CertificateDer<'_>]) -> Result<Shown, String> {
+pub fn shown(certificates: &[CertificateDer<'_>]) -> Result<ClientCertificate, String> {
     /// The most bytes of a name, since the name travels with each call.
     const LONGEST: usize = 1024;
     let certificate = certificates.first().ok_or("it shows no certificate")?;
@@ -307,7 +307,7 @@ pub fn shown(certificates: &[CertificateDer<'_>]) -> Result<Shown, String> {
     let common = || common().filter(|name| !name.contains([':', '/']));
     let name = uri.or_else(dns).or_else(common).filter(|name| !name.is_empty() && name.len() <= LONGEST);
     let name = name.ok_or("its certificate has no URI, DNS name or common name of 1 to 1024 bytes")?.to_owned();
-    Ok(Shown { name, expires: since_1970(certificate.validity().not_after) })
+    Ok(ClientCertificate { name, expires: since_1970(certificate.validity().not_after) })
 }
 
 /// The check of the certificates that clients show.

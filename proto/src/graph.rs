@@ -45,12 +45,12 @@ pub struct Edge {
     /// Whether the caller declares the dependency.
     pub declared: bool,
     /// The calls, if there were any.
-    pub measured: Option<Measured>,
+    pub measured: Option<CallFigures>,
 }
 
 /// The figures of some calls in a window of time.
 #[derive(Debug, Clone, Default, PartialEq, Serialize)]
-pub struct Measured {
+pub struct CallFigures {
     /// All calls.
     pub calls_per_second: f64,
     /// The calls that did not end with OK.
@@ -69,7 +69,7 @@ pub struct Measured {
 
 impl Graph {
     /// Returns the graph of a program, with the figures of each caller and callee that has some.
-    pub fn new<'a>(program: &'a DescribeResponse, mut measured: BTreeMap<(&'a str, &'a str), Measured>) -> Self {
+    pub fn new<'a>(program: &'a DescribeResponse, mut measured: BTreeMap<(&'a str, &'a str), CallFigures>) -> Self {
         let mut fan_in: BTreeMap<&str, usize> = BTreeMap::new();
         let mut edges = Vec::new();
         for (from, to) in program.modules.iter().flat_map(|it| it.dependencies.iter().map(|to| (&it.name, to))) {
@@ -168,9 +168,13 @@ mod tests {
             dependencies: calls.split_whitespace().map(str::to_owned).collect(),
             ..Module::default()
         });
-        let local =
-            Measured { calls_per_second: 4100.0, p99_seconds: Some(0.0004), estimated: true, ..Measured::default() };
-        let remote = Measured { remote_per_second: 4100.0, estimated: false, ..local };
+        let local = CallFigures {
+            calls_per_second: 4100.0,
+            p99_seconds: Some(0.0004),
+            estimated: true,
+            ..CallFigures::default()
+        };
+        let remote = CallFigures { remote_per_second: 4100.0, estimated: false, ..local };
         let program = DescribeResponse { modules: modules.into(), ..DescribeResponse::default() };
         Graph::new(&program, [((CLIENTS, "a"), remote), (("a", "b"), local)].into())
     }

@@ -201,10 +201,10 @@ async fn a_deadline_holds_while_the_module_starts() {
 
 #[tokio::test]
 async fn dropped_node_drops_its_services() {
-    struct Held(Arc<()>, RelayHandle);
+    struct Holder(Arc<()>, RelayHandle);
 
     #[tonic::async_trait]
-    impl Relay for Held {
+    impl Relay for Holder {
         async fn unary(&self, _: Request<Ask>) -> Result<Response<Answer>, Status> {
             let _ = (&self.0, &self.1);
             Ok(Response::new(Answer::default()))
@@ -215,7 +215,7 @@ async fn dropped_node_drops_its_services() {
     let held = Arc::clone(&resource);
     let factory = move |relay: RelayHandle| {
         let held = Arc::clone(&held);
-        async move { Ok::<_, BoxError>(RelayServer::new(Held(held, relay))) }
+        async move { Ok::<_, BoxError>(RelayServer::new(Holder(held, relay))) }
     };
     let node = start(App::new("held", "1").module("held", factory)).await;
     let handle: RelayHandle = node.handle().unwrap();

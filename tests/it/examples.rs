@@ -26,11 +26,11 @@ async fn ledgers(database: &TempDir) -> TestCluster {
 struct Bookings {
     tasks: JoinSet<()>,
     stop: Arc<Mutex<bool>>,
-    booked: Arc<Mutex<Booked>>,
+    booked: Arc<Mutex<BookingLog>>,
 }
 
 #[derive(Debug, Default)]
-struct Booked {
+struct BookingLog {
     acknowledged: Vec<String>,
     /// What was answered with an error before.
     failed: Vec<Status>,
@@ -90,7 +90,7 @@ impl Bookings {
         .await;
     }
 
-    async fn stop(mut self) -> Booked {
+    async fn stop(mut self) -> BookingLog {
         *self.stop.lock().unwrap_or_else(PoisonError::into_inner) = true;
         while let Some(ended) = within("each caller to have its answer", self.tasks.join_next()).await {
             ended.expect("a caller gave up");
@@ -99,7 +99,7 @@ impl Bookings {
     }
 }
 
-impl Booked {
+impl BookingLog {
     /// All that was acknowledged is there, once; and nothing else.
     async fn assert_kept(&self, cluster: &TestCluster) {
         let handle: LedgerHandle = cluster.handle(&cluster.names()[0]);

@@ -21,7 +21,7 @@ use hyper_util::rt::{TokioExecutor, TokioIo};
 use outpost::{App, BoxError, Module, Node, Sources, StartError, Stopped};
 use outpost_testkit::{until, within};
 use outpost_tests::{
-    Obedient, Seen, app,
+    CallCounters, Obedient, app,
     clients::was_not_read,
     cluster::nodes,
     deliveries::{
@@ -54,7 +54,7 @@ use tonic_reflection::pb::{v1 as reflection, v1alpha as reflection_alpha};
 /// A node, and what its service sees.
 struct Fixture {
     node: Node,
-    seen: Arc<Seen>,
+    seen: Arc<CallCounters>,
 }
 
 impl Fixture {
@@ -159,12 +159,12 @@ async fn connection_without_ping_answers_is_closed() {
 // TLS
 
 /// A certificate for `localhost` in a directory that goes with it.
-struct Certified {
+struct CertificateFiles {
     directory: PathBuf,
     certificate: String,
 }
 
-impl Certified {
+impl CertificateFiles {
     fn new(name: &str) -> Self {
         let directory = Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("{name}-{}", std::process::id()));
         fs::create_dir_all(&directory).unwrap();
@@ -195,7 +195,7 @@ impl Certified {
     }
 }
 
-impl Drop for Certified {
+impl Drop for CertificateFiles {
     fn drop(&mut self) {
         let _ = fs::remove_dir_all(&self.directory);
     }
@@ -203,7 +203,7 @@ impl Drop for Certified {
 
 #[tokio::test]
 async fn tls_clients_are_served_and_unfinished_handshakes_closed() {
-    let certified = Certified::new("tls");
+    let certified = CertificateFiles::new("tls");
     let sources = certified.sources().set("ingress.handshake_timeout", "200ms").set("ingress.preface_timeout", "60s");
     let node = app(Obedient::default()).start(&sources).await.unwrap();
     let mut client = KindsClient::new(certified.channel(node.ingress_address()));
@@ -221,7 +221,7 @@ async fn tls_clients_are_served_and_unfinished_handshakes_closed() {
 
 #[tokio::test]
 async fn plaintext_client_is_refused_by_tls_ingress() {
-    let certified = Certified::new("plain");
+    let certified = CertificateFiles::new("plain");
     let node = app(Obedient::default()).start(&certified.sources()).await.unwrap();
     let status = KindsClient::new(channel(node.ingress_address())).unary(ask(Deed::Unspecified)).await.unwrap_err();
     assert_ne!(status.code(), Code::Ok, "{status:?}");
@@ -229,8 +229,8 @@ async fn plaintext_client_is_refused_by_tls_ingress() {
 
 #[tokio::test]
 async fn unusable_tls_certificate_or_key_is_named() {
-    let certified = Certified::new("fits");
-    let other = Certified::new("other");
+    let certified = CertificateFiles::new("fits");
+    let other = CertificateFiles::new("other");
     let start = async |certificate: PathBuf, key: PathBuf| {
         let [certificate, key] = [certificate, key].map(|path| path.display().to_string());
         let sources = sources(&[("ingress.tls.certificate", &certificate), ("ingress.tls.key", &key)]);
@@ -634,9 +634,9 @@ macro_rules! reflect {
 }
 
 /// Services, each with the files that describe it.
-type Reflected = Vec<(String, Vec<Vec<u8>>)>;
+type ServiceFiles = Vec<(String, Vec<Vec<u8>>)>;
 
-fn assert_reflected(services: Reflected, own: &str) {
+fn assert_reflected(services: ServiceFiles, own: &str) {
     let names: Vec<&str> = services.iter().map(|(name, _)| name.as_str()).collect();
     assert_eq!(names, ["grpc.health.v1.Health", own, "kinds.v1.Kinds", "kinds.v1.Relay"]);
     let (_, files) = services.iter().find(|(name, _)| name == "kinds.v1.Kinds").unwrap();
@@ -663,9 +663,9 @@ async fn reflection_v1alpha_lists_and_describes_every_service() {
 #[tokio::test]
 async fn reflection_can_be_turned_off() {
     let fixture = Fixture::new(&[("ingress.reflection", "false")]).await;
-    let services: Result<Reflected, Status> = reflect!(reflection, fixture.address());
+    let services: Result<ServiceFiles, Status> = reflect!(reflection, fixture.address());
     assert_eq!(services.unwrap_err().code(), Code::Unimplemented);
-    let services: Result<Reflected, Status> = reflect!(reflection_alpha, fixture.address());
+    let services: Result<ServiceFiles, Status> = reflect!(reflection_alpha, fixture.address());
     assert_eq!(services.unwrap_err().code(), Code::Unimplemented);
     let mut health = HealthClient::new(channel(fixture.address()));
     let status = health.check(about("grpc.reflection.v1.ServerReflection")).await.unwrap_err();
@@ -676,7 +676,7 @@ async fn reflection_can_be_turned_off() {
 
 #[tokio::test]
 async fn module_sees_the_address_of_an_external_caller() {
-    let certified = Certified::new("caller");
+    let certified = CertificateFiles::new("caller");
     for tls in [false, true] {
         let sources = if tls { certified.sources() } else { Sources::on_free_ports() };
         let node = app(Obedient::default()).start(&sources).await.unwrap();
@@ -726,7 +726,7 @@ async fn internal_module_is_not_served_to_clients() {
                 assert_eq!(reason, "not-for-clients");
             }
         }
-        let told: Result<Reflected, Status> = reflect!(reflection, at);
+        let told: Result<ServiceFiles, Status> = reflect!(reflection, at);
         assert_eq!(told.unwrap().iter().any(|(name, _)| name == "kinds.v1.Kinds"), served, "{setting}");
         // Other modules and the program itself may call it.
         RelayClient::new(channel(at)).unary(ask(Deed::Unspecified)).await.unwrap();

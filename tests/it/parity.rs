@@ -9,7 +9,7 @@ use std::{pin::Pin, sync::atomic::Ordering, time::Duration};
 use futures_util::{FutureExt as _, StreamExt as _};
 use outpost::{App, BoxError, Budget, Handle as _, Module, Sources};
 use outpost_tests::{
-    Marker, Obedient, Seen, app,
+    CallCounters, Marker, Obedient, app,
     cluster::{Setup, TestCluster, nodes},
     failure, relay,
     v1::{
@@ -192,7 +192,7 @@ impl Fixture {
         Self { layout, cluster, kinds, relay, obedient }
     }
 
-    fn seen(&self) -> &Seen {
+    fn seen(&self) -> &CallCounters {
         &self.obedient.seen
     }
 }
@@ -529,7 +529,7 @@ async fn dropping_a_call_ends_it_in_the_module() {
     .await;
 }
 
-async fn dropped_while_running(call: impl Future<Output = Result<Response<Answer>, Status>>, seen: &Seen) {
+async fn dropped_while_running(call: impl Future<Output = Result<Response<Answer>, Status>>, seen: &CallCounters) {
     tokio::select! {
         ended = call => panic!("a call that hangs has ended: {ended:?}"),
         () = seen.running(1) => {}

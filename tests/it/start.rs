@@ -85,17 +85,17 @@ impl Kinds for Teller {
     }
 }
 
-type Built<S> = Result<S, BoxError>;
+type FactoryResult<S> = Result<S, BoxError>;
 
-async fn kinds() -> Built<KindsServer<impl Kinds>> {
+async fn kinds() -> FactoryResult<KindsServer<impl Kinds>> {
     Ok(KindsServer::new(Teller::default()))
 }
 
-async fn told() -> Built<RelayServer<impl Relay>> {
+async fn told() -> FactoryResult<RelayServer<impl Relay>> {
     Ok(RelayServer::new(Teller::default()))
 }
 
-async fn health() -> Built<HealthServer<impl Health>> {
+async fn health() -> FactoryResult<HealthServer<impl Health>> {
     Ok(tonic_health::server::health_reporter().1)
 }
 
@@ -256,19 +256,19 @@ async fn start_timeout_names_the_hanging_factory() {
 
 #[tokio::test]
 async fn factories_that_call_each_other_are_named() {
-    async fn calls_relay(relay: RelayHandle) -> Built<KindsServer<impl Kinds>> {
+    async fn calls_relay(relay: RelayHandle) -> FactoryResult<KindsServer<impl Kinds>> {
         relay.unary(Ask::default()).await?;
         kinds().await
     }
-    async fn calls_kinds(kinds: KindsHandle) -> Built<RelayServer<impl Relay>> {
+    async fn calls_kinds(kinds: KindsHandle) -> FactoryResult<RelayServer<impl Relay>> {
         kinds.unary(Ask::default()).await?;
         told().await
     }
-    async fn calls_kinds_by_channel(context: Context) -> Built<RelayServer<impl Relay>> {
+    async fn calls_kinds_by_channel(context: Context) -> FactoryResult<RelayServer<impl Relay>> {
         KindsClient::new(context.channel()).unary(Ask::default()).await?;
         told().await
     }
-    async fn swallows_the_error(kinds: KindsHandle) -> Built<RelayServer<impl Relay>> {
+    async fn swallows_the_error(kinds: KindsHandle) -> FactoryResult<RelayServer<impl Relay>> {
         let _ = kinds.unary(Ask::default()).await;
         told().await
     }
@@ -287,15 +287,15 @@ async fn factories_that_call_each_other_are_named() {
 
 #[tokio::test]
 async fn three_factories_in_a_circle_are_named() {
-    async fn first(relay: RelayHandle) -> Built<KindsServer<impl Kinds>> {
+    async fn first(relay: RelayHandle) -> FactoryResult<KindsServer<impl Kinds>> {
         relay.unary(Ask::default()).await?;
         kinds().await
     }
-    async fn second(context: Context) -> Built<RelayServer<impl Relay>> {
+    async fn second(context: Context) -> FactoryResult<RelayServer<impl Relay>> {
         HealthClient::new(context.channel()).check(HealthCheckRequest::default()).await?;
         told().await
     }
-    async fn third(kinds: KindsHandle) -> Built<HealthServer<impl Health>> {
+    async fn third(kinds: KindsHandle) -> FactoryResult<HealthServer<impl Health>> {
         kinds.unary(Ask::default()).await?;
         health().await
     }
@@ -333,10 +333,10 @@ async fn factory_cycle_through_a_running_module_is_reported() {
         }
     }
 
-    async fn asked_back(relay: RelayHandle) -> Built<HealthServer<impl Health>> {
+    async fn asked_back(relay: RelayHandle) -> FactoryResult<HealthServer<impl Health>> {
         Ok(HealthServer::new(AsksBack(relay)))
     }
-    async fn asks(context: Context) -> Built<RelayServer<impl Relay>> {
+    async fn asks(context: Context) -> FactoryResult<RelayServer<impl Relay>> {
         HealthClient::new(context.channel()).check(HealthCheckRequest::default()).await?;
         told().await
     }
@@ -349,11 +349,11 @@ async fn factory_cycle_through_a_running_module_is_reported() {
 
 #[tokio::test]
 async fn a_factory_may_call_a_module_that_starts_later() {
-    async fn calls(kinds: KindsHandle) -> Built<RelayServer<impl Relay>> {
+    async fn calls(kinds: KindsHandle) -> FactoryResult<RelayServer<impl Relay>> {
         let text = kinds.unary(Ask { text: "early".to_owned(), ..Ask::default() }).await?.into_inner().text;
         Ok(RelayServer::new(Teller { text, ..Teller::default() }))
     }
-    async fn calls_by_channel(context: Context) -> Built<RelayServer<impl Relay>> {
+    async fn calls_by_channel(context: Context) -> FactoryResult<RelayServer<impl Relay>> {
         let ask = Ask { text: "early".to_owned(), ..Ask::default() };
         let text = KindsClient::new(context.channel()).unary(ask).await?.into_inner().text;
         Ok(RelayServer::new(Teller { text, ..Teller::default() }))
@@ -373,7 +373,7 @@ async fn a_factory_may_call_a_module_that_starts_later() {
 
 #[tokio::test]
 async fn mutual_module_dependencies_are_allowed_and_reported() {
-    async fn knows_relay(_: RelayHandle) -> Built<KindsServer<impl Kinds>> {
+    async fn knows_relay(_: RelayHandle) -> FactoryResult<KindsServer<impl Kinds>> {
         Ok(KindsServer::new(Obedient::default()))
     }
     let node = start(program().module("kinds", knows_relay).module("relay", relay)).await;
@@ -388,7 +388,7 @@ async fn mutual_module_dependencies_are_allowed_and_reported() {
 
 #[tokio::test]
 async fn third_party_service_runs_as_a_module_unchanged() {
-    async fn own_health() -> Built<HealthServer<impl Health>> {
+    async fn own_health() -> FactoryResult<HealthServer<impl Health>> {
         let (reporter, server) = tonic_health::server::health_reporter();
         reporter.set_service_status("of the module", tonic_health::ServingStatus::NotServing).await;
         Ok(server)
@@ -469,7 +469,7 @@ impl Default for Desk {
     }
 }
 
-async fn desk(config: Config<Desk>) -> Built<RelayServer<impl Relay>> {
+async fn desk(config: Config<Desk>) -> FactoryResult<RelayServer<impl Relay>> {
     let text = format!("{} {} {}", config.greeting, config.seats, config.password.expose());
     Ok(RelayServer::new(Teller { text, ..Teller::default() }))
 }

@@ -41,12 +41,12 @@ use tonic::{Code, Request, Response, Status, transport::Channel};
 struct Writers {
     tasks: JoinSet<()>,
     stop: Arc<Mutex<bool>>,
-    written: Arc<Mutex<Written>>,
+    written: Arc<Mutex<WriteLog>>,
 }
 
-/// How it went.
+/// The outcomes of the writes.
 #[derive(Debug, Default)]
-struct Written {
+struct WriteLog {
     acknowledged: Vec<String>,
     failed: Vec<(String, Status)>,
 }
@@ -121,7 +121,7 @@ impl Writers {
         .await;
     }
 
-    async fn stop(mut self) -> Written {
+    async fn stop(mut self) -> WriteLog {
         *self.stop.lock().unwrap_or_else(PoisonError::into_inner) = true;
         while let Some(ended) = within("each writer to have its answer", self.tasks.join_next()).await {
             ended.expect("a writer gave up");
@@ -130,7 +130,7 @@ impl Writers {
     }
 }
 
-impl Written {
+impl WriteLog {
     /// INV-3: what was acknowledged is there; and nothing is there twice.
     async fn assert_kept(&self, cluster: &TestCluster, node: &str) {
         let handle: StoreHandle = cluster.handle(node);

@@ -32,12 +32,12 @@ const LIMIT: Duration = Duration::from_secs(2);
 #[derive(Debug)]
 pub struct Database {
     address: SocketAddr,
-    kept: Arc<Mutex<Kept>>,
+    kept: Arc<Mutex<Tables>>,
     _server: JoinSet<()>,
 }
 
 #[derive(Debug, Default)]
-struct Kept {
+struct Tables {
     fence: u64,
     ids: Vec<String>,
     known: HashSet<String>,
@@ -46,7 +46,7 @@ struct Kept {
     refused: Vec<u64>,
 }
 
-impl Kept {
+impl Tables {
     fn pass(&mut self, fence: u64) -> Result<(), Status> {
         if fence < self.fence {
             self.refused.push(fence);
@@ -58,7 +58,7 @@ impl Kept {
     }
 }
 
-struct Service(Arc<Mutex<Kept>>);
+struct Service(Arc<Mutex<Tables>>);
 
 #[tonic::async_trait]
 impl database_server::Database for Service {
@@ -90,7 +90,7 @@ impl Database {
     pub async fn at(address: IpAddr) -> Self {
         let listener = TcpListener::bind((address, 0)).await.expect("a free port");
         let address = listener.local_addr().expect("it is bound");
-        let kept = Arc::<Mutex<Kept>>::default();
+        let kept = Arc::<Mutex<Tables>>::default();
         let service = DatabaseServer::new(Service(Arc::clone(&kept)));
         let mut server = JoinSet::new();
         server.spawn(async move {

@@ -124,7 +124,7 @@ impl Worker {
 /// The time between two events of a stream.
 const PACE: Duration = Duration::from_millis(5);
 
-type Boxed<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
+type ResponseStream<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
 
 #[tonic::async_trait]
 impl Deliveries for Worker {
@@ -140,7 +140,7 @@ impl Deliveries for Worker {
         self.work(request).await
     }
 
-    type WatchStream = Boxed<Event>;
+    type WatchStream = ResponseStream<Event>;
 
     async fn watch(&self, request: Request<WatchRequest>) -> Result<Response<Self::WatchStream>, Status> {
         let WatchRequest { after, last } = request.into_inner();
@@ -156,7 +156,7 @@ impl Deliveries for Worker {
         Ok(Response::new(Box::pin(events)))
     }
 
-    type TailStream = Boxed<Line>;
+    type TailStream = ResponseStream<Line>;
 
     async fn tail(&self, request: Request<TailRequest>) -> Result<Response<Self::TailStream>, Status> {
         let lines = request.into_inner().self_.into_iter().map(|after| Ok(Line { r#type: Some(after) }));

@@ -74,7 +74,7 @@ pub fn skipped(needs: &str, problem: &str) {
 
 /// The counters of the service. Tests can wait for their values.
 #[derive(Debug, Default)]
-pub struct Seen {
+pub struct CallCounters {
     running: AtomicUsize,
     /// The number of requests of `ClientStream`.
     requests: AtomicUsize,
@@ -83,7 +83,7 @@ pub struct Seen {
     changed: Notify,
 }
 
-impl Seen {
+impl CallCounters {
     /// Waits until `wanted` calls run in the service.
     pub async fn running(&self, wanted: usize) {
         self.until(&self.running, wanted, "running calls").await;
@@ -120,18 +120,18 @@ impl Seen {
         self.changed.notify_waiters();
     }
 
-    fn enter(self: &Arc<Self>) -> Running {
+    fn enter(self: &Arc<Self>) -> RunningCall {
         self.running.fetch_add(1, Ordering::SeqCst);
         self.changed.notify_waiters();
-        Running(Arc::clone(self))
+        RunningCall(Arc::clone(self))
     }
 }
 
 /// A call that runs in the service. Dropping this value ends the count.
 #[derive(Debug)]
-struct Running(Arc<Seen>);
+struct RunningCall(Arc<CallCounters>);
 
-impl Drop for Running {
+impl Drop for RunningCall {
     fn drop(&mut self) {
         self.0.running.fetch_sub(1, Ordering::SeqCst);
         self.0.changed.notify_waiters();
@@ -142,7 +142,7 @@ impl Drop for Running {
 #[derive(Debug, Clone, Default)]
 pub struct Obedient {
     /// The counters of the service.
-    pub seen: Arc<Seen>,
+    pub seen: Arc<CallCounters>,
 }
 
 /// Returns the status of [`Deed::Fail`], except for its metadata.
@@ -306,12 +306,12 @@ pub struct Marker;
 
 /// A service that forwards each call to [`Kinds`].
 #[derive(Debug)]
-struct Relaying {
+struct Forwarder {
     kinds: KindsHandle,
 }
 
 #[tonic::async_trait]
-impl Relay for Relaying {
+impl Relay for Forwarder {
     async fn unary(&self, request: Request<Ask>) -> Result<Response<Answer>, Status> {
         self.kinds.unary(request.into_inner()).await
     }
@@ -322,7 +322,7 @@ impl Relay for Relaying {
 /// # Errors
 /// Never.
 pub async fn relay(kinds: KindsHandle) -> Result<RelayServer<impl Relay>, BoxError> {
-    Ok(RelayServer::new(Relaying { kinds }))
+    Ok(RelayServer::new(Forwarder { kinds }))
 }
 
 #[tonic::async_trait]

@@ -104,9 +104,9 @@ mod tests {
     }
 
     /// A deed, the time when it was sent, and the time and value of its answer.
-    type Told = (Deed, u64, Option<(u64, i64)>);
+    type TimedDeed = (Deed, u64, Option<(u64, i64)>);
 
-    fn check(operations: &[Told]) -> bool {
+    fn check(operations: &[TimedDeed]) -> bool {
         let began = Instant::now();
         let operations: Vec<Operation> =
             operations.iter().map(|(deed, sent, answer)| operation(began, *deed, *sent, *answer)).collect();

@@ -34,12 +34,12 @@ pub struct Load {
 #[derive(Debug, Default)]
 struct Log {
     answered: Mutex<Vec<String>>,
-    failed: Mutex<Vec<Failed>>,
+    failed: Mutex<Vec<FailedCall>>,
 }
 
 /// A call that ended with an error.
 #[derive(Debug, Clone)]
-pub struct Failed {
+pub struct FailedCall {
     /// The text of the call.
     pub call: String,
     /// The time when the call ended.
@@ -54,7 +54,7 @@ pub struct Report {
     /// The texts of calls that were answered.
     pub answered: Vec<String>,
     /// The calls that failed.
-    pub failed: Vec<Failed>,
+    pub failed: Vec<FailedCall>,
 }
 
 impl Load {
@@ -107,7 +107,7 @@ impl Load {
                         log.answered.lock().unwrap_or_else(PoisonError::into_inner).push(text);
                     }
                     Err(status) => {
-                        let failed = Failed { call: text, at: Instant::now(), status };
+                        let failed = FailedCall { call: text, at: Instant::now(), status };
                         log.failed.lock().unwrap_or_else(PoisonError::into_inner).push(failed);
                     }
                 }

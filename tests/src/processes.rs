@@ -118,8 +118,8 @@ impl Process {
     /// # Panics
     /// When the test must run: see [`skipped`].
     #[must_use]
-    pub fn starve(&self, percent: u32) -> Option<Starving> {
-        Starving::new(self.pid(), percent)
+    pub fn starve(&self, percent: u32) -> Option<CpuLimit> {
+        CpuLimit::new(self.pid(), percent)
             .map_err(|error| skipped("root, and control groups for the time of processors", &error.to_string()))
             .ok()
     }
@@ -133,12 +133,12 @@ impl Process {
 
 /// A process with limited CPU time.
 #[derive(Debug)]
-pub struct Starving {
+pub struct CpuLimit {
     pid: u32,
     group: PathBuf,
 }
 
-impl Starving {
+impl CpuLimit {
     fn new(pid: u32, percent: u32) -> io::Result<Self> {
         let quota = percent * 1000;
         // The file depends on the version of control groups.
@@ -155,7 +155,7 @@ impl Starving {
     }
 }
 
-impl Drop for Starving {
+impl Drop for CpuLimit {
     fn drop(&mut self) {
         // These calls fail if the process has ended, or never was in the group.
         let _ = fs::write(self.group.with_file_name("cgroup.procs"), self.pid.to_string());

@@ -33,13 +33,13 @@ pub struct Proxy {
     losing: Arc<AtomicU64>,
     /// The number of cuts so far, plus 1.
     cut: watch::Sender<u64>,
-    held: Held,
+    held: Backlog,
     _tasks: JoinSet<()>,
 }
 
 /// The node's data that others have not received yet.
 #[derive(Debug, Clone, Default)]
-struct Held {
+struct Backlog {
     pace: watch::Sender<Pace>,
     /// The number of waiting bytes of one connection.
     bytes: watch::Sender<usize>,
@@ -66,7 +66,7 @@ impl Proxy {
         let datagrams = UdpSocket::bind(address).await.expect("the same port for datagrams");
         let losing = Arc::default();
         let cut = watch::Sender::new(1);
-        let held = Held::default();
+        let held = Backlog::default();
         let mut tasks = JoinSet::new();
         tasks.spawn(streams(listener, node, Arc::clone(&losing), cut.clone(), held.clone()));
         tasks.spawn(gossip(Arc::new(datagrams), node));
@@ -100,7 +100,7 @@ impl Proxy {
     }
 }
 
-impl Held {
+impl Backlog {
     async fn wait(&self, pace: Pace, bytes: usize) {
         self.bytes.send_replace(0);
         self.pace.send_replace(pace);
@@ -108,7 +108,13 @@ impl Held {
     }
 }
 
-async fn streams(listener: TcpListener, node: SocketAddr, losing: Arc<AtomicU64>, cut: watch::Sender<u64>, held: Held) {
+async fn streams(
+    listener: TcpListener,
+    node: SocketAddr,
+    losing: Arc<AtomicU64>,
+    cut: watch::Sender<u64>,
+    held: Backlog,
+) {
     let mut open = JoinSet::new();
     while let Ok((client, _)) = listener.accept().await {
         let losing = Arc::clone(&losing);
@@ -121,7 +127,7 @@ async fn streams(listener: TcpListener, node: SocketAddr, losing: Arc<AtomicU64>
             let made_at = *cut.borrow_and_update();
             // The node's data arrives even if the node has closed the connection since.
             let both = join(
-                pass_on(from_client, to_server, Held::default(), || false),
+                pass_on(from_client, to_server, Backlog::default(), || false),
                 pass_on(from_server, to_client, held, || losing.load(Ordering::SeqCst) >= made_at),
             );
             tokio::select! {
@@ -132,7 +138,7 @@ async fn streams(listener: TcpListener, node: SocketAddr, losing: Arc<AtomicU64>
     }
 }
 
-async fn pass_on(mut from: tcp::OwnedReadHalf, mut to: tcp::OwnedWriteHalf, held: Held, loses: impl Fn() -> bool) {
+async fn pass_on(mut from: tcp::OwnedReadHalf, mut to: tcp::OwnedWriteHalf, held: Backlog, loses: impl Fn() -> bool) {
     let mut pace = held.pace.subscribe();
     let mut waiting = Vec::new();
     loop {

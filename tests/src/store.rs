@@ -41,15 +41,15 @@ const PAGE: usize = 64 << 10;
 
 /// A state that is copied in one piece while callers wait.
 #[derive(Debug, Default)]
-pub struct Whole(Kept);
+pub struct Whole(StoreContent);
 
 /// A state that is mostly copied before callers have to wait.
 #[derive(Debug, Default)]
-pub struct PreCopied(Kept);
+pub struct PreCopied(StoreContent);
 
 /// The content of the state.
 #[derive(Debug, Default)]
-pub struct Kept {
+pub struct StoreContent {
     inner: Mutex<Inner>,
     length: watch::Sender<u64>,
 }
@@ -62,11 +62,11 @@ struct Inner {
     registers: BTreeMap<String, i64>,
     pages: Vec<Bytes>,
     /// The changes since tracking began.
-    changed: Option<Changed>,
+    changed: Option<ChangeSet>,
 }
 
 #[derive(Debug, Default)]
-struct Changed {
+struct ChangeSet {
     /// The length of the list when tracking began.
     ids: usize,
     repeated: usize,
@@ -91,7 +91,7 @@ impl Inner {
     }
 }
 
-impl Kept {
+impl StoreContent {
     fn lock(&self) -> MutexGuard<'_, Inner> {
         self.inner.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -180,7 +180,7 @@ impl Snapshot for PreCopied {
         let mut inner = self.0.lock();
         let ids = inner.ids.len();
         let repeated = inner.repeated.len();
-        inner.changed = track.then(|| Changed { ids, repeated, registers: BTreeSet::new() });
+        inner.changed = track.then(|| ChangeSet { ids, repeated, registers: BTreeSet::new() });
         true
     }
 
@@ -211,17 +211,17 @@ impl Snapshot for PreCopied {
 /// A state that the service can use.
 pub trait Keeps: Snapshot {
     /// Returns the content.
-    fn kept(&self) -> &Kept;
+    fn kept(&self) -> &StoreContent;
 }
 
 impl Keeps for Whole {
-    fn kept(&self) -> &Kept {
+    fn kept(&self) -> &StoreContent {
         &self.0
     }
 }
 
 impl Keeps for PreCopied {
-    fn kept(&self) -> &Kept {
+    fn kept(&self) -> &StoreContent {
         &self.0
     }
 }
@@ -304,7 +304,7 @@ impl<T: Keeps> Service<T> {
     }
 }
 
-type Followed = Pin<Box<dyn Stream<Item = Result<FollowResponse, Status>> + Send>>;
+type FollowResponses = Pin<Box<dyn Stream<Item = Result<FollowResponse, Status>> + Send>>;
 
 #[tonic::async_trait]
 impl<T: Keeps> Store for Service<T> {
@@ -323,9 +323,9 @@ impl<T: Keeps> Store for Service<T> {
         Ok(Response::new(ListResponse { ids, repeated, epoch: self.context.epoch(), node: self.node.clone() }))
     }
 
-    type FollowStream = Followed;
+    type FollowStream = FollowResponses;
 
-    async fn follow(&self, request: Request<FollowRequest>) -> Result<Response<Followed>, Status> {
+    async fn follow(&self, request: Request<FollowRequest>) -> Result<Response<FollowResponses>, Status> {
         let after = usize::try_from(request.into_inner().after).unwrap_or(usize::MAX);
         let state = self.state.clone();
         let mut next = after;

@@ -21,13 +21,13 @@ use crate::{
 /// The record of the calls on all nodes.
 #[derive(Debug, Default)]
 pub struct Book {
-    admitted: Mutex<Vec<Admitted>>,
+    admitted: Mutex<Vec<AdmittedCall>>,
     executed: Mutex<HashMap<String, usize>>,
 }
 
 /// An admitted call.
 #[derive(Debug, Clone)]
-pub struct Admitted {
+pub struct AdmittedCall {
     /// The node whose instance admitted the call.
     pub node: String,
     /// The time of the admission.
@@ -42,7 +42,7 @@ const LATE: Duration = Duration::from_millis(250);
 impl Book {
     fn admit(&self, node: &str) {
         let mut admitted = self.admitted.lock().unwrap_or_else(PoisonError::into_inner);
-        admitted.push(Admitted { node: node.to_owned(), at: Instant::now() });
+        admitted.push(AdmittedCall { node: node.to_owned(), at: Instant::now() });
     }
 
     fn execute(&self, call: &str) {
@@ -75,7 +75,7 @@ impl Book {
         let admitted = self.admitted.lock().unwrap_or_else(PoisonError::into_inner);
         let mut owner = 0;
         let mut since = None;
-        for Admitted { node, at } in admitted.iter() {
+        for AdmittedCall { node, at } in admitted.iter() {
             let late = since.is_some_and(|since| *at < since + LATE);
             if *node == owners[owner] {
                 continue;

@@ -231,9 +231,9 @@ pub(crate) struct AdoptArgs {
 
 /// How many nodes decide on placement; 0 leaves it to the cluster, as in the contract.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct VotersWanted(pub(crate) u32);
+pub(crate) struct VoterCount(pub(crate) u32);
 
-impl FromStr for VotersWanted {
+impl FromStr for VoterCount {
     type Err = &'static str;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {

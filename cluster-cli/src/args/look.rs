@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use clap::{Args, Subcommand, ValueEnum};
 
 use super::{
-    change::{VotersWanted, WaitArgs},
+    change::{VoterCount, WaitArgs},
     common::{DataOutput, NodeArgs},
     traffic::PriceArgs,
 };
@@ -285,7 +285,7 @@ pub(crate) enum VotersVerb {
     /// Sets how many nodes decide on placement: 1, 3, 5, or auto.
     Set {
         /// 1, 3, 5 or auto.
-        count: VotersWanted,
+        count: VoterCount,
         /// Who asks, for the events. Without it, USER@HOST.
         #[arg(long, value_name = "NAME")]
         by: Option<String>,

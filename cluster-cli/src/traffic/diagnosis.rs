@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use outpost_proto::{graph::Measured, text::seconds};
+use outpost_proto::{graph::CallFigures, text::seconds};
 use serde::Serialize;
 
 use super::{advice::BUSY, rates::Rates};
@@ -15,7 +15,7 @@ const NOTABLE: f64 = 0.05;
 #[derive(Debug, Serialize)]
 pub(crate) struct Profile {
     #[serde(flatten)]
-    measured: Measured,
+    measured: CallFigures,
     /// The time between nodes.
     network: f64,
     /// The time in calls of other modules. Calls that overlap, and calls of tasks, make it too high.

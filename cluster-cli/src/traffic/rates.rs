@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use outpost_proto::{
     admin::v1::{DescribeResponse, MethodTraffic, NodeTraffic, SupervisedModule, TrafficResponse},
     codes::NAMES,
-    graph::{Graph, Measured},
+    graph::{CallFigures, Graph},
 };
 
 /// The activity of a cluster in a window of time.
@@ -171,8 +171,8 @@ impl Sum {
         })
     }
 
-    pub(crate) fn measured(&self) -> Measured {
-        Measured {
+    pub(crate) fn measured(&self) -> CallFigures {
+        CallFigures {
             calls_per_second: self.calls(),
             errors_per_second: self.codes[1..].iter().sum(),
             remote_per_second: self.remote,

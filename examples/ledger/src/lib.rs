@@ -17,7 +17,7 @@ use tonic::{Request, Response, Status};
 
 mod store;
 
-use store::{Entry, Refused, Store};
+use store::{Entry, Store, StoreError};
 
 /// The wire contract: messages, servers, clients and handles.
 #[allow(
@@ -121,12 +121,12 @@ fn check(field: &str, value: &str) -> Result<(), Status> {
     }
 }
 
-impl From<Refused> for Status {
-    fn from(refused: Refused) -> Self {
+impl From<StoreError> for Status {
+    fn from(refused: StoreError) -> Self {
         match &refused {
-            Refused::Fenced(_) => Self::aborted(refused.to_string()),
-            Refused::Taken | Refused::TooMuch => Self::failed_precondition(refused.to_string()),
-            Refused::Database(_) => Self::internal(refused.to_string()),
+            StoreError::Fenced(_) => Self::aborted(refused.to_string()),
+            StoreError::Taken | StoreError::TooMuch => Self::failed_precondition(refused.to_string()),
+            StoreError::Database(_) => Self::internal(refused.to_string()),
         }
     }
 }

@@ -32,7 +32,7 @@ pub(crate) struct Entry {
 
 /// The reason why nothing was booked.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum Refused {
+pub(crate) enum StoreError {
     #[error(transparent)]
     Fenced(#[from] Fenced),
     #[error("the id was used for another account or amount")]
@@ -50,7 +50,7 @@ pub(crate) struct Store {
 }
 
 impl Store {
-    pub(crate) fn open(path: &Path) -> Result<Self, Refused> {
+    pub(crate) fn open(path: &Path) -> Result<Self, StoreError> {
         let connection = Connection::open(path)?;
         connection.busy_timeout(PATIENCE)?;
         for statement in [Dialect::Sqlite.table(), ENTRIES, BY_ACCOUNT] {
@@ -60,7 +60,7 @@ impl Store {
     }
 
     /// Takes the database over from owners with lower epochs. Their entries stay, but they can write no more.
-    pub(crate) fn raise(&self, fence: &Fence) -> Result<(), Refused> {
+    pub(crate) fn raise(&self, fence: &Fence) -> Result<(), StoreError> {
         let mut connection = self.lock();
         let transaction = connection.transaction_with_behavior(TransactionBehavior::Immediate)?;
         transaction.execute_batch(&fence.raise(Dialect::Sqlite))?;
@@ -69,7 +69,7 @@ impl Store {
     }
 
     /// Books an entry unless it is already booked. Returns the balance after it.
-    pub(crate) fn post(&self, fence: &Fence, entry: &Entry) -> Result<i64, Refused> {
+    pub(crate) fn post(&self, fence: &Fence, entry: &Entry) -> Result<i64, StoreError> {
         let mut connection = self.lock();
         let transaction = connection.transaction_with_behavior(TransactionBehavior::Immediate)?;
         check(&transaction, fence)?;
@@ -78,11 +78,11 @@ impl Store {
         Ok(balance)
     }
 
-    pub(crate) fn balance(&self, account: &str) -> Result<i64, Refused> {
+    pub(crate) fn balance(&self, account: &str) -> Result<i64, StoreError> {
         Ok(balance(&self.lock(), account)?)
     }
 
-    pub(crate) fn ids(&self, account: &str) -> Result<Vec<String>, Refused> {
+    pub(crate) fn ids(&self, account: &str) -> Result<Vec<String>, StoreError> {
         let connection = self.lock();
         let mut ids = connection.prepare_cached("SELECT id FROM entries WHERE account = ?1 ORDER BY number")?;
         Ok(ids.query_map([account], |row| row.get(0))?.collect::<Result<_, _>>()?)
@@ -95,22 +95,22 @@ impl Store {
 }
 
 /// Checks, within a transaction, that the owner of a fence may write.
-fn check(transaction: &Transaction<'_>, fence: &Fence) -> Result<(), Refused> {
+fn check(transaction: &Transaction<'_>, fence: &Fence) -> Result<(), StoreError> {
     let stored: Option<String> =
         transaction.query_row(&fence.read(Dialect::Sqlite), (), |row| row.get(0)).optional()?;
     Ok(fence.check(stored.as_deref())?)
 }
 
-fn book(transaction: &Transaction<'_>, entry: &Entry) -> Result<i64, Refused> {
+fn book(transaction: &Transaction<'_>, entry: &Entry) -> Result<i64, StoreError> {
     let Entry { id, account, amount } = entry;
     let known = transaction
         .prepare_cached("SELECT account, amount, balance FROM entries WHERE id = ?1")?
         .query_row([id], |row| Ok((row.get::<_, String>(0)?, row.get::<_, i64>(1)?, row.get::<_, i64>(2)?)))
         .optional()?;
     if let Some((of, booked, balance)) = known {
-        return if (of, booked) == (account.clone(), *amount) { Ok(balance) } else { Err(Refused::Taken) };
+        return if (of, booked) == (account.clone(), *amount) { Ok(balance) } else { Err(StoreError::Taken) };
     }
-    let balance = balance(transaction, account)?.checked_add(*amount).ok_or(Refused::TooMuch)?;
+    let balance = balance(transaction, account)?.checked_add(*amount).ok_or(StoreError::TooMuch)?;
     transaction
         .prepare_cached("INSERT INTO entries (id, account, amount, balance) VALUES (?1, ?2, ?3, ?4)")?
         .execute((id, account, amount, balance))?;

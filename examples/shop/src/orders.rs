@@ -23,7 +23,7 @@ use tonic::{Request, Response, Status};
 use crate::{
     check, clock,
     ids::Ids,
-    state::{self, Locked, v1 as written},
+    state::{self, Lock, v1 as written},
     v1::{
         Order, OrderStatus, OrdersCreateRequest, OrdersCreateResponse, OrdersGetRequest, OrdersGetResponse,
         OrdersListRequest, OrdersListResponse, WatchRequest, WatchResponse,
@@ -59,7 +59,7 @@ impl Default for OrdersConfig {
 pub async fn new(
     ctx: Context,
     config: Config<OrdersConfig>,
-    book: State<Locked<Book>>,
+    book: State<Lock<Book>>,
 ) -> Result<OrdersServer<Orders>, BoxError> {
     if config.step_ms == 0 {
         return Err("step_ms must be at least 1".into());
@@ -77,7 +77,7 @@ pub async fn new(
 pub struct Orders {
     max_orders: usize,
     ids: Ids,
-    book: State<Locked<Book>>,
+    book: State<Lock<Book>>,
 }
 
 #[tonic::async_trait]
@@ -172,7 +172,7 @@ pub struct Book {
     delivered: VecDeque<String>,
 }
 
-impl Snapshot for Locked<Book> {
+impl Snapshot for Lock<Book> {
     async fn snapshot(&self, out: &mut SnapshotWriter) -> Result<(), BoxError> {
         state::write(out, self.with(|book| book.written())).await
     }

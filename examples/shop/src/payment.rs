@@ -1,6 +1,6 @@
 //! Charges cards, and refunds charges. Nothing real is charged.
 //!
-//! The number of a card is never stored and never logged. Only the fields of `Checked` are used further.
+//! The number of a card is never stored and never logged. Only the fields of `CardFacts` are used further.
 
 use std::time::Duration;
 
@@ -13,7 +13,7 @@ use crate::{
     clock::{self, Month},
     ids::Ids,
     recent::Recent,
-    state::{self, Locked, v1 as written},
+    state::{self, Lock, v1 as written},
     v1::{
         Card, Charge, ChargeRequest, ChargeResponse, Money, RefundRequest, RefundResponse,
         payment_server::{self, PaymentServer},
@@ -51,7 +51,7 @@ impl Default for PaymentConfig {
 pub async fn new(
     ctx: Context,
     config: Config<PaymentConfig>,
-    ledger: State<Locked<Ledger>>,
+    ledger: State<Lock<Ledger>>,
 ) -> Result<PaymentServer<Payment>, BoxError> {
     let test_mode = config.merchant_key.expose().is_empty();
     if test_mode {
@@ -69,7 +69,7 @@ pub struct Payment {
     max_charges: usize,
     bank_delay: Duration,
     ids: Ids,
-    ledger: State<Locked<Ledger>>,
+    ledger: State<Lock<Ledger>>,
 }
 
 /// Stands for the call to a bank. In a sampled trace, its span is inside the span of `Charge`.
@@ -95,7 +95,7 @@ impl payment_server::Payment for Payment {
         if amount.minor_units <= 0 {
             return Err(Status::invalid_argument("amount must be more than 0"));
         }
-        let card = Checked::try_from(check::present("card", card)?)?;
+        let card = CardFacts::try_from(check::present("card", card)?)?;
         let today = Month::of(clock::unix_ms());
         ask_bank(self.bank_delay).await;
 
@@ -134,7 +134,7 @@ pub struct Ledger {
     charges: Recent<Charge>,
 }
 
-impl Snapshot for Locked<Ledger> {
+impl Snapshot for Lock<Ledger> {
     async fn snapshot(&self, out: &mut SnapshotWriter) -> Result<(), BoxError> {
         state::write(out, self.with(|ledger| ledger.written())).await
     }
@@ -149,7 +149,7 @@ impl Snapshot for Locked<Ledger> {
 impl Ledger {
     /// Returns the charge that was made with this key. A key can't be used for another amount or card, nor again after
     /// a refund: the caller would believe in a payment that does not exist.
-    fn made_before(&self, key: &str, amount: &Money, card: &Checked) -> Result<Option<Charge>, Status> {
+    fn made_before(&self, key: &str, amount: &Money, card: &CardFacts) -> Result<Option<Charge>, Status> {
         let Some(charge) = self.ids_by_key.get(key).and_then(|id| self.charges.get(id)) else {
             return Ok(None);
         };
@@ -192,13 +192,13 @@ impl Ledger {
 
 /// The facts about a card whose number and date are well-formed. They are safe to log.
 #[derive(Debug)]
-struct Checked {
+struct CardFacts {
     last_four: String,
     good_until: Month,
     declined: bool,
 }
 
-impl TryFrom<Card> for Checked {
+impl TryFrom<Card> for CardFacts {
     type Error = Status;
 
     fn try_from(card: Card) -> Result<Self, Status> {
@@ -217,7 +217,7 @@ impl TryFrom<Card> for Checked {
     }
 }
 
-impl Checked {
+impl CardFacts {
     fn is_accepted(&self, today: Month) -> Result<(), Status> {
         let why = match (self.good_until < today, self.declined) {
             (true, _) => "has expired",
@@ -252,8 +252,8 @@ mod tests {
     const GOOD: &str = "4111 1111 1111 1111";
     const TODAY: Month = Month { year: 2025, month: 6 };
 
-    fn card(number: &str, expiry_year: u32, expiry_month: u32) -> Result<Checked, Status> {
-        Checked::try_from(Card { number: number.into(), expiry_month, expiry_year })
+    fn card(number: &str, expiry_year: u32, expiry_month: u32) -> Result<CardFacts, Status> {
+        CardFacts::try_from(Card { number: number.into(), expiry_month, expiry_year })
     }
 
     #[test]
@@ -313,8 +313,8 @@ mod tests {
             card_last_four: card.last_four.clone(),
             ..Charge::default()
         };
-        let source = State::new(Locked::default());
-        let target = State::new(Locked::default());
+        let source = State::new(Lock::default());
+        let target = State::new(Lock::default());
         source.with(|source: &mut Ledger| {
             for number in ["2", "1", "3"] {
                 source.record(format!("key {number}"), charge(number), 10);

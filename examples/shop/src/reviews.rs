@@ -8,7 +8,7 @@ use tonic::{Request, Response, Status, Streaming};
 
 use crate::{
     check,
-    state::{self, Locked, v1 as written},
+    state::{self, Lock, v1 as written},
     v1::{
         CatalogGetRequest, CatalogHandle, Review, ReviewSummary, ReviewsListRequest, ReviewsListResponse,
         UploadRequest, UploadResponse,
@@ -41,7 +41,7 @@ impl Default for ReviewsConfig {
 /// Never.
 pub async fn new(
     config: Config<ReviewsConfig>,
-    kept: State<Locked<Kept>>,
+    kept: State<Lock<ReviewLists>>,
     catalog: CatalogHandle,
 ) -> Result<ReviewsServer<Reviews>, BoxError> {
     Ok(ReviewsServer::new(Reviews { config: config.into_inner(), kept, catalog }))
@@ -51,7 +51,7 @@ pub async fn new(
 #[derive(Debug)]
 pub struct Reviews {
     config: ReviewsConfig,
-    kept: State<Locked<Kept>>,
+    kept: State<Lock<ReviewLists>>,
     catalog: CatalogHandle,
 }
 
@@ -110,14 +110,14 @@ fn summary(reviews: &[Review]) -> ReviewSummary {
 
 /// All reviews, by product, the oldest first. Reviews are only added, so the newest ones are at the end of each list.
 #[derive(Debug, Default)]
-pub struct Kept {
+pub struct ReviewLists {
     by_product: HashMap<String, Vec<Review>>,
     /// The number of reviews of each product when tracking began.
     tracked: HashMap<String, usize>,
 }
 
 /// The state may be large, so most of it is copied while the module serves.
-impl Snapshot for Locked<Kept> {
+impl Snapshot for Lock<ReviewLists> {
     async fn snapshot(&self, out: &mut SnapshotWriter) -> Result<(), BoxError> {
         state::write(out, self.with(|kept| kept.since(&HashMap::new()))).await
     }
@@ -125,7 +125,7 @@ impl Snapshot for Locked<Kept> {
     async fn restore(&self, from: &mut SnapshotReader) -> Result<(), BoxError> {
         let all = state::read(from).await?;
         self.with(|kept| {
-            *kept = Kept::default();
+            *kept = ReviewLists::default();
             kept.take(all);
         });
         Ok(())
@@ -150,7 +150,7 @@ impl Snapshot for Locked<Kept> {
     }
 }
 
-impl Kept {
+impl ReviewLists {
     /// Adds all of the reviews, or none if a product would have too many.
     fn add(&mut self, reviews: Vec<Review>, max_per_product: usize) -> Result<(), Status> {
         let mut counts: HashMap<&str, usize> = HashMap::new();
@@ -209,7 +209,7 @@ mod tests {
 
     #[test]
     fn upload_over_the_limit_stores_no_review() {
-        let mut kept = Kept::default();
+        let mut kept = ReviewLists::default();
         kept.add(vec![review("mug", 5)], 2).unwrap();
         let upload = vec![review("tent", 4), review("mug", 1), review("mug", 1)];
         let error = kept.add(upload, 2).unwrap_err();
@@ -227,7 +227,7 @@ mod tests {
     }
     #[tokio::test]
     async fn reviews_added_during_a_copy_arrive_once() {
-        let source = State::new(Locked::<Kept>::default());
+        let source = State::new(Lock::<ReviewLists>::default());
         let add = |product_id: &str, rating: u32| {
             source.with(|kept| kept.add(vec![review(product_id, rating)], 10)).unwrap();
         };
@@ -238,7 +238,7 @@ mod tests {
         let copied = State::save(&source).await.unwrap();
         add("mug", 4);
         let changes = State::save_changes(&source).await.unwrap();
-        let target = State::new(Locked::<Kept>::default());
+        let target = State::new(Lock::<ReviewLists>::default());
         State::load(&target, copied).await.unwrap();
         State::load_changes(&target, changes).await.unwrap();
         let all = source.with(|kept| kept.by_product.clone());

@@ -21,9 +21,9 @@ pub(crate) mod v1 {
 
 /// State that the concurrent calls of a module share.
 #[derive(Debug, Default)]
-pub struct Locked<T>(Mutex<T>);
+pub struct Lock<T>(Mutex<T>);
 
-impl<T> Locked<T> {
+impl<T> Lock<T> {
     /// Runs `work` with exclusive access to the state. `work` is not async, so the lock is never held over an await.
     pub(crate) fn with<R>(&self, work: impl FnOnce(&mut T) -> R) -> R {
         // A panic in an earlier `work` fails only that call. The shop's functions check first and change last, so the

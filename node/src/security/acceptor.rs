@@ -106,7 +106,7 @@ impl Acceptor {
                 let Some(shown) = stream.get_ref().1.peer_certificates() else {
                     return Ok((stream, None, Until::default()));
                 };
-                let mutual::Shown { name, expires } = mutual::shown(shown).map_err(refused)?;
+                let mutual::ClientCertificate { name, expires } = mutual::shown(shown).map_err(refused)?;
                 let until = Until::client(config, changes, shown, expires);
                 let client = ClientCertificate { client: Arc::new(Client::new(Some(name), None)), expires };
                 return Ok((stream, Some(RemoteEnd::Client(client)), until));

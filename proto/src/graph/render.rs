@@ -2,10 +2,10 @@
 
 use std::collections::BTreeSet;
 
-use super::{Graph, Measured};
+use super::{CallFigures, Graph};
 use crate::text::{rate, seconds, table};
 
-impl Measured {
+impl CallFigures {
     fn calls(&self) -> String {
         format!("{}{}", if self.estimated { "~" } else { "" }, rate(self.calls_per_second))
     }
@@ -32,8 +32,9 @@ impl Graph {
             return "no modules call each other in a circle\n".to_owned();
         }
         let rows = self.edges.iter().map(|edge| {
-            let cell =
-                |text: fn(&Measured) -> Option<String>| edge.measured.as_ref().and_then(text).unwrap_or("-".to_owned());
+            let cell = |text: fn(&CallFigures) -> Option<String>| {
+                edge.measured.as_ref().and_then(text).unwrap_or("-".to_owned())
+            };
             let calls = cell(|it| Some(it.calls()));
             let errors = cell(|it| Some(rate(it.errors_per_second)));
             [
@@ -65,7 +66,7 @@ impl Graph {
         let idle = if self.is_measured() { "-.->" } else { "-->" };
         text.extend(self.names().iter().map(|name| format!("    {}[\"{name}\"]\n", id(name))));
         text.extend(self.edges.iter().map(|edge| {
-            let arrow = |it: &Measured| {
+            let arrow = |it: &CallFigures| {
                 format!("{}|\"{}\"|", if it.remote_per_second > 0.0 { "==>" } else { "-->" }, it.label())
             };
             format!(
@@ -84,7 +85,7 @@ impl Graph {
         let idle = if self.is_measured() { " [style=dotted]" } else { "" };
         text.extend(self.names().iter().map(|name| format!("    \"{name}\"\n")));
         text.extend(self.edges.iter().map(|edge| {
-            let line = |it: &Measured| {
+            let line = |it: &CallFigures| {
                 format!(" [label=\"{}\"{}]", it.label(), if it.remote_per_second > 0.0 { ", style=bold" } else { "" })
             };
             format!(

@@ -14,7 +14,7 @@ const MESSAGE: [u8; 5] = [0; 5];
 const PROTOCOLS: [&str; 3] = ["application/grpc", "application/grpc-web", "application/connect+proto"];
 
 /// Starts two nodes, of which one hosts the module.
-async fn two_nodes() -> (TestCluster, Arc<Seen>) {
+async fn two_nodes() -> (TestCluster, Arc<CallCounters>) {
     let kinds = Obedient::default();
     let seen = Arc::clone(&kinds.seen);
     let cluster = nodes(2).set("ingress.grpc_web", "true").start(move || app(kinds.clone())).await;

@@ -232,7 +232,7 @@ async fn answer(store: &watch::Sender<Store>, request: Request<Incoming>) -> Res
                 .filter_map(|pair| pair.split_once('='));
             let selector = Selector(pairs.map(|(key, value)| (key.to_owned(), value.to_owned())).collect());
             if query.get("watch").is_some_and(|watch| watch == "true") {
-                Watching::new(store, collection, selector, &query).into_response()
+                OpenWatch::new(store, collection, selector, &query).into_response()
             } else {
                 list(&store.borrow(), collection, &selector)
             }
@@ -291,7 +291,7 @@ fn list(store: &Store, collection: &str, selector: &Selector) -> Response<Body> 
 
 /// A watch, from its request to its end.
 #[derive(Debug)]
-struct Watching {
+struct OpenWatch {
     news: watch::Receiver<Store>,
     collection: String,
     selector: Selector,
@@ -303,7 +303,7 @@ struct Watching {
     over: bool,
 }
 
-impl Watching {
+impl OpenWatch {
     fn new(
         store: &watch::Sender<Store>,
         collection: &str,

@@ -32,8 +32,8 @@ fn at(epoch: u64) -> Fence {
 }
 
 #[track_caller]
-fn assert_replaced(answer: Result<impl std::fmt::Debug, Refused>) {
-    let is_replaced = matches!(answer, Err(Refused::Fenced(Fenced::Replaced { ours: FORMER, stored: NEW, .. })));
+fn assert_replaced(answer: Result<impl std::fmt::Debug, StoreError>) {
+    let is_replaced = matches!(answer, Err(StoreError::Fenced(Fenced::Replaced { ours: FORMER, stored: NEW, .. })));
     assert!(is_replaced, "{answer:?}");
 }
 
@@ -44,9 +44,9 @@ fn repeated_entry_id_books_once_with_the_same_answer() {
     assert_eq!(store.post(&at(FORMER), &entry("2")).unwrap(), 20);
     assert_eq!(store.post(&at(FORMER), &entry("1")).unwrap(), 10);
     let other = Entry { amount: 11, ..entry("1") };
-    assert!(matches!(store.post(&at(FORMER), &other), Err(Refused::Taken)));
+    assert!(matches!(store.post(&at(FORMER), &other), Err(StoreError::Taken)));
     let too_much = Entry { amount: i64::MAX, ..entry("3") };
-    assert!(matches!(store.post(&at(FORMER), &too_much), Err(Refused::TooMuch)));
+    assert!(matches!(store.post(&at(FORMER), &too_much), Err(StoreError::TooMuch)));
     assert_eq!((store.balance("ada").unwrap(), store.balance("bob").unwrap()), (20, 0));
     assert_eq!(store.ids("ada").unwrap(), ["1", "2"]);
 }
@@ -65,10 +65,10 @@ fn new_owner_keeps_entries_and_fences_former_owner() {
 #[test]
 fn owner_books_nothing_before_raising_its_fence() {
     let Owners { former: _, new, folder: _folder } = owners();
-    assert!(matches!(new.post(&at(NEW), &entry("1")), Err(Refused::Fenced(Fenced::Behind { ours: NEW, .. }))));
+    assert!(matches!(new.post(&at(NEW), &entry("1")), Err(StoreError::Fenced(Fenced::Behind { ours: NEW, .. }))));
     let folder = tempfile::tempdir().unwrap();
     let empty = Store::open(&folder.path().join("ledger.db")).unwrap();
-    assert!(matches!(empty.post(&at(NEW), &entry("1")), Err(Refused::Fenced(Fenced::Behind { ours: NEW, .. }))));
+    assert!(matches!(empty.post(&at(NEW), &entry("1")), Err(StoreError::Fenced(Fenced::Behind { ours: NEW, .. }))));
 }
 
 #[test]
@@ -88,7 +88,7 @@ fn fence_waits_for_a_running_transaction() {
     new.lock().busy_timeout(Duration::ZERO).unwrap();
     let error = new.raise(&at(NEW)).unwrap_err();
     let busy = Some(rusqlite::ErrorCode::DatabaseBusy);
-    assert!(matches!(&error, Refused::Database(error) if error.sqlite_error_code() == busy), "{error:?}");
+    assert!(matches!(&error, StoreError::Database(error) if error.sqlite_error_code() == busy), "{error:?}");
     book(&transaction, &entry("1")).unwrap();
     transaction.commit().unwrap();
     drop(connection);
@@ -132,7 +132,7 @@ fn racing_owners_lose_no_acknowledged_entry() {
                     let id = format!("{epoch}-{number}");
                     match store.post(&at(epoch), &entry(&id)) {
                         Ok(_) => told.push((epoch, id)),
-                        Err(Refused::Fenced(_)) => break,
+                        Err(StoreError::Fenced(_)) => break,
                         Err(other) => panic!("{other:?}"),
                     }
                 }
