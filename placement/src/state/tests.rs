@@ -190,6 +190,22 @@ fn module_is_split_only_if_all_programs_have_the_same_keys() {
 }
 
 #[test]
+fn change_for_an_old_version_of_an_assignment_is_refused() {
+    let mut world = World::default();
+    for name in ["a", "b"] {
+        world.register(name, "", &[], &[("cart", StateClass::None)], 0).unwrap();
+    }
+    world.assign("cart", "a");
+    let old = world.0.assignments[&module("cart")].version;
+    world.change("cart", AssignmentChange::Activated, "");
+    let current = world.0.assignments[&module("cart")].version;
+    let change = AssignmentChange::Assign(world.0.incarnation(&node("b")).unwrap());
+    let outcome = world.apply(Command::Assignment { module: module("cart"), expect: old, change, why: String::new() });
+    assert_eq!(outcome, Err(CommandRejected::AssignmentChanged { module: module("cart"), expected: old, current }));
+    assert_eq!(world.0.assignments[&module("cart")].version, current);
+}
+
+#[test]
 fn takeover_reports_lost_state() {
     let classes = [
         ("cart", StateClass::Ephemeral),
