@@ -145,12 +145,16 @@ impl<T: EntityState> Entities<T> {
         Self { idle: Some(after), ..self }
     }
 
-    /// Limits the memory of the entities on a node, in bytes, for all shards of the module together. The default is 256 MiB.
-    /// An entity counts with its fixed size and the length of its encoding, which is measured within a second of a change.
+    /// Limits the memory of the module's entities on a node, in bytes, for all its shards together. The default is 256 MiB.
+    /// Each other module has a limit of its own. An entity counts with its fixed size and the length of its encoding, which
+    /// is measured within a second of a change.
     ///
-    /// At the limit, each shard with more than an equal share sends its least recently used entities to the store, within a
-    /// second. If there is no store, or if all are in use, calls with new keys fail with RESOURCE_EXHAUSTED. A shard that
-    /// moves to the node brings all its entities along, even beyond the limit.
+    /// Without a store, calls with new keys fail with RESOURCE_EXHAUSTED at the limit. With a store, each shard with more
+    /// than an equal share then sends its least recently used entities there, within a second. Its new keys fail only if
+    /// its entities are in use or can't be saved. The other shards may still grow to their share meanwhile, so new keys
+    /// can take the node to twice the limit at most.
+    ///
+    /// A shard that moves to the node brings all its entities along, even beyond the limit.
     #[must_use]
     pub fn memory(self, bytes: u64) -> Self {
         Self { memory: bytes, ..self }

@@ -98,4 +98,22 @@ mod tests {
         large.set_bytes(889);
         assert!(small.has_room(&node, false));
     }
+
+    #[test]
+    fn shards_stop_at_their_share_while_a_large_one_evicts_nothing() {
+        let node = Arc::new(NodeMemory::new(1000));
+        let mut shards: [ShardMemory; 10] = Default::default();
+        for shard in &mut shards {
+            shard.join(&node);
+        }
+        for shard in &mut shards {
+            while shard.has_room(&node, true) {
+                shard.set_bytes(shard.bytes() + 10);
+            }
+        }
+        assert_eq!(shards[0].bytes(), 1000);
+        assert_eq!(node.bytes.load(Relaxed), 1900);
+        drop(shards);
+        assert_eq!(node.bytes.load(Relaxed), 0);
+    }
 }
