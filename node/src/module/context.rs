@@ -346,9 +346,8 @@ impl Ownership {
 
     fn held_by(module: &ModuleName, holder: String, state: watch::Receiver<Arc<State>>) -> Self {
         let claim = Mutex::new(state.borrow().claim(module));
-        let module = module.clone();
         Self(Arc::new(OwnershipState {
-            module,
+            module: module.clone(),
             epoch: AtomicU64::new(0),
             claim,
             holder,

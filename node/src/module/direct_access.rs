@@ -7,7 +7,7 @@
 use std::{
     any::{Any, TypeId},
     cell::Cell,
-    collections::HashMap,
+    collections::BTreeMap,
     sync::{PoisonError, RwLock},
 };
 
@@ -32,12 +32,12 @@ pub struct Limits {
 
 type DirectAccessor<S> = fn(&S) -> Direct;
 
-/// Functions `ToDirect<S>`, each under the id of `S`.
-type DirectAccessors = HashMap<TypeId, Box<dyn Any + Send + Sync>>;
+/// Functions `DirectAccessor<S>`, each under the id of `S`.
+type DirectAccessors = BTreeMap<TypeId, Box<dyn Any + Send + Sync>>;
 
 /// The registered types. This is a global, since facts about types hold for the whole process. It only grows, by an entry
 /// for each type.
-static ANNOUNCED: RwLock<Option<DirectAccessors>> = RwLock::new(None);
+static ANNOUNCED: RwLock<DirectAccessors> = RwLock::new(BTreeMap::new());
 
 thread_local! {
     static LIMITS: Cell<Option<Limits>> = const { Cell::new(None) };
@@ -47,17 +47,8 @@ thread_local! {
 /// Outside of a node's factory, the server keeps its limits.
 #[must_use]
 pub fn built<S: Reach>(server: S) -> S {
-    let id = TypeId::of::<S>();
-    let known = ANNOUNCED
-        .read()
-        .unwrap_or_else(PoisonError::into_inner)
-        .as_ref()
-        .is_some_and(|announced| announced.contains_key(&id));
-    if !known {
-        let direct: DirectAccessor<S> = S::direct;
-        let mut announced = ANNOUNCED.write().unwrap_or_else(PoisonError::into_inner);
-        announced.get_or_insert_default().insert(id, Box::new(direct));
-    }
+    let direct: DirectAccessor<S> = S::direct;
+    ANNOUNCED.write().unwrap_or_else(PoisonError::into_inner).insert(TypeId::of::<S>(), Box::new(direct));
     match LIMITS.get() {
         Some(limits) => server.with_limits(&limits),
         None => server,
@@ -67,7 +58,7 @@ pub fn built<S: Reach>(server: S) -> S {
 /// Returns the trait in a server, if `outpost-build` generated the server and no layer wraps it.
 pub(crate) fn direct_of<S: 'static>(server: &S) -> Option<Direct> {
     let announced = ANNOUNCED.read().unwrap_or_else(PoisonError::into_inner);
-    let direct = announced.as_ref()?.get(&TypeId::of::<S>())?.downcast_ref::<DirectAccessor<S>>()?;
+    let direct = announced.get(&TypeId::of::<S>())?.downcast_ref::<DirectAccessor<S>>()?;
     Some(direct(server))
 }
 

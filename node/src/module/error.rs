@@ -115,11 +115,6 @@ pub enum StartError {
 }
 
 fn waiting(modules: &[ModuleName]) -> String {
-    match modules {
-        [] => String::new(),
-        modules => {
-            let names: Vec<String> = modules.iter().map(|module| format!("`{module}`")).collect();
-            format!(" (awaited by {})", names.join(", "))
-        }
-    }
+    let names: Vec<String> = modules.iter().map(|module| format!("`{module}`")).collect();
+    if names.is_empty() { String::new() } else { format!(" (awaited by {})", names.join(", ")) }
 }

@@ -117,8 +117,9 @@ impl<T: Snapshot> Parameter for State<T> {
 /// An async function that builds a module's services. `P` is the tuple of its parameters, which are 12 at most.
 #[diagnostic::on_unimplemented(
     message = "this is not a factory of a module",
-    note = "a factory is `async fn(..) -> Result<S, E>`: each parameter a handle, `Config<T>`, `State<T>` or `Context` (12 at the \
-            most), `S` a tonic server or `outpost::services(a).and(b)`, and `E: Into<outpost::BoxError>`"
+    note = "a factory is `async fn(..) -> Result<S, E>`: each parameter a handle, `Config<T>`, `State<T>`, \
+            `Entities<T>` or `Context` (12 at the most), `S` a tonic server or `outpost::services(a).and(b)`, and \
+            `E: Into<outpost::BoxError>`"
 )]
 pub trait Factory<P>: Send + Sync + 'static {
     /// The services that the factory builds.
@@ -249,10 +250,7 @@ impl<A: ServiceSet, B: ServiceSet> ServiceSet for Services<A, B> {
     }
 
     fn into_built(self) -> Vec<Built> {
-        let Self(first, next) = self;
-        let mut built = first.into_built();
-        built.extend(next.into_built());
-        built
+        self.0.into_built().into_iter().chain(self.1.into_built()).collect()
     }
 }
 

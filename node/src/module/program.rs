@@ -12,7 +12,7 @@ use outpost_proto::{
 };
 
 use super::answer::{Answer, Question};
-pub(crate) use crate::call::startup::Graph;
+use crate::call::startup::Graph;
 
 /// A dependency that a module declares.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -207,10 +207,11 @@ impl Program {
             errors.extend(module.faults(&name));
             for service in module.services {
                 if let Some(first) = served.get(service) {
-                    let first = first.clone();
-                    let second = name.clone();
-                    let service = (*service).to_owned();
-                    errors.push(ProgramError::SameService { service, first, second });
+                    errors.push(ProgramError::SameService {
+                        service: (*service).to_owned(),
+                        first: first.clone(),
+                        second: name.clone(),
+                    });
                 } else {
                     served.insert(service, name.clone());
                 }

@@ -11,7 +11,11 @@ use futures_util::FutureExt as _;
 use outpost_proto::{id::ModuleName, text::with_causes};
 use tokio::task::JoinSet;
 
-pub(crate) use super::{Built, ErasedFactory, Limits, Supply, error::StartError};
+use super::{
+    direct_access::Limits,
+    error::StartError,
+    factory::{Built, ErasedFactory, Supply},
+};
 use crate::{
     call::startup::StartupWaits,
     context::{CallContext, StartingModule},

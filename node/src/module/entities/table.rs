@@ -157,10 +157,16 @@ impl<T> Cells<T> {
     /// Adds an entity whose key has no cell. `size` is the length of its encoding.
     pub(super) fn insert(&mut self, entity: Entity<T>, size: usize) -> Arc<Cell<T>> {
         self.uses += 1;
-        let (bytes, is_changed, is_listed, method, baggage) = Default::default();
-        let key = entity.key().clone();
-        let used = self.uses.into();
-        let cell = Arc::new(Cell { key, entity: entity.into(), used, bytes, is_changed, is_listed, method, baggage });
+        let cell = Arc::new(Cell {
+            key: entity.key().clone(),
+            entity: RwLock::new(entity),
+            used: AtomicU64::new(self.uses),
+            bytes: AtomicU32::new(0),
+            is_changed: AtomicBool::new(false),
+            is_listed: AtomicBool::new(false),
+            method: AtomicU16::new(0),
+            baggage: AtomicU64::new(0),
+        });
         self.measured(&cell, size);
         self.all.insert(CellByKey(Arc::clone(&cell)));
         cell

@@ -1,4 +1,4 @@
-//! Encodes and decodes the content of a [`SerdeState`](super::SerdeState) state. Each error names the field.
+//! Encodes and decodes the content of a [`SerdeState`](super::SerdeState). Each error names the field.
 //!
 //! serde_json writes `null` for a float that is not finite. That fails to be read as a float, and is read as `None` in an
 //! `Option`. So a second serializer, which writes nothing, looks for such floats.
