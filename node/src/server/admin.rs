@@ -96,6 +96,11 @@ impl Operators {
         self.record(asker, kind, text, Proposal::new(self.now(), by, command)).await
     }
 
+    /// Proposes a command, and answers with its index in the log.
+    async fn carry_out(&self, asker: &Operator, by: String, command: Command) -> Result<Response<Changed>, Status> {
+        Ok(self.changed(self.propose(asker, by, command).await?))
+    }
+
     /// Makes a proposal in an operator's name, with an entry of this kind and text in the audit log.
     async fn record(&self, asker: &Operator, kind: &str, text: String, proposal: Proposal) -> Result<u64, AdminError> {
         let by = match &asker.name {
@@ -128,6 +133,13 @@ impl Operators {
             let known = declared.keys().take(NAMED).map(ToString::to_string).collect();
             AdminError::NoModule { name: name.to_owned(), known }
         })
+    }
+
+    /// Finds a module that the operator may change.
+    fn module_for(&self, asker: &Operator, state: &State, name: &str) -> Result<ModuleName, AdminError> {
+        let (module, _) = self.module(state, name)?;
+        asker.may_change(&module)?;
+        Ok(module)
     }
 
     /// Finds a module, or one of its shards.
@@ -257,23 +269,36 @@ fn asker<T>(request: &Request<T>) -> Result<Operator, AdminError> {
     known.ok_or_else(|| Forbidden::Unknown(String::new()).into())
 }
 
+/// Returns the operator who asks, if that operator may change all modules.
+fn asker_for_all<T>(request: &Request<T>) -> Result<Operator, AdminError> {
+    let asker = asker(request)?;
+    asker.may_change_all()?;
+    Ok(asker)
+}
+
+/// Appends an operator's reason to a text, if there is a reason.
+fn with_reason(text: String, why: &str) -> String {
+    if why.is_empty() { text } else { format!("{text}: {why}") }
+}
+
 /// Returns the kind of an operator's command, and a description, for the audit log.
 fn told(command: &Command) -> (&'static str, String) {
-    let with = |text: String, why: &str| if why.is_empty() { text } else { format!("{text}: {why}") };
     match command {
-        Command::SetSpec { expect, why, .. } => ("placement", with(format!("placement version {}", expect + 1), why)),
+        Command::SetSpec { expect, why, .. } => {
+            ("placement", with_reason(format!("placement version {}", expect + 1), why))
+        }
         Command::Assignment { module, change: AssignmentChange::BeginMove { to, .. }, why, .. } => {
-            ("move", with(format!("{module} to {}", to.node), why))
+            ("move", with_reason(format!("{module} to {}", to.node), why))
         }
         Command::Assignment { module, change: AssignmentChange::Recall(_), why, .. } => {
-            ("move", with(format!("{module} back into the program"), why))
+            ("move", with_reason(format!("{module} back into the program"), why))
         }
-        Command::Assignment { module, why, .. } => ("abort-move", with(format!("{module} stays"), why)),
+        Command::Assignment { module, why, .. } => ("abort-move", with_reason(format!("{module} stays"), why)),
         Command::Split(split) => ("split", format!("{} into {} shards", split.module, split.count)),
         Command::Batch(moves) => {
             ("move", format!("{} shards, such as {}", moves.len(), moves.first().map(told).unwrap_or_default().1))
         }
-        Command::Drain { node, why, .. } => ("drain", with(node.to_string(), why)),
+        Command::Drain { node, why, .. } => ("drain", with_reason(node.to_string(), why)),
         Command::Cordon { node, cordoned } => (if *cordoned { "cordon" } else { "uncordon" }, node.to_string()),
         Command::Adopt { module, from } => ("adopt", format!("{module} from cluster {from}")),
         Command::Forget(node) => ("forget", node.to_string()),
@@ -284,11 +309,6 @@ fn told(command: &Command) -> (&'static str, String) {
             ("other", String::new())
         }
     }
-}
-
-/// Makes a document of a spec that a command has changed.
-fn edited(command: &str, spec: Spec) -> Document {
-    Document::of(command, spec)
 }
 
 fn parse(document: Option<proto::Document>) -> Result<Document, AdminError> {
@@ -366,16 +386,12 @@ impl Admin for Operators {
     }
 
     async fn top(&self, request: Request<TopRequest>) -> Result<Response<TopResponse>, Status> {
-        asker(&request)?
-            .may_change(&self.module(&self.state(), &request.get_ref().module)?.0)
-            .map_err(AdminError::from)?;
+        self.module_for(&asker(&request)?, &self.state(), &request.get_ref().module)?;
         Ok(Response::new(reports::top(&self.facts, &self.view, request.get_ref()).await))
     }
 
     async fn reminders(&self, request: Request<RemindersRequest>) -> Result<Response<RemindersResponse>, Status> {
-        asker(&request)?
-            .may_change(&self.module(&self.state(), &request.get_ref().module)?.0)
-            .map_err(AdminError::from)?;
+        self.module_for(&asker(&request)?, &self.state(), &request.get_ref().module)?;
         Ok(Response::new(reports::reminders(&self.facts, &self.view, request.get_ref()).await))
     }
 
@@ -442,8 +458,7 @@ impl Admin for Operators {
     }
 
     async fn apply(&self, request: Request<ApplyRequest>) -> Result<Response<Changed>, Status> {
-        let asker = asker(&request)?;
-        asker.may_change_all().map_err(AdminError::from)?;
+        let asker = asker_for_all(&request)?;
         let ApplyRequest { document, check_index, by, why } = request.into_inner();
         self.change(check_index, &asker, by, why, |_, _| parse(document)).await
     }
@@ -454,8 +469,7 @@ impl Admin for Operators {
     }
 
     async fn rollback(&self, request: Request<RollbackRequest>) -> Result<Response<Changed>, Status> {
-        let asker = asker(&request)?;
-        asker.may_change_all().map_err(AdminError::from)?;
+        let asker = asker_for_all(&request)?;
         let RollbackRequest { version, check_index, by, why } = request.into_inner();
         let why = if why.is_empty() { format!("back to version {version}") } else { why };
         self.change(check_index, &asker, by, why, |state, _| {
@@ -468,7 +482,7 @@ impl Admin for Operators {
                 first: state.specs.front().map_or(0, |oldest| oldest.version),
                 last: state.spec().0,
             })?;
-            Ok(edited(&format!("version {version}"), spec))
+            Ok(Document::of(&format!("version {version}"), spec))
         })
         .await
     }
@@ -482,15 +496,14 @@ impl Admin for Operators {
         };
         let why = if why.is_empty() { format!("scale {module} to {count}") } else { why };
         self.change(check_index, &asker, by, why, |state, mut spec| {
-            let (module, _) = self.module(state, &module)?;
-            asker.may_change(&module)?;
+            let module = self.module_for(&asker, state, &module)?;
             let rules = spec.modules.entry(module.clone()).or_default();
             if matches!(rules.kind, Some(KindName::External | KindName::Pool)) {
                 return Err(AdminError::NoReplicas(module));
             }
             rules.kind = Some(KindName::Replicated);
             rules.replicas = Some(count);
-            Ok(edited("scale", spec))
+            Ok(Document::of("scale", spec))
         })
         .await
     }
@@ -504,11 +517,10 @@ impl Admin for Operators {
         let expires =
             (ttl_seconds > 0).then(|| Timestamp(self.now().0.saturating_add(ttl_seconds.saturating_mul(1000))));
         self.change(check_index, &asker, by, format!("pin {module} to {node}: {reason}"), |state, mut spec| {
-            let (module, _) = self.module(state, &module)?;
-            asker.may_change(&module)?;
+            let module = self.module_for(&asker, state, &module)?;
             let node = self.node(state, &node)?;
             spec.modules.entry(module).or_default().pin = Some(Pin { node, reason, expires });
-            Ok(edited("pin", spec))
+            Ok(Document::of("pin", spec))
         })
         .await
     }
@@ -518,15 +530,14 @@ impl Admin for Operators {
         let UnpinRequest { module, check_index, by, why } = request.into_inner();
         let why = if why.is_empty() { format!("unpin {module}") } else { why };
         self.change(check_index, &asker, by, why, |state, mut spec| {
-            let (module, _) = self.module(state, &module)?;
-            asker.may_change(&module)?;
+            let module = self.module_for(&asker, state, &module)?;
             if let Some(rules) = spec.modules.get_mut(&module) {
                 rules.pin = None;
                 if *rules == Default::default() {
                     spec.modules.remove(&module);
                 }
             }
-            Ok(edited("unpin", spec))
+            Ok(Document::of("unpin", spec))
         })
         .await
     }
@@ -537,7 +548,7 @@ impl Admin for Operators {
         let MoveRequest { module, node, check_index, lose_state, by, why, .. } = request.clone();
         let state = self.state();
         let (module, declared) = self.shard(&state, &module)?;
-        asker.may_change(&module).map_err(AdminError::from)?;
+        asker.may_change(&module)?;
         if let Some((expected, current)) = check_index.zip(state.assignments.get(&module).map(|it| it.version))
             && expected != current
         {
@@ -561,7 +572,7 @@ impl Admin for Operators {
             if moves.is_empty() {
                 return Ok(self.unchanged(&state));
             }
-            return Ok(self.changed(self.propose(&asker, by, Command::Batch(moves)).await?));
+            return self.carry_out(&asker, by, Command::Batch(moves)).await;
         }
         let Some(assignment @ Assignment { version, hosting, .. }) = state.assignments.get(&module) else {
             return Err(problem("it is not placed yet; `outpost why` tells the reason".to_owned()).into());
@@ -592,8 +603,7 @@ impl Admin for Operators {
         }
         let to = self.target(&state, &module, &node, lose_state).map_err(problem)?;
         let change = AssignmentChange::BeginMove { to, cause: MoveCause::Operator };
-        let index = self.propose(&asker, by, Command::Assignment { module, expect: *version, change, why }).await?;
-        Ok(self.changed(index))
+        self.carry_out(&asker, by, Command::Assignment { module, expect: *version, change, why }).await
     }
 
     async fn abort_move(&self, request: Request<AbortMoveRequest>) -> Result<Response<Changed>, Status> {
@@ -605,7 +615,7 @@ impl Admin for Operators {
         loop {
             let state = Arc::clone(&states.borrow_and_update());
             let (module, _) = self.shard(&state, &module)?;
-            asker.may_change(&module).map_err(AdminError::from)?;
+            asker.may_change(&module)?;
             let assignment = state.assignments.get(&module);
             // The move may have begun at another node, and may not be known here yet.
             let ahead = elsewhere && move_id > state.index;
@@ -658,8 +668,7 @@ impl Admin for Operators {
     }
 
     async fn drain(&self, request: Request<DrainRequest>) -> Result<Response<Changed>, Status> {
-        let asker = asker(&request)?;
-        asker.may_change_all().map_err(AdminError::from)?;
+        let asker = asker_for_all(&request)?;
         let DrainRequest { node, by, why, lose_state } = request.into_inner();
         let state = self.state();
         let node = self.node(&state, &node)?;
@@ -678,13 +687,11 @@ impl Admin for Operators {
         if !modules.is_empty() && !lose_state {
             return Err(AdminError::WouldLose { node, modules }.into());
         }
-        let index = self.propose(&asker, by, Command::Drain { node, why, lose_state }).await?;
-        Ok(self.changed(index))
+        self.carry_out(&asker, by, Command::Drain { node, why, lose_state }).await
     }
 
     async fn cordon(&self, request: Request<CordonRequest>) -> Result<Response<Changed>, Status> {
-        let asker = asker(&request)?;
-        asker.may_change_all().map_err(AdminError::from)?;
+        let asker = asker_for_all(&request)?;
         let CordonRequest { node, cordoned, by } = request.into_inner();
         let state = self.state();
         let node = self.node(&state, &node)?;
@@ -692,13 +699,11 @@ impl Admin for Operators {
         if known.cordoned == cordoned && (cordoned || !known.draining) {
             return Ok(self.unchanged(&state));
         }
-        let index = self.propose(&asker, by, Command::Cordon { node, cordoned }).await?;
-        Ok(self.changed(index))
+        self.carry_out(&asker, by, Command::Cordon { node, cordoned }).await
     }
 
     async fn forget(&self, request: Request<ForgetRequest>) -> Result<Response<Changed>, Status> {
-        let asker = asker(&request)?;
-        asker.may_change_all().map_err(AdminError::from)?;
+        let asker = asker_for_all(&request)?;
         let ForgetRequest { node, by } = request.into_inner();
         let state = self.state();
         let node = self.node(&state, &node)?;
@@ -709,16 +714,14 @@ impl Admin for Operators {
         if alive && !gone {
             return Err(AdminError::StillAlive(node).into());
         }
-        let index = self.propose(&asker, by, Command::Forget(node)).await?;
-        Ok(self.changed(index))
+        self.carry_out(&asker, by, Command::Forget(node)).await
     }
 
     async fn adopt(&self, request: Request<AdoptRequest>) -> Result<Response<Changed>, Status> {
         let asker = asker(&request)?;
         let AdoptRequest { module, from, by } = request.into_inner();
         let state = self.state();
-        let (module, _) = self.module(&state, &module)?;
-        asker.may_change(&module).map_err(AdminError::from)?;
+        let module = self.module_for(&asker, &state, &module)?;
         if !Claim::is_owner(&from) {
             return Err(AdminError::NoCluster(from).into());
         }
@@ -726,23 +729,21 @@ impl Admin for Operators {
         if claim.owner == from || claim.replaces.contains(&from) {
             return Ok(self.unchanged(&state));
         }
-        let index = self.propose(&asker, by, Command::Adopt { module, from }).await?;
-        Ok(self.changed(index))
+        self.carry_out(&asker, by, Command::Adopt { module, from }).await
     }
 
     async fn unpark(&self, request: Request<UnparkRequest>) -> Result<Response<UnparkResponse>, Status> {
         let asker = asker(&request)?;
         let request = request.into_inner();
-        let (module, _) = self.module(&self.state(), &request.module)?;
-        asker.may_change(&module).map_err(AdminError::from)?;
+        let module = self.module_for(&asker, &self.state(), &request.module)?;
         let (kind, verb) =
             if request.cancel { ("reminders-cancelled", "cancel") } else { ("reminders-retried", "retry") };
         let part =
             |words: &str, value: &str| if value.is_empty() { String::new() } else { format!(" {words} {value:?}") };
         let name = part("named", &request.name);
         let key = part("of entity", &request.key);
-        let why = if request.why.is_empty() { String::new() } else { format!(": {}", request.why) };
-        let text = format!("an operator asks to {verb} the parked reminders{name}{key} in {module}{why}");
+        let text = format!("an operator asks to {verb} the parked reminders{name}{key} in {module}");
+        let text = with_reason(text, &request.why);
         let notice = Proposal::of_notice(
             self.now(),
             &self.view.me,
@@ -754,19 +755,18 @@ impl Admin for Operators {
 
     async fn audit(&self, _: Request<AuditRequest>) -> Result<Response<AuditResponse>, Status> {
         let state = self.state();
-        let previous = state.audit.previous.clone();
-        let entries = state.audit.entries().collect();
-        Ok(Response::new(AuditResponse { previous, entries }))
+        Ok(Response::new(AuditResponse {
+            previous: state.audit.previous.clone(),
+            entries: state.audit.entries().collect(),
+        }))
     }
 
     async fn set_voters(&self, request: Request<SetVotersRequest>) -> Result<Response<Changed>, Status> {
-        let asker = asker(&request)?;
-        asker.may_change_all().map_err(AdminError::from)?;
+        let asker = asker_for_all(&request)?;
         let SetVotersRequest { count, by } = request.into_inner();
         if !matches!(count, 0 | 1 | 3 | 5) {
             return Err(AdminError::BadVoters(count).into());
         }
-        let index = self.propose(&asker, by, Command::SetVoters { count }).await?;
-        Ok(self.changed(index))
+        self.carry_out(&asker, by, Command::SetVoters { count }).await
     }
 }

@@ -62,6 +62,12 @@ pub(crate) enum AdminError {
     Propose(#[from] ProposeError),
 }
 
+impl From<Forbidden> for Status {
+    fn from(forbidden: Forbidden) -> Self {
+        AdminError::Forbidden(forbidden).into()
+    }
+}
+
 impl From<AdminError> for Status {
     fn from(error: AdminError) -> Self {
         // No `_` arm, so a new variant must choose here.
@@ -70,8 +76,8 @@ impl From<AdminError> for Status {
             | AdminError::NoShard { .. }
             | AdminError::NoNode { .. }
             | AdminError::NoVersion { .. } => Code::NotFound,
-            AdminError::NotForShard(_) => Code::InvalidArgument,
-            AdminError::TooLong { .. }
+            AdminError::NotForShard(_)
+            | AdminError::TooLong { .. }
             | AdminError::NoFormat(_)
             | AdminError::NoCluster(_)
             | AdminError::NoReason

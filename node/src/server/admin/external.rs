@@ -3,7 +3,7 @@
 //! Such a move is a change of the placement. The scheduler makes the switch when the other side is ready.
 
 use outpost_placement::{
-    Assignment, AssignmentChange, Command, Count, Declared, Hosting, Kind, KindName, State, scheduler,
+    Assignment, AssignmentChange, Command, Count, Declared, Document, Hosting, Kind, KindName, State, scheduler,
 };
 use outpost_proto::{
     admin::v1::{Changed, ClusterModule, MoveRequest, NodeVerdict},
@@ -12,7 +12,7 @@ use outpost_proto::{
 };
 use tonic::{Response, Status};
 
-use super::{AdminError, Operators, edited};
+use super::{AdminError, Operators, with_reason};
 use crate::{
     membership::{Members, Reach},
     security::Operator,
@@ -41,7 +41,7 @@ impl Operators {
         address.parse::<Address>().map_err(|error| cannot(&module, TARGET, error))?;
         // Whoever chooses the address gets the module's calls, and the node's credentials for it.
         if known.as_ref() != Some(&address) {
-            asker.may_change_all().map_err(AdminError::from)?;
+            asker.may_change_all()?;
         }
         let loses = declared.state.is_some();
         if loses && declared.sharding.is_none() && !request.lose_state && !rules.lose_state {
@@ -61,7 +61,7 @@ impl Operators {
         rules.kind = Some(KindName::External);
         rules.address = Some(address.clone());
         rules.lose_state = loses;
-        let document = edited("move", spec);
+        let document = Document::of("move", spec);
         self.check(&state, &document)?;
         let upstream = self.externals.open(&module, &address);
         let health = upstream.checked().await;
@@ -69,8 +69,7 @@ impl Operators {
             let problem = format!("{} can't use {address}: {}", self.view.me, health.problem.unwrap_or_default());
             return Err(cannot(&module, TARGET, problem).into());
         }
-        let why =
-            format!("move {module} to {address}{}{}", if request.why.is_empty() { "" } else { ": " }, request.why);
+        let why = with_reason(format!("move {module} to {address}"), &request.why);
         self.change(Some(version), asker, request.by, why, |_, _| Ok(document)).await
     }
 
@@ -89,8 +88,8 @@ impl Operators {
         let version = state.spec().0;
         let mut spec = state.spec().1.clone();
         let rules = spec.modules.entry(module.clone()).or_default();
-        let kind = (!rules.pool.is_empty()).then_some(KindName::Pool).or(rules.replicas.map(|_| KindName::Replicated));
-        rules.kind = kind;
+        rules.kind =
+            (!rules.pool.is_empty()).then_some(KindName::Pool).or(rules.replicas.map(|_| KindName::Replicated));
         rules.lose_state = false;
         let verdicts = self
             .with_facts(&state, &spec, |facts| scheduler::explain(facts, &module))
@@ -99,7 +98,7 @@ impl Operators {
         if let Some(verdict) = verdicts.filter(|verdict| verdict.node == node).find(|verdict| !verdict.eligible) {
             return Err(cannot(&module, node.as_str(), verdict.reason).into());
         }
-        let document = edited("move", spec);
+        let document = Document::of("move", spec);
         self.check(&state, &document)?;
         match state.assignments.get(&module) {
             // This entry changes nothing until the placement follows.

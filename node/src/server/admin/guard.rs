@@ -12,7 +12,6 @@ use tonic::{
     transport::server::{TcpConnectInfo, TlsConnectInfo},
 };
 
-use super::error::AdminError;
 use crate::{
     BoxError,
     call::{
@@ -99,9 +98,9 @@ pub(crate) fn table(
     let workers = Executor::new(workers.clone(), workers.clone());
     let strangers = Arc::default();
     let guarded = |service: &str, right, served: Box<dyn GrpcService>| {
-        let admission = admission.clone();
-        let strangers = Arc::clone(&strangers);
-        Arc::new(Slot::built_in(service, Box::new(GuardedService { service: served, right, admission, strangers })))
+        let guarded =
+            GuardedService { service: served, right, admission: admission.clone(), strangers: Arc::clone(&strangers) };
+        Arc::new(Slot::built_in(service, Box::new(guarded)))
     };
     let of_program = |slot: &Arc<Slot>, right| {
         let program = Program { slot: Arc::clone(slot), in_flight: in_flight.clone(), workers: workers.clone() };
@@ -136,7 +135,7 @@ impl GrpcService for GuardedService {
                 if !matches!(forbidden, Forbidden::Stranger(_)) || seldom() {
                     tracing::warn!(from, method, error = %forbidden, "refused an operator");
                 }
-                Box::pin(async move { Ok(Status::from(AdminError::Forbidden(forbidden)).into_http()) })
+                Box::pin(async move { Ok(Status::from(forbidden).into_http()) })
             }
         }
     }

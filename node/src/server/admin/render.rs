@@ -314,19 +314,25 @@ fn movement(
     members: &Members,
     leadership: &Leadership,
 ) -> Option<proto::Movement> {
-    let found = phase_of(module, assignment, members)?;
-    let hosted = |node: &str| {
-        members.iter().find(|(name, _)| name.as_str() == node).and_then(|(_, member)| member.hosting.get(module))
+    let movement = assignment.movement()?;
+    let from =
+        assignment.source().map_or_else(|| assignment.hosts().into_iter().next(), |from| Some(&from.who.node))?;
+    let to = &movement.to.node;
+    let hosted = |node: &NodeId| members.get(node).and_then(|member| member.hosting.get(module));
+    let source = hosted(from);
+    let target = hosted(to);
+    let phase = match (assignment.source(), target.map(|hosted| hosted.state)) {
+        _ if movement.split.is_some() => "splitting",
+        (None, Some(Stage::Ready)) => "copying",
+        (None, _) => "starting",
+        (Some(_), Some(Stage::Starting)) => "activating",
+        (Some(_), _) if source.is_some_and(|hosted| hosted.state == Stage::Draining) => "sealed",
+        (Some(_), _) => "draining",
     };
-    let inside = hosted(&found.from).and_then(|hosted| hosted.inside).unwrap_or_default();
-    let error = hosted(&found.to).and_then(|hosted| hosted.error.as_ref()).map(|error| format!(" ({error})"));
-    let silent = |node: &str| !members.iter().any(|(name, member)| name.as_str() == node && member.alive);
-    let from = &found.from;
-    let to = &found.to;
-    let error = error.unwrap_or_default();
-    let count =
-        |count: u64, one: &str, more: &str| if count == 1 { format!("1 {one}") } else { format!("{count} {more}") };
-    let waits_for = match found.phase.as_str() {
+    let Inside { calls, streams, closed } = source.and_then(|hosted| hosted.inside).unwrap_or_default();
+    let error = target.and_then(|hosted| hosted.error.as_ref()).map(|error| format!(" ({error})")).unwrap_or_default();
+    let silent = |node: &NodeId| members.get(node).is_none_or(|member| !member.alive);
+    let waits_for = match phase {
         _ if leadership.leader.is_none() => "most of the voters: nobody leads the placement log".to_owned(),
         _ if silent(to) => format!("{to}, which does not answer"),
         "activating" => format!("{to} to serve it{error}"),
@@ -334,42 +340,24 @@ fn movement(
         "splitting" => format!("{to} to start the new shards, and to divide the state"),
         "starting" => format!("{to} to start it{error}"),
         "copying" => format!("{to} to take a copy of its state"),
-        _ if inside.streams > 0 => {
-            count(inside.streams, "stream of answers", "streams of answers") + &format!(" to end on {from}")
-        }
-        _ if inside.calls > 0 => count(inside.calls, "call", "calls") + &format!(" to end on {from}"),
+        _ if streams == 1 => format!("1 stream of answers to end on {from}"),
+        _ if streams > 1 => format!("{streams} streams of answers to end on {from}"),
+        _ if calls == 1 => format!("1 call to end on {from}"),
+        _ if calls > 1 => format!("{calls} calls to end on {from}"),
         _ => format!("{to} to take the rest of its state"),
-    };
-    let Inside { calls, streams, closed } = inside;
-    Some(proto::Movement { waits_for, calls, streams, closed_ms: closed.0, ..found })
-}
-
-/// Returns the move of a module, as far as the assignment and the two nodes show it.
-fn phase_of(module: &ModuleName, assignment: &Assignment, members: &Members) -> Option<proto::Movement> {
-    let hosted = |node: &NodeId| members.get(node).and_then(|member| member.hosting.get(module));
-    let movement = assignment.movement()?;
-    let from =
-        assignment.source().map_or_else(|| assignment.hosts().into_iter().next(), |from| Some(&from.who.node))?;
-    let target = hosted(&movement.to.node);
-    let source = hosted(from);
-    let sealed = source.is_some_and(|hosted| hosted.state == Stage::Draining);
-    let phase = match (assignment.source(), target.map(|hosted| hosted.state)) {
-        _ if movement.split.is_some() => "splitting",
-        (None, Some(Stage::Ready)) => "copying",
-        (None, _) => "starting",
-        (Some(_), Some(Stage::Starting)) => "activating",
-        (Some(_), _) if sealed => "sealed",
-        (Some(_), _) => "draining",
     };
     Some(proto::Movement {
         id: movement.id,
         from: from.to_string(),
-        to: movement.to.node.to_string(),
+        to: to.to_string(),
         phase: phase.to_owned(),
         begun_ms: movement.at.0,
         bytes: target.map_or(0, |hosted| hosted.bytes),
         by: movement.by.clone(),
-        ..proto::Movement::default()
+        waits_for,
+        calls,
+        streams,
+        closed_ms: closed.0,
     })
 }
 
