@@ -34,6 +34,13 @@ impl Answer {
     pub(crate) fn text(status: StatusCode, text: impl Into<Bytes>) -> Self {
         Self { status, content_type: "text/plain; charset=utf-8", text: text.into() }
     }
+
+    pub(crate) fn into_response(self) -> Response<Full<Bytes>> {
+        let mut response = Response::new(Full::new(self.text));
+        *response.status_mut() = self.status;
+        response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static(self.content_type));
+        response
+    }
 }
 
 /// Answers requests by their heads until the future is dropped. `setting` is the key that holds the address. `limit` is
@@ -62,13 +69,7 @@ where
         let answer = answer.clone();
         let answer = service_fn(move |request: Request<Incoming>| {
             let answer = answer(request.into_parts().0);
-            async move {
-                let Answer { status, content_type, text } = answer.await;
-                let mut response = Response::new(Full::new(text));
-                *response.status_mut() = status;
-                response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static(content_type));
-                Ok::<_, Infallible>(response)
-            }
+            async move { Ok::<_, Infallible>(answer.await.into_response()) }
         });
         let mut http = http1::Builder::new();
         http.timer(TokioTimer::new()).header_read_timeout(PATIENCE).keep_alive(false).max_buf_size(8 << 10);

@@ -47,7 +47,7 @@ use crate::{
     call::module::ModuleFacts,
     consensus::Role,
     host::shard::Usage,
-    link::{Connections, Link, Links},
+    link::{Connections, Links},
     machine::{LeaseEnd, TcpListener},
     membership::Hosted,
     observe::counters::{Codes, Durations, Endings},
@@ -173,10 +173,13 @@ impl Telemetry {
 
     fn node(&self, page: &mut Page<'_>) -> fmt::Result {
         let node = self.facts.describe().node.unwrap_or_default();
-        let outpost = env!("CARGO_PKG_VERSION");
         page.info(
             Description("build", "The program of this node, and the version of Outpost in it."),
-            [[("application", &*node.application), ("version", &*node.version), ("outpost", outpost)]],
+            [[
+                ("application", &*node.application),
+                ("version", &*node.version),
+                ("outpost", env!("CARGO_PKG_VERSION")),
+            ]],
         )?;
         page.gauge_in(
             Unit::Seconds,
@@ -306,17 +309,14 @@ impl Telemetry {
         let keys = shown.keys.iter().enumerate();
         let keys = keys.map(|(at, id)| [("id", id.as_str()), ("use", if at == 0 { "seal" } else { "open" })]);
         page.info(Description("gossip_key", "The keys of gossip; one of them seals, all of them open."), keys)?;
-        let Some(Datagrams { sent, received, .. }) = self.seal.as_ref().map(|seal| &*seal.datagrams) else {
-            return Ok(());
-        };
+        let Some(GossipKeys { datagrams, .. }) = &self.seal else { return Ok(()) };
         let about = Description("gossip_sent_datagrams", "Datagrams of gossip that were sent.");
-        page.counter(about, [([], sent.load(Ordering::Relaxed))])?;
+        page.counter(about, [([], datagrams.sent.load(Ordering::Relaxed))])?;
         let about = Description("gossip_received_datagrams", "Datagrams that came to the address of gossip.");
-        page.counter(about, [([], received.load(Ordering::Relaxed))])?;
-        let dropped = |why| self.seal.as_ref().map_or(0, |seal| seal.datagrams.dropped(why));
+        page.counter(about, [([], datagrams.received.load(Ordering::Relaxed))])?;
         page.counter(
             Description("gossip_dropped_datagrams", "Of those, the ones that were dropped."),
-            Datagrams::REASONS.map(|(why, reason)| ([("reason", reason)], dropped(why))),
+            Datagrams::REASONS.map(|(why, reason)| ([("reason", reason)], datagrams.dropped(why))),
         )
     }
 }
@@ -335,11 +335,9 @@ impl ClusterSources {
         flag(page, Description("placement_voter", "Whether this node votes on the placement log."), votes)?;
         let about = Description("placement_has_leader", "Whether this node knows who leads the placement log.");
         flag(page, about, !cluster.leader.is_empty())?;
-        let voters: BTreeMap<&str, usize> = count(cluster.voters.iter().map(|voter| &*voter.state));
         page.gauge(
             Description("placement_voters", "Nodes that vote on the placement log, as this node sees them."),
-            ["leader", "follower", "unreachable"]
-                .map(|state| ([("state", state)], voters.get(state).copied().unwrap_or(0))),
+            count_by("state", ["leader", "follower", "unreachable"], cluster.voters.iter().map(|voter| &*voter.state)),
         )?;
         page.gauge(Description("placement_term", "The term of the placement log."), [([], cluster.term)])?;
         let about =
@@ -358,28 +356,33 @@ impl ClusterSources {
         )?;
         let about = Description("lease_held", "Whether this node may serve modules that one node hosts at a time.");
         flag(page, about, self.lease.holds_now())?;
-        let modules: BTreeMap<&str, usize> = count(cluster.modules.iter().map(|module| &*module.state));
         page.gauge(
             Description("cluster_modules", "Modules of the cluster, as this node sees them."),
-            ["serving", "impaired", "starting", "moving", "degraded", "unplaced"]
-                .map(|state| ([("state", state)], modules.get(state).copied().unwrap_or(0))),
+            count_by(
+                "state",
+                ["serving", "impaired", "starting", "moving", "degraded", "unplaced"],
+                cluster.modules.iter().map(|module| &*module.state),
+            ),
         )?;
-        let nodes: BTreeMap<&str, usize> = count(listed(&cluster).map(|node| &*node.state));
         page.gauge(
             Description("cluster_nodes", "Nodes of the cluster, as this node sees them."),
-            ["joining", "ready", "draining", "leaving", "left", "dead"]
-                .map(|state| ([("state", state)], nodes.get(state).copied().unwrap_or(0))),
+            count_by(
+                "state",
+                ["joining", "ready", "draining", "leaving", "left", "dead"],
+                listed(&cluster).map(|node| &*node.state),
+            ),
         )?;
         self.moves(page, &cluster)
     }
 
     fn moves(&self, page: &mut Page<'_>, cluster: &admin::Cluster) -> fmt::Result {
-        let phases: BTreeMap<&str, usize> =
-            count(cluster.placed().filter_map(|module| module.movement.as_ref()).map(|moving| &*moving.phase));
         page.gauge(
             Description("cluster_moves", "Moves of modules that are under way, as this node sees them."),
-            ["starting", "copying", "draining", "sealed", "activating", "splitting"]
-                .map(|phase| ([("phase", phase)], phases.get(phase).copied().unwrap_or(0))),
+            count_by(
+                "phase",
+                ["starting", "copying", "draining", "sealed", "activating", "splitting"],
+                cluster.placed().filter_map(|module| module.movement.as_ref()).map(|moving| &*moving.phase),
+            ),
         )?;
         page.durations(
             Description(
@@ -392,9 +395,7 @@ impl ClusterSources {
 
     fn links(&self, page: &mut Page<'_>) -> fmt::Result {
         let links = self.links.all();
-        let node = |link: &'_ Arc<Link>| link.node.to_string();
-        let names: Vec<String> = links.iter().map(node).collect();
-        let peers = || names.iter().map(String::as_str).zip(&links);
+        let peers = || links.iter().map(|link| (link.node.as_str(), link));
         page.gauge(
             Description("link_calls_in_flight", "Calls that are under way to another node."),
             peers().map(|(peer, link)| ([("peer", peer)], link.in_flight())),
@@ -464,12 +465,14 @@ fn errors<'a>(facts: &'a ModuleFacts) -> impl Iterator<Item = (page::Labels<'a, 
     told.map(|(code, count)| ([("module", module.as_str()), ("code", code)], count))
 }
 
-fn count<'a>(words: impl Iterator<Item = &'a str>) -> BTreeMap<&'a str, usize> {
-    let mut counts = BTreeMap::new();
-    for word in words {
-        *counts.entry(word).or_default() += 1;
-    }
-    counts
+/// Counts how often each value of a label is among `words`. A value that is not among them counts 0.
+fn count_by<'a, const N: usize>(
+    label: &'static str,
+    values: [&'static str; N],
+    words: impl Iterator<Item = &'a str>,
+) -> [(page::Labels<'static, 1>, usize); N] {
+    let words: Vec<&str> = words.collect();
+    values.map(|value| ([(label, value)], words.iter().filter(|word| **word == value).count()))
 }
 
 fn seconds(at: Timestamp) -> f64 {

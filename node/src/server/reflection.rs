@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use outpost_proto::options::deliveries;
 
-pub(crate) use crate::{call::slot::Slot, context::descriptors, host::local::Tonic, security::CallPolicy};
+use crate::{call::slot::Slot, context::descriptors, host::local::Tonic, security::CallPolicy};
 
 /// The names of the two versions of the reflection service. Clients use one or the other.
 pub(crate) const SERVICES: [&str; 2] =

@@ -233,10 +233,13 @@ async fn own_top(facts: &Facts, request: &TopRequest) -> TopResponse {
     });
     let here = shards.iter().zip(before).filter_map(|(shard, before)| {
         let usage = Some(shard.usage()).filter(|usage| usage.is_here())?;
-        let calls = usage.calls().saturating_sub(before);
-        let entities = usage.entities();
-        let bytes = usage.bytes;
-        Some(BusyShard { name: shard.name.to_string(), node: String::new(), calls, entities, bytes })
+        Some(BusyShard {
+            name: shard.name.to_string(),
+            node: String::new(),
+            calls: usage.calls().saturating_sub(before),
+            entities: usage.entities(),
+            bytes: usage.bytes,
+        })
     });
     TopResponse { shards: here.collect(), keys: keys.collect(), problems: Vec::new() }
 }

@@ -85,9 +85,9 @@ impl Facts {
     }
 
     pub(crate) fn serving(&self, ingress: &Server, calls: TaskTracker, tls: bool) {
-        let address = ingress.address;
-        let connections = Arc::clone(&ingress.connections);
-        self.serving.set(IngressFacts { address, tls, connections, calls }).ok();
+        let facts =
+            IngressFacts { address: ingress.address, tls, connections: Arc::clone(&ingress.connections), calls };
+        self.serving.set(facts).ok();
     }
 
     /// Returns the modules of the program.

@@ -84,12 +84,16 @@ impl tower::Service<Request<Body>> for Calls {
 
 impl Calls {
     pub(super) fn of(table: Arc<Table>, callers: Callers) -> Self {
-        let in_flight = TaskTracker::new();
-        let refusing = Arc::default();
-        let parcels = LargeResponses::default();
-        let policy = CallPolicy::default();
-        let max_headers = usize::MAX;
-        Self { table, in_flight, callers, policy, max_headers, refusing, parcels, cluster: None }
+        Self {
+            table,
+            in_flight: TaskTracker::new(),
+            callers,
+            policy: CallPolicy::default(),
+            max_headers: usize::MAX,
+            refusing: Arc::default(),
+            parcels: LargeResponses::default(),
+            cluster: None,
+        }
     }
 
     /// Returns the client that makes a call, if it is known. Refuses the call if its headers are too large, or by the
@@ -103,14 +107,12 @@ impl Calls {
         if slot.is_built_in() {
             return Ok(None);
         }
-        let extensions = request.extensions();
-        let path = request.uri().path();
         Ok(self.policy.admit(
             slot.module(),
             slot.facts().exposed,
-            path,
+            request.uri().path(),
             request.headers(),
-            extensions.get::<ClientCertificate>(),
+            request.extensions().get::<ClientCertificate>(),
         )?)
     }
 

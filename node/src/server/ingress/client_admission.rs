@@ -41,7 +41,7 @@ pub(super) async fn accept(
             tracing::warn!(max_connections = most, "closed a new connection: too many are open");
         }
     };
-    let mut pause = Pause::default();
+    let mut failures = 0;
     loop {
         connections.store(open.len(), Ordering::Relaxed);
         let stream = tokio::select! {
@@ -57,7 +57,8 @@ pub(super) async fn accept(
                 Err(error) => {
                     // The process may be out of descriptors or memory. The next try would fail at once, and so keep a
                     // core busy.
-                    let wait = pause.next();
+                    let wait = pause(failures);
+                    failures += 1;
                     tracing::warn!(%error, retry_in_ms = wait.as_millis() as u64, "can't accept a connection");
                     tokio::select! {
                         () = tokio::time::sleep(wait) => {}
@@ -68,7 +69,7 @@ pub(super) async fn accept(
                 }
             },
         };
-        pause.reset();
+        failures = 0;
         admit(&mut open, stream);
     }
     // A client in the queue may have sent a call already, and would not know whether it was executed.
@@ -104,22 +105,9 @@ fn is_of_one_connection(error: &io::Error) -> bool {
     )
 }
 
-/// The pause after a failed accept: longer each time, up to a second.
-#[derive(Default)]
-struct Pause {
-    failures: u32,
-}
-
-impl Pause {
-    fn next(&mut self) -> Duration {
-        let wait = Duration::from_millis(10 << self.failures.min(7)).min(Duration::from_secs(1));
-        self.failures += 1;
-        wait
-    }
-
-    fn reset(&mut self) {
-        self.failures = 0;
-    }
+/// Returns the pause after a failed accept. It doubles with each earlier failure in a row, up to a second.
+fn pause(failures: u32) -> Duration {
+    Duration::from_millis(10 << failures.min(7)).min(Duration::from_secs(1))
 }
 
 #[cfg(test)]
@@ -127,11 +115,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn pause_after_failures_grows_to_a_second_and_resets() {
-        let mut pause = Pause::default();
-        let waits: Vec<u128> = (0..10).map(|_| pause.next().as_millis()).collect();
+    fn pause_after_failures_grows_to_a_second() {
+        let waits: Vec<u128> = (0..10).map(|failures| pause(failures).as_millis()).collect();
         assert_eq!(waits, [10, 20, 40, 80, 160, 320, 640, 1000, 1000, 1000]);
-        pause.reset();
-        assert_eq!(pause.next().as_millis(), 10);
     }
 }

@@ -58,10 +58,14 @@ fn http(settings: &IngressSettings, callers: Callers, streams: StreamExecutor) -
         // Many resets from one client are the mark of an attack. From a node they are normal, because many clients may
         // give up at once, and closing the connection would end the calls of the others. The number of streams has no
         // limit here, so that no call waits for another to end: the nodes already limit their clients.
-        http.http2().max_pending_accept_reset_streams(MAX_FORGOTTEN).max_local_error_reset_streams(None);
-        http.http2().max_concurrent_streams(None).max_header_list_size(MAX_HEADERS);
-        http.http2().initial_stream_window_size(STREAM_WINDOW).initial_connection_window_size(CONNECTION_WINDOW);
-        http.http2().max_frame_size(MAX_IN_A_FRAME);
+        http.http2()
+            .max_pending_accept_reset_streams(MAX_FORGOTTEN)
+            .max_local_error_reset_streams(None)
+            .max_concurrent_streams(None)
+            .max_header_list_size(MAX_HEADERS)
+            .initial_stream_window_size(STREAM_WINDOW)
+            .initial_connection_window_size(CONNECTION_WINDOW)
+            .max_frame_size(MAX_IN_A_FRAME);
     }
     http.http1()
         .timer(TokioTimer::new())

@@ -2,7 +2,6 @@
 
 use std::{collections::BTreeMap, convert::Infallible, future::ready, sync::Arc};
 
-use bytes::Bytes;
 use futures_util::future::{BoxFuture, FutureExt as _, TryFutureExt as _};
 use http::{HeaderValue, Method, Request, Response, StatusCode, Version, header};
 use hyper::body::Incoming;
@@ -34,6 +33,7 @@ use crate::{
     link::{CARRY, cluster_check, received_body::ReceivedBody},
     machine::{StreamExecutor, YieldOnce},
     security::{CallPolicy, RemoteEnd},
+    server::http1::Answer,
 };
 
 type Web = Cors<GrpcWebService<Calls>>;
@@ -246,8 +246,7 @@ impl<I> ConnectionService<I> {
             Some(RemoteEnd::Client(certified)) => drop(request.extensions_mut().insert(certified.clone())),
             None => {}
         }
-        let kind = kind(&request);
-        match (kind, &self.front.web) {
+        match (kind(&request), &self.front.web) {
             (Kind::Grpc, _) => self.front.calls.call(request, Some(&self.streams), self.cut.clone()),
             (Kind::Web, Some(web)) => {
                 request.extensions_mut().insert(self.cut.clone());
@@ -293,11 +292,9 @@ fn kind(request: &Request<Body>) -> Kind {
 /// Returns the answer to a request that is not gRPC. The gRPC specification asks for status 415, so that no HTTP client
 /// takes the answer for a success.
 fn not_grpc() -> Response<Body> {
-    const TEXT: &[u8] = b"This is a gRPC server: call it by gRPC over HTTP/2, or by gRPC-Web with protobuf messages.\n";
-    let mut response = Response::new(Body::new(http_body_util::Full::new(Bytes::from_static(TEXT))));
-    *response.status_mut() = StatusCode::UNSUPPORTED_MEDIA_TYPE;
-    response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static("text/plain"));
-    response
+    const TEXT: &str = "This is a gRPC server: call it by gRPC over HTTP/2, or by gRPC-Web with protobuf messages.\n";
+    let answer = Answer { status: StatusCode::UNSUPPORTED_MEDIA_TYPE, content_type: "text/plain", text: TEXT.into() };
+    answer.into_response().map(Body::new)
 }
 
 fn cors(origins: &[String]) -> CorsLayer {

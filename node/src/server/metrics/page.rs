@@ -80,9 +80,7 @@ impl<'a> Page<'a> {
         about: Description,
         values: impl IntoIterator<Item = (Labels<'v, N>, &'v Durations)>,
     ) -> fmt::Result {
-        let unit = Unit::Seconds;
-        let kind = MetricType::Histogram;
-        self.family(&about, Some(&unit), kind, values, |mut encoder, durations| {
+        self.family(&about, Some(&Unit::Seconds), MetricType::Histogram, values, |mut encoder, durations| {
             let (counts, sum) = durations.counts();
             let bounds = BOUNDS_US.iter().map(|us| *us as f64 / 1e6).chain([f64::INFINITY]);
             let buckets: Vec<_> = bounds.zip(counts).collect();

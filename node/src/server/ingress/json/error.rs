@@ -1,14 +1,13 @@
 //! Writes errors as the Connect protocol has them.
 
 use data_encoding::BASE64_NOPAD;
-use http::{HeaderValue, StatusCode, header};
-use http_body_util::Full;
+use http::StatusCode;
 use outpost_json::CODE_NAMES;
 use prost::Message as _;
 use serde_json::{Value, json};
 use tonic::{Code, Status, body::Body};
 
-use crate::context::message::Response;
+use crate::{context::message::Response, server::http1::Answer};
 
 pub(super) fn to_json(status: &Status) -> Value {
     let mut error = json!({"code": CODE_NAMES[status.code() as usize], "message": status.message()});
@@ -39,8 +38,6 @@ pub(super) fn http_status(code: Code) -> StatusCode {
 
 /// Returns the answer to a request that is no call of any method.
 pub(super) fn no_call(status: StatusCode, message: String) -> Response {
-    let mut response = Response::new(Body::new(Full::from(to_json(&Status::unimplemented(message)).to_string())));
-    *response.status_mut() = status;
-    response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static("application/json"));
-    response
+    let text = to_json(&Status::unimplemented(message)).to_string();
+    Answer { status, content_type: "application/json", text: text.into() }.into_response().map(Body::new)
 }
