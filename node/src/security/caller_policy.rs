@@ -98,6 +98,12 @@ struct Callers {
     modules: Option<BTreeSet<ModuleName>>,
 }
 
+impl Callers {
+    fn admits(&self, from: &ModuleName) -> bool {
+        self.modules.as_ref().is_none_or(|modules| modules.contains(from))
+    }
+}
+
 #[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Rules {
@@ -225,7 +231,7 @@ impl Policy {
 
     /// Returns whether a module may call at least one method of another one.
     pub(crate) fn admits_to_some(&self, from: &ModuleName, module: &ModuleName) -> bool {
-        self.any(module, |callers| callers.modules.as_ref().is_none_or(|modules| modules.contains(from)))
+        self.any(module, |callers| callers.admits(from))
     }
 
     /// Returns whether some client may call some method of a module. `by_default` holds where the policy is silent.
@@ -241,15 +247,12 @@ impl Policy {
 
     /// Returns whether a module that depends on another one may call all of its methods.
     pub(crate) fn admits_to_all(&self, from: &ModuleName, module: &ModuleName) -> bool {
-        let admits = |callers: &Callers| callers.modules.as_ref().is_none_or(|modules| modules.contains(from));
-        let rule = self.modules.get(module);
-        from == module || rule.is_none_or(|rule| rule.methods.values().chain([&rule.all]).all(admits))
+        from == module || !self.any(module, |callers| !callers.admits(from))
     }
 
     /// Returns whether a module that depends on another one may call one of its methods. A module may always call itself.
     pub(crate) fn admits(&self, from: &ModuleName, module: &ModuleName, path: &str) -> bool {
-        let modules = self.of(module, path).and_then(|callers| callers.modules.as_ref());
-        from == module || modules.is_none_or(|modules| modules.contains(from))
+        from == module || self.of(module, path).is_none_or(|callers| callers.admits(from))
     }
 }
 

@@ -7,7 +7,6 @@
 //! which a client claims to be somebody.
 
 use std::{
-    borrow::Cow,
     collections::{BTreeMap, HashSet},
     sync::{
         Arc,
@@ -18,15 +17,14 @@ use std::{
 
 use arc_swap::ArcSwap;
 use http::{HeaderMap, header};
-use outpost_proto::id::ModuleName;
+use outpost_proto::{id::ModuleName, text::names};
 
-pub(crate) use super::tokens::BadToken;
 use super::{
     Exposure, TrustError,
     caller_policy::{Policy, Verdict},
     client::Client,
     files::{File, FileValue, Follows},
-    tokens::Tokens,
+    tokens::{BadToken, Tokens},
 };
 use crate::{
     config::{CallerSettings, CallersMode, UnmarkedModules},
@@ -54,7 +52,7 @@ pub(crate) enum CallDenied {
     #[error("clients may not call module `{module}`: {why}")]
     Client { module: ModuleName, why: &'static str },
     #[error("module `{from}` may not call module `{module}`: {why}")]
-    Module { from: ModuleName, module: ModuleName, why: Cow<'static, str> },
+    Module { from: ModuleName, module: ModuleName, why: String },
 }
 
 impl CallDenied {
@@ -320,7 +318,7 @@ impl CallPolicy {
             return Ok(());
         }
         let why = format!("the policy (`callers.policy`) names other modules for {path}");
-        self.refuse_module(from, module, path, why.into())
+        self.refuse_module(from, module, path, why)
     }
 
     /// Refuses a call to a module that the caller does not declare. In audit mode, only logs the call.
@@ -330,17 +328,11 @@ impl CallPolicy {
     #[cold]
     pub(crate) fn undeclared(&self, from: &ModuleName, module: &ModuleName, path: &str) -> Result<(), CallDenied> {
         let why = format!("it does not declare that it does; add `.depends_on(\"{module}\")` where it is registered");
-        self.refuse_module(from, module, path, why.into())
+        self.refuse_module(from, module, path, why)
     }
 
     #[cold]
-    fn refuse_module(
-        &self,
-        from: &ModuleName,
-        module: &ModuleName,
-        path: &str,
-        why: Cow<'static, str>,
-    ) -> Result<(), CallDenied> {
+    fn refuse_module(&self, from: &ModuleName, module: &ModuleName, path: &str, why: String) -> Result<(), CallDenied> {
         let refused = CallDenied::Module { from: from.clone(), module: module.clone(), why };
         let admitted = self.unless_audited::<()>(Err(refused), path, |_| format!("{from} {module}")).map(drop);
         admitted.inspect_err(|refused| count(&self.0.refused, refused))
@@ -404,8 +396,7 @@ pub(crate) fn fits(
     }
     for module in policy.modules() {
         let Some(services) = known.get(module) else {
-            let names: Vec<&str> = known.keys().map(ModuleName::as_str).collect();
-            return Err(format!("there is no module `{module}`; the modules are: {}", names.join(", ")));
+            return Err(format!("there is no module `{module}`; the modules are: {}", names(known.keys())));
         };
         if let Some(service) = policy.services(module).find(|service| !services.iter().any(|known| known == service)) {
             return Err(format!("module `{module}` serves no `{service}`, but {}", services.join(", ")));

@@ -153,7 +153,10 @@ impl Until {
                 () = reached => {
                     match passes {
                         Passes::Renew => self.renew = None,
-                        Passes::NoMore => (self.renew, self.no_more) = (None, None),
+                        Passes::NoMore => {
+                            self.renew = None;
+                            self.no_more = None;
+                        }
                         Passes::Over => {}
                     }
                     return passes;

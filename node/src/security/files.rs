@@ -50,8 +50,7 @@ impl File {
 
     fn read(&self) -> Result<Vec<u8>, TrustError> {
         let read = || {
-            let file = fs::File::open(&self.path)?;
-            if file.metadata()?.len() > MAX_SIZE {
+            if fs::metadata(&self.path)?.len() > MAX_SIZE {
                 return Err(io::Error::other("it is larger than 4 MiB"));
             }
             fs::read(&self.path)
@@ -102,13 +101,15 @@ impl<T> FileValue<T> {
         build: impl Fn(&[File], &[Vec<u8>]) -> Result<T, TrustError> + Send + Sync + 'static,
     ) -> Result<Self, TrustError> {
         let contents = files.iter().map(File::read).collect::<Result<Vec<_>, _>>()?;
-        let built = build(&files, &contents)?;
-        let read = Mutex::new(Digests { digests: digests(&contents), seen: None, fault: None, overdue: false });
-        let build = Box::new(build);
-        let current = ArcSwap::from_pointee(built);
-        let version = AtomicU64::new(1);
-        let changes = watch::Sender::new(());
-        Ok(Self { files, build, current, read, version, changes, due: None })
+        Ok(Self {
+            current: ArcSwap::from_pointee(build(&files, &contents)?),
+            read: Mutex::new(Digests { digests: digests(&contents), seen: None, fault: None, overdue: false }),
+            files,
+            build: Box::new(build),
+            version: AtomicU64::new(1),
+            changes: watch::Sender::new(()),
+            due: None,
+        })
     }
 
     /// Sets when the value should be replaced by a newer one. An old value stays in force, and a warning is logged.
@@ -174,26 +175,6 @@ impl<T> FileValue<T> {
             }
         }
     }
-
-    fn tell_if_overdue(&self) {
-        let overdue = self.overdue();
-        let told = &mut self.read.lock().unwrap_or_else(PoisonError::into_inner).overdue;
-        if let Some(overdue) = overdue.as_ref().filter(|_| !*told) {
-            tracing::warn!("{overdue}");
-        }
-        *told = overdue.is_some();
-    }
-
-    fn overdue(&self) -> Option<String> {
-        let (file, due) = self.due?;
-        let file = self.files.get(file)?;
-        let due = due(&self.now())?;
-        let overdue = due <= Duration::from_millis(clock::wall().0);
-        overdue.then(|| {
-            let path = file.path.display();
-            format!("{path} (`{}`) should have been replaced by something newer by now; it stays in force", file.key)
-        })
-    }
 }
 
 fn digests(contents: &[Vec<u8>]) -> Vec<blake3::Hash> {
@@ -215,7 +196,12 @@ pub(crate) trait Follows: fmt::Debug + Send + Sync {
 impl<T: Send + Sync> Follows for FileValue<T> {
     fn follow(&self) {
         self.look();
-        self.tell_if_overdue();
+        let overdue = self.overdue();
+        let told = &mut self.read.lock().unwrap_or_else(PoisonError::into_inner).overdue;
+        if let Some(overdue) = overdue.as_ref().filter(|_| !*told) {
+            tracing::warn!("{overdue}");
+        }
+        *told = overdue.is_some();
     }
 
     fn fault(&self) -> Option<String> {
@@ -223,7 +209,14 @@ impl<T: Send + Sync> Follows for FileValue<T> {
     }
 
     fn overdue(&self) -> Option<String> {
-        FileValue::overdue(self)
+        let (file, due) = self.due?;
+        let file = self.files.get(file)?;
+        let due = due(&self.now())?;
+        let overdue = due <= Duration::from_millis(clock::wall().0);
+        overdue.then(|| {
+            let path = file.path.display();
+            format!("{path} (`{}`) should have been replaced by something newer by now; it stays in force", file.key)
+        })
     }
 }
 
@@ -238,7 +231,7 @@ pub(crate) async fn follow(followed: Vec<Arc<dyn Follows>>) {
         look.tick().await;
         let followed = followed.clone();
         let looked = disk::blocking(move || {
-            for files in followed.iter() {
+            for files in &followed {
                 files.follow();
             }
         })
@@ -315,15 +308,15 @@ mod tests {
     #[test]
     fn overdue_file_stays_in_force_and_is_reported() {
         let (_folder, path, followed) = one();
-        assert_eq!(Follows::overdue(&followed), None);
+        assert_eq!(followed.overdue(), None);
         let followed = followed.due(0, |number| Some(Duration::from_secs(u64::from(*number))));
         follow(&followed);
-        let told = Follows::overdue(&followed).unwrap();
+        let told = followed.overdue().unwrap();
         assert!(told.contains("`a.b`") && told.contains("stays in force"), "{told}");
         assert_eq!((*followed.current(), followed.fault()), (1, None));
         fs::write(&path, "4000000000").unwrap();
         follow(&followed);
-        assert_eq!(Follows::overdue(&followed), None);
+        assert_eq!(followed.overdue(), None);
     }
 
     #[test]

@@ -107,7 +107,7 @@ fn wide(address: IpAddr) -> Ipv6Addr {
 impl Head {
     fn write(&self, out: &mut Vec<u8>) {
         out.extend(self.boot);
-        for number in [self.counter, self.seconds, self.message].iter() {
+        for number in [self.counter, self.seconds, self.message] {
             out.extend(number.to_be_bytes());
         }
         out.extend([self.piece, self.pieces]);
@@ -126,13 +126,16 @@ impl Head {
             let port = u16::from_be_bytes(port.try_into().ok()?);
             Some(SocketAddr::new(Ipv6Addr::from(*ip).to_canonical(), port))
         };
-        let from = address(34)?;
-        let to = address(52)?;
-        let boot = head[..8].try_into().ok()?;
-        let counter = number(8)?;
-        let seconds = number(16)?;
-        let message = number(24)?;
-        let head = Self { boot, counter, seconds, message, piece: head[32], pieces: head[33], from, to };
+        let head = Self {
+            boot: head[..8].try_into().ok()?,
+            counter: number(8)?,
+            seconds: number(16)?,
+            message: number(24)?,
+            piece: head[32],
+            pieces: head[33],
+            from: address(34)?,
+            to: address(52)?,
+        };
         (head.piece < head.pieces && usize::from(head.pieces) <= MAX_PIECES).then_some((head, piece))
     }
 }
@@ -172,19 +175,23 @@ impl Sealer {
         mut nonce: impl FnMut() -> [u8; NONCE],
     ) -> Result<Vec<Vec<u8>>, TooLong> {
         let too_long = TooLong(message.len());
-        let pieces = u8::try_from(message.len().div_ceil(PIECE).max(1)).map_err(|_| too_long)?;
-        if usize::from(pieces) > MAX_PIECES {
-            return Err(too_long);
-        }
+        let pieces = u8::try_from(message.len().div_ceil(PIECE).max(1)).ok();
+        let pieces = pieces.filter(|pieces| usize::from(*pieces) <= MAX_PIECES).ok_or(too_long)?;
         let (id, cipher) = &ring.0[0];
         self.message += 1;
         let mut datagrams = Vec::with_capacity(pieces.into());
         for piece in 0..pieces {
             self.counter += 1;
-            let boot = self.boot;
-            let counter = self.counter;
-            let from = self.own;
-            let head = Head { boot, counter, seconds, message: self.message, piece, pieces, from, to };
+            let head = Head {
+                boot: self.boot,
+                counter: self.counter,
+                seconds,
+                message: self.message,
+                piece,
+                pieces,
+                from: self.own,
+                to,
+            };
             let begin = usize::from(piece) * PIECE;
             let content = &message[begin..message.len().min(begin + PIECE)];
             let mut clear = Vec::with_capacity(HEAD + content.len());
@@ -449,21 +456,11 @@ impl Opener {
         if std::mem::replace(&mut self.swept, now) == now {
             return;
         }
-        let waiting = &mut self.waiting;
-        self.boots.retain(|_, boot| {
-            boot.partial.retain(|_, partial| {
-                let keep = now.saturating_sub(partial.since) <= PATIENCE;
-                if !keep {
-                    *waiting -= partial.bytes;
-                }
-                keep
-            });
-            let keep = now.saturating_sub(boot.last) <= REMEMBERED;
-            if !keep {
-                *waiting -= boot.partial.values().map(|partial| partial.bytes).sum::<usize>();
-            }
-            keep
-        });
+        self.boots.retain(|_, boot| now.saturating_sub(boot.last) <= REMEMBERED);
+        for boot in self.boots.values_mut() {
+            boot.partial.retain(|_, partial| now.saturating_sub(partial.since) <= PATIENCE);
+        }
+        self.waiting = self.boots.values().flat_map(|boot| boot.partial.values()).map(|partial| partial.bytes).sum();
     }
 }
 

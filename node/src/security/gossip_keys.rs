@@ -1,8 +1,8 @@
 //! The keys that encrypt gossip, loaded again when their file changes.
 
-use std::{fmt, sync::Arc};
+use std::sync::Arc;
 
-use outpost_identity::keyring::{self, GossipKey};
+use outpost_identity::keyring;
 
 use super::{
     error::TrustError,
@@ -12,23 +12,11 @@ use super::{
 use crate::config::{PlainGossip, TrustSettings};
 
 /// The keys that encrypt gossip. Cheap to clone.
-#[derive(Clone)]
+#[derive(Debug, Clone)]
 pub(crate) struct GossipKeys {
-    keys: Arc<FileValue<Keys>>,
+    keys: Arc<FileValue<Ring>>,
     pub(crate) plain: PlainGossip,
     pub(crate) datagrams: Arc<Datagrams>,
-}
-
-/// The keys of a file, and the ciphers made of them.
-struct Keys {
-    keys: Vec<GossipKey>,
-    ring: Arc<Ring>,
-}
-
-impl fmt::Debug for GossipKeys {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("GossipKeys").field("keys", &self.keys.current().keys).field("plain", &self.plain).finish()
-    }
 }
 
 impl GossipKeys {
@@ -43,17 +31,14 @@ impl GossipKeys {
         let keys = FileValue::load(files, |files, contents| {
             let text = String::from_utf8_lossy(&contents[0]);
             let keys = keyring::parse(&text).map_err(|error| files[0].unusable(error.to_string()))?;
-            let ring = Arc::new(Ring::new(&keys));
-            Ok(Keys { keys, ring })
+            Ok(Ring::new(&keys))
         })?;
-        let plain = settings.plain_gossip;
-        let datagrams = Arc::default();
-        Ok(Some(Self { keys: Arc::new(keys), plain, datagrams }))
+        Ok(Some(Self { keys: Arc::new(keys), plain: settings.plain_gossip, datagrams: Arc::default() }))
     }
 
     /// Returns the current keys.
     pub(crate) fn ring(&self) -> Arc<Ring> {
-        Arc::clone(&self.keys.current().ring)
+        self.keys.current()
     }
 
     /// Returns the keyring's file, to be followed.

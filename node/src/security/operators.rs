@@ -22,7 +22,10 @@ use outpost_identity::{
     is_segment,
     token::{PREFIX, Token, TokenHash},
 };
-use outpost_proto::id::{BadTimestamp, ModuleName, Timestamp};
+use outpost_proto::{
+    id::{BadTimestamp, ModuleName, Timestamp},
+    text::names,
+};
 use serde::{Deserialize, Serialize};
 
 /// The scopes of operators. Each scope includes those before it.
@@ -167,10 +170,7 @@ pub(crate) enum Forbidden {
 }
 
 fn list(modules: &BTreeSet<ModuleName>) -> String {
-    if modules.is_empty() {
-        return "none".to_owned();
-    }
-    modules.iter().map(ModuleName::as_str).collect::<Vec<_>>().join(", ")
+    if modules.is_empty() { "none".to_owned() } else { names(modules) }
 }
 
 const ALL: Rights = Rights { scope: Scope::Admin, modules: None };
