@@ -21,7 +21,7 @@ use outpost_proto::{
 };
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
-pub(crate) use crate::{
+use crate::{
     config::{Listen, Loaded, Settings, Sources, default_file},
     module::{Program, StartError},
     node::{Node, app::App, cluster::Failure},
@@ -156,23 +156,18 @@ fn key_value(text: &str) -> Result<(String, String), String> {
 
 impl Flags {
     fn sources(self, application: &str) -> Sources {
-        let mut flags: Vec<(String, String, String)> = Vec::new();
-        for (key, value) in self.set {
-            flags.push((format!("--set {key}"), key, value));
-        }
+        let mut flags: Vec<_> = self.set.into_iter().map(|(key, value)| (format!("--set {key}"), key, value)).collect();
+        let plaintext = self.plaintext_beyond_loopback.then(|| "true".to_owned());
         // Dedicated flags come last, so that they override `--set`.
         let named = [
             ("--listen", "ingress.listen", self.listen),
             ("--admin-listen", "admin.listen", self.admin_listen),
             ("--cluster-listen", "cluster.listen", self.cluster_listen),
             ("--log", "log.filter", self.log),
+            ("--plaintext-beyond-loopback", "ingress.plaintext_beyond_loopback", plaintext),
         ];
         for (flag, key, value) in named {
             flags.extend(value.map(|value| (flag.to_owned(), key.to_owned(), value)));
-        }
-        if self.plaintext_beyond_loopback {
-            let flag = "--plaintext-beyond-loopback".to_owned();
-            flags.push((flag, "ingress.plaintext_beyond_loopback".to_owned(), "true".to_owned()));
         }
         Sources { file: self.config.or_else(|| default_file(application)), environment: environment(), flags }
     }
@@ -373,7 +368,6 @@ fn ended_by(signal: SignalKind) -> ExitCode {
 /// Replaces this process with a new start of the same program. The new start joins the cluster that exists now, whose
 /// epochs continue above `epoch`. Returns only if the replacement fails.
 fn start_anew(epoch: u64) -> ExitCode {
-    #[cfg(unix)]
     if let Ok(program) = std::env::current_exe() {
         let mut program = std::process::Command::new(program);
         program.args(std::env::args_os().skip(1)).env(EPOCHS_ABOVE, epoch.to_string());
@@ -384,16 +378,13 @@ fn start_anew(epoch: u64) -> ExitCode {
     ExitCode::from(exit::CUT_OFF)
 }
 
-/// Warns once a minute if others can read calls or gossip. Otherwise waits for ever.
+/// Warns once a minute if others can read calls or gossip. Never returns.
 async fn warn_of_plaintext(settings: &Settings) {
     let Settings { ingress, cluster, trust, .. } = settings;
     let open = |listen: Listen| !listen.address().ip().is_loopback();
     let ingress_open = ingress.tls.is_none() && open(ingress.listen);
     let cluster_open = open(cluster.listen) && !trust.is_set();
     let gossip_open = open(cluster.listen) && !trust.seals();
-    if !ingress_open && !cluster_open && !gossip_open {
-        return std::future::pending().await;
-    }
     let mut minutes = tokio::time::interval(Duration::from_secs(60));
     loop {
         minutes.tick().await;
@@ -426,9 +417,7 @@ fn with_origins(loaded: &Loaded) -> String {
 }
 
 fn json(value: &(impl serde::Serialize + ?Sized)) -> String {
-    let mut text = serde_json::to_string_pretty(value).expect("these types have nothing that JSON lacks");
-    text.push('\n');
-    text
+    serde_json::to_string_pretty(value).expect("these types have nothing that JSON lacks") + "\n"
 }
 
 fn print(text: &str) -> ExitCode {

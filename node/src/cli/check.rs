@@ -8,11 +8,13 @@ use std::{
 
 use clap::{Args, ValueEnum};
 
-use super::{App, Program, Settings, exit, json, print};
+use super::{exit, json, print};
 use crate::{
     architecture::{Day, Finding, Rules, Structure, excuses},
-    config::{CallersMode, UnmarkedModules},
+    config::{CallersMode, Settings, UnmarkedModules},
     machine::clock,
+    module::program::Program,
+    node::app::App,
     security::{Exposure, caller_policy::Policy, callers::fits},
 };
 

@@ -4,8 +4,10 @@ use std::{collections::BTreeMap, process::ExitCode};
 
 use outpost_json::{Api, openapi};
 
-use super::{App, Program, Settings, check, json, print};
-use crate::{context::descriptors, server::reflection::given_for};
+use super::{check, json, print};
+use crate::{
+    config::Settings, context::descriptors, module::program::Program, node::app::App, server::reflection::given_for,
+};
 
 pub(super) fn run(app: &App, program: &Program, settings: &Settings) -> Result<ExitCode, String> {
     let warn = |problem: &str| eprintln!("{}: warning: {problem}", app.name);
