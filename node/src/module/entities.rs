@@ -152,7 +152,7 @@ impl<T: EntityState> Entities<T> {
     /// Without a store, calls with new keys fail with RESOURCE_EXHAUSTED at the limit. With a store, each shard with more
     /// than an equal share then sends its least recently used entities there, within a second. Its new keys fail only if
     /// its entities are in use or can't be saved. The other shards may still grow to their share meanwhile, so new keys
-    /// can take the node to twice the limit at most.
+    /// can take the node to about twice the limit.
     ///
     /// A shard that moves to the node brings all its entities along, even beyond the limit.
     #[must_use]
