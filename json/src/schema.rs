@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 
 use prost::encoding::WireType;
-use prost_reflect::{DescriptorPool, EnumDescriptor, Kind as Described, MessageDescriptor};
+use prost_reflect::{DescriptorPool, EnumDescriptor, Kind as DescriptorKind, MessageDescriptor};
 
 /// The most messages within one another. Decoders of protobuf have the same limit.
 pub(crate) const MAX_DEPTH: usize = 100;
@@ -179,28 +179,28 @@ impl Field {
 }
 
 impl Kind {
-    fn of(kind: Described, is_group: bool, ids: &HashMap<String, MessageId>) -> Self {
+    fn of(kind: DescriptorKind, is_group: bool, ids: &HashMap<String, MessageId>) -> Self {
         let integer = |bits, signed, encoding| Self::Integer(Integer { bits, signed, encoding });
         match kind {
-            Described::Double => Self::Double,
-            Described::Float => Self::Float,
-            Described::Int32 => integer(32, true, Encoding::Varint),
-            Described::Int64 => integer(64, true, Encoding::Varint),
-            Described::Uint32 => integer(32, false, Encoding::Varint),
-            Described::Uint64 => integer(64, false, Encoding::Varint),
-            Described::Sint32 => integer(32, true, Encoding::ZigZag),
-            Described::Sint64 => integer(64, true, Encoding::ZigZag),
-            Described::Fixed32 => integer(32, false, Encoding::Fixed),
-            Described::Fixed64 => integer(64, false, Encoding::Fixed),
-            Described::Sfixed32 => integer(32, true, Encoding::Fixed),
-            Described::Sfixed64 => integer(64, true, Encoding::Fixed),
-            Described::Bool => Self::Bool,
-            Described::String => Self::String,
-            Described::Bytes => Self::Bytes,
-            Described::Enum(values) if values.full_name() == "google.protobuf.NullValue" => Self::Null,
-            Described::Enum(values) => Self::Enum(values),
-            Described::Message(message) if is_group => Self::Group(ids[message.full_name()]),
-            Described::Message(message) => Self::Message(ids[message.full_name()]),
+            DescriptorKind::Double => Self::Double,
+            DescriptorKind::Float => Self::Float,
+            DescriptorKind::Int32 => integer(32, true, Encoding::Varint),
+            DescriptorKind::Int64 => integer(64, true, Encoding::Varint),
+            DescriptorKind::Uint32 => integer(32, false, Encoding::Varint),
+            DescriptorKind::Uint64 => integer(64, false, Encoding::Varint),
+            DescriptorKind::Sint32 => integer(32, true, Encoding::ZigZag),
+            DescriptorKind::Sint64 => integer(64, true, Encoding::ZigZag),
+            DescriptorKind::Fixed32 => integer(32, false, Encoding::Fixed),
+            DescriptorKind::Fixed64 => integer(64, false, Encoding::Fixed),
+            DescriptorKind::Sfixed32 => integer(32, true, Encoding::Fixed),
+            DescriptorKind::Sfixed64 => integer(64, true, Encoding::Fixed),
+            DescriptorKind::Bool => Self::Bool,
+            DescriptorKind::String => Self::String,
+            DescriptorKind::Bytes => Self::Bytes,
+            DescriptorKind::Enum(values) if values.full_name() == "google.protobuf.NullValue" => Self::Null,
+            DescriptorKind::Enum(values) => Self::Enum(values),
+            DescriptorKind::Message(message) if is_group => Self::Group(ids[message.full_name()]),
+            DescriptorKind::Message(message) => Self::Message(ids[message.full_name()]),
         }
     }
 

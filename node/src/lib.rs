@@ -72,9 +72,9 @@ pub use config::{Secret, Sources};
 pub use context::{caller::Caller, deadline::remaining, trace::Trace};
 pub use host::retryable::retryable;
 pub use module::{
-    Budget, Config, Context, Entities, Entity, EntityState, Factory, Keyed, Module, Parameter, ProgramError, Reminder,
-    Restart, SerdeState, ServiceSet, Services, Shards, Snapshot, SnapshotError, SnapshotReader, SnapshotWriter,
-    StartError, State, StateClass, Store, Stored, fence, services,
+    Budget, Config, Context, Entities, Entity, EntityState, Factory, KeyedService, Module, Parameter, ProgramError,
+    Reminder, Restart, SerdeState, ServiceSet, Services, Shards, Snapshot, SnapshotError, SnapshotReader,
+    SnapshotWriter, StartError, State, StateClass, Store, StoredEntity, fence, services,
 };
 #[doc(hidden)]
 pub use node::testing;

@@ -64,7 +64,7 @@ use crate::{
         CoalescedWrites, ConnectionTask, Opaque, PollLoop, StreamExecutor, YieldOnce,
         probes::{self, Rule},
     },
-    security::{NodeTls, Passes, Until},
+    security::{ConnectionLifetime, LifetimeEvent, NodeTls},
 };
 use frame::EncodedCall;
 use mux_client::{MuxClient, MuxOutcome};
@@ -468,8 +468,8 @@ impl<T: Clone> KeptConnection<T> {
                             // The connection comes last, since it may always have something to do.
                             biased;
                             passes = until.passes() => break match passes {
-                                Passes::Renew => Retirement::Renew,
-                                Passes::NoMore | Passes::Over => Retirement::NoMore,
+                                LifetimeEvent::Renew => Retirement::Renew,
+                                LifetimeEvent::NoMore | LifetimeEvent::Over => Retirement::NoMore,
                             },
                             Some(()) = leaving.next() => {}
                             // The peer takes no more calls, and still answers earlier ones.
@@ -594,7 +594,7 @@ type ConnectionFuture = BoxFuture<'static, Option<String>>;
 struct NewConnection<T> {
     up: T,
     connection: ConnectionFuture,
-    until: Until,
+    until: ConnectionLifetime,
 }
 
 type ConnectFuture<'a, T> = BoxFuture<'a, Result<NewConnection<T>, String>>;

@@ -27,7 +27,7 @@ use crate::{
     host::gate::Gate,
     link::frame::{self, EncodedCall},
     machine::{clock::Coarse, lease_end::LeaseEnd},
-    module::Built,
+    module::BuiltService,
     security::{
         TrustError,
         callers::{CallPolicy, CallingModule},
@@ -54,8 +54,8 @@ impl<S: ServiceSet> ServiceSet for Renamed<S> {
         Vec::new()
     }
 
-    fn into_built(self) -> Vec<Built> {
-        self.1.into_built().into_iter().map(|built| Built { service: self.0, ..built }).collect()
+    fn into_built(self) -> Vec<BuiltService> {
+        self.1.into_built().into_iter().map(|built| BuiltService { service: self.0, ..built }).collect()
     }
 }
 

@@ -37,18 +37,18 @@ mod tls;
 pub(crate) mod tokens;
 
 pub(crate) use acceptor::{Acceptor, RemoteEnd};
-pub(crate) use callers::{CallDenied, CallPolicy, CallingModule, ClientCertificate};
-pub(crate) use cert_expiry::{Passes, Until};
+pub(crate) use callers::{CallDenial, CallPolicy, CallingModule, ClientCertificate};
+pub(crate) use cert_expiry::{ConnectionLifetime, LifetimeEvent};
 pub(crate) use certificates::TrustSummary;
 pub use client::{Client, Token};
 pub use error::TrustError;
 pub(crate) use external_trust::ExternalTrust;
-pub(crate) use files::{Follows, follow};
+pub(crate) use files::{FileFollower, follow};
 pub(crate) use gossip_crypto::Datagrams;
 pub(crate) use gossip_keys::GossipKeys;
 pub(crate) use node_tls::{NodeTls, Peer, may_speak_for, speaks_for};
 pub(crate) use operator_admission::OperatorAdmission;
-pub(crate) use operators::{Forbidden, Operator};
+pub(crate) use operators::{Operator, OperatorDenial};
 
 /// A module's own word on whether clients may call it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -14,7 +14,7 @@ use futures_util::{
     stream::{self, BoxStream},
 };
 use outpost::{
-    BoxError, Context, Entities, Entity, HashRange, Key, Module, SerdeState, State, Store, Stored, fence::Fence,
+    BoxError, Context, Entities, Entity, HashRange, Key, Module, SerdeState, State, Store, StoredEntity, fence::Fence,
 };
 use tokio::sync::watch;
 use tonic::{Request, Response, Status, Streaming};
@@ -72,7 +72,7 @@ impl Latch {
 }
 
 /// The fence of a key, and its entity.
-type Row = (u64, Option<Stored<i64>>);
+type Row = (u64, Option<StoredEntity<i64>>);
 
 /// All that a test shares with the counters of its nodes.
 #[derive(Debug, Default)]
@@ -116,7 +116,7 @@ impl Rig {
 
     /// Writes a value to the store, as another owner would.
     pub fn store(&self, key: &str, state: i64) {
-        self.rows().insert(Key::new(key), (0, Some(Stored { state, ..Stored::default() })));
+        self.rows().insert(Key::new(key), (0, Some(StoredEntity { state, ..StoredEntity::default() })));
     }
 
     /// Overwrites the stored reminders of a key.
@@ -168,7 +168,7 @@ impl Rows {
         self
     }
 
-    fn fenced<T>(&self, key: &Key, act: impl FnOnce(&mut Option<Stored<i64>>) -> T) -> Result<T, BoxError> {
+    fn fenced<T>(&self, key: &Key, act: impl FnOnce(&mut Option<StoredEntity<i64>>) -> T) -> Result<T, BoxError> {
         let mut rows = self.0.rows();
         let (fence, row) = rows.entry(key.clone()).or_default();
         *fence = self.1.epoch().max(*fence);
@@ -177,7 +177,7 @@ impl Rows {
 }
 
 impl Store<i64> for Rows {
-    async fn load(&self, key: &Key) -> Result<Option<Stored<i64>>, BoxError> {
+    async fn load(&self, key: &Key) -> Result<Option<StoredEntity<i64>>, BoxError> {
         self.0.loads.pass().await;
         if self.0.is_damaged.load(SeqCst) && key.as_bytes().starts_with(b"damaged") {
             return Err("the row is no number".into());
@@ -185,7 +185,7 @@ impl Store<i64> for Rows {
         self.fenced(key, |row| row.clone())
     }
 
-    async fn save(&self, key: &Key, entity: Option<Stored<&i64>>) -> Result<(), BoxError> {
+    async fn save(&self, key: &Key, entity: Option<StoredEntity<&i64>>) -> Result<(), BoxError> {
         self.0.saves.pass().await;
         if self.0.is_broken.load(SeqCst) || key.as_bytes().starts_with(b"huge") {
             return Err("the disk is full".into());
@@ -193,7 +193,8 @@ impl Store<i64> for Rows {
         if let Some(token) = self.0.token().as_deref() {
             self.1.fence().check(Some(token))?;
         }
-        let stored = entity.map(|Stored { state, reminders, answers }| Stored { state: *state, reminders, answers });
+        let stored =
+            entity.map(|StoredEntity { state, reminders, answers }| StoredEntity { state: *state, reminders, answers });
         self.fenced(key, |row| *row = stored)?;
         self.0.commits.pass().await;
         if self.0.loses_answers.load(SeqCst) { Err("the connection broke".into()) } else { Ok(()) }

@@ -9,7 +9,7 @@ use std::{
     time::Duration,
 };
 
-use outpost::{App, BoxError, Entities, Entity, HashRange, Key, Module, Shards, StateClass, Store, Stored};
+use outpost::{App, BoxError, Entities, Entity, HashRange, Key, Module, Shards, StateClass, Store, StoredEntity};
 use serde::{Deserialize, Serialize};
 use tonic::{Request, Response, Status};
 
@@ -85,7 +85,7 @@ impl Plain for Map {
 struct Delay(Duration);
 
 impl Store<Score> for Delay {
-    async fn load(&self, _: &Key) -> Result<Option<Stored<Score>>, BoxError> {
+    async fn load(&self, _: &Key) -> Result<Option<StoredEntity<Score>>, BoxError> {
         static LOADS: AtomicUsize = AtomicUsize::new(0);
         if !self.0.is_zero() {
             MOST_LOADS.fetch_max(LOADS.fetch_add(1, Relaxed) + 1, Relaxed);
@@ -95,7 +95,7 @@ impl Store<Score> for Delay {
         Ok(None)
     }
 
-    async fn save(&self, _: &Key, _: Option<Stored<&Score>>) -> Result<(), BoxError> {
+    async fn save(&self, _: &Key, _: Option<StoredEntity<&Score>>) -> Result<(), BoxError> {
         Ok(())
     }
 

@@ -6,7 +6,7 @@ use std::{
     time::Duration,
 };
 
-use outpost::fence::{Dialect, Fence, Fenced};
+use outpost::fence::{Dialect, Fence, FenceError};
 use rusqlite::{Connection, OptionalExtension as _, Transaction, TransactionBehavior};
 
 /// The schema. An entry stores the balance after it, so a repeated request gets the answer of the first one.
@@ -34,7 +34,7 @@ pub(crate) struct Entry {
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum StoreError {
     #[error(transparent)]
-    Fenced(#[from] Fenced),
+    Fenced(#[from] FenceError),
     #[error("the id was used for another account or amount")]
     Taken,
     #[error("the account can't hold so much")]

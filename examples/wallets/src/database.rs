@@ -3,7 +3,7 @@
 use std::{path::PathBuf, sync::Arc};
 
 use outpost::{
-    AsKey as _, BoxError, Context, HashRange, Key, Store, Stored,
+    AsKey as _, BoxError, Context, HashRange, Key, Store, StoredEntity,
     fence::{Dialect, Fence},
 };
 use rusqlite::{Connection, OptionalExtension as _, TransactionBehavior};
@@ -71,19 +71,21 @@ pub(crate) struct Rows {
 }
 
 impl Store<Money> for Rows {
-    async fn load(&self, key: &Key) -> Result<Option<Stored<Money>>, BoxError> {
+    async fn load(&self, key: &Key) -> Result<Option<StoredEntity<Money>>, BoxError> {
         let key = key.clone();
         let query = "SELECT money, reminders, answers FROM wallets WHERE owner = ?1";
         let row = self
             .database
             .run(move |sql| Ok(sql.query_row(query, [key.as_bytes()], |row| row.try_into()).optional()?));
         let Some((money, reminders, answers)): Option<(String, _, _)> = row.await? else { return Ok(None) };
-        Ok(Some(Stored { state: serde_json::from_str(&money)?, reminders, answers }))
+        Ok(Some(StoredEntity { state: serde_json::from_str(&money)?, reminders, answers }))
     }
 
-    async fn save(&self, key: &Key, wallet: Option<Stored<&Money>>) -> Result<(), BoxError> {
+    async fn save(&self, key: &Key, wallet: Option<StoredEntity<&Money>>) -> Result<(), BoxError> {
         let row = match wallet {
-            Some(Stored { state, reminders, answers }) => Some((serde_json::to_string(state)?, reminders, answers)),
+            Some(StoredEntity { state, reminders, answers }) => {
+                Some((serde_json::to_string(state)?, reminders, answers))
+            }
             None => None,
         };
         let key = key.clone();

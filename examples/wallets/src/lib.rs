@@ -10,7 +10,7 @@ mod database;
 
 use std::{collections::BTreeMap, path::PathBuf, sync::Arc, time::Duration};
 
-use outpost::{App, BoxError, Config, Context, Entities, Entity, Keyed, Module, Shards, StateClass};
+use outpost::{App, BoxError, Config, Context, Entities, Entity, KeyedService, Module, Shards, StateClass};
 use serde::{Deserialize, Serialize};
 use tokio::sync::OnceCell;
 use tonic::Status;
@@ -64,7 +64,7 @@ async fn new(
     config: Config<Settings>,
     wallets: Entities<Money>,
     shared: Arc<OnceCell<Database>>,
-) -> Result<WalletServer<Keyed<Wallets, Money>>, BoxError> {
+) -> Result<WalletServer<KeyedService<Wallets, Money>>, BoxError> {
     let database = shared.get_or_try_init(|| Database::open(config.database.clone())).await?;
     Ok(WalletServer::new(wallets.store(database.for_shard(ctx)).serve(Wallets)))
 }

@@ -10,7 +10,7 @@ use outpost_proto::{
 use tonic::{Code, Status, metadata::MetadataValue};
 
 use super::{headers, message::Response};
-use crate::security::CallDenied;
+use crate::security::CallDenial;
 
 /// The reason why the framework, not a module, ended a call.
 #[derive(Debug, thiserror::Error)]
@@ -24,7 +24,7 @@ pub(crate) enum CallError {
     #[error("`{0}` is not the path of a gRPC method; a path reads /package.Service/Method")]
     NotAMethod(String),
     #[error("{0}")]
-    Denied(#[from] CallDenied),
+    Denied(#[from] CallDenial),
     #[error("module `{module}` has stopped")]
     Stopped { module: ModuleName, epoch: Option<Epoch> },
     #[error(
@@ -194,11 +194,11 @@ impl CallError {
             Self::Service { .. } => (Code::Internal, MAYBE, "service-failed"),
             Self::UnknownService(_) => (Code::Unimplemented, NO, "unknown-service"),
             Self::NotAMethod(_) => (Code::Unimplemented, NO, "not-a-method"),
-            Self::Denied(CallDenied::Token(_)) => (Code::Unauthenticated, NO, "bad-token"),
-            Self::Denied(CallDenied::Expired) => (Code::Unauthenticated, NO, "expired-certificate"),
-            Self::Denied(CallDenied::Nameless(_)) => (Code::Unauthenticated, NO, "unauthenticated"),
-            Self::Denied(CallDenied::Client { .. }) => (Code::PermissionDenied, NO, "not-for-clients"),
-            Self::Denied(CallDenied::Module { .. }) => (Code::PermissionDenied, NO, "not-for-module"),
+            Self::Denied(CallDenial::Token(_)) => (Code::Unauthenticated, NO, "bad-token"),
+            Self::Denied(CallDenial::Expired) => (Code::Unauthenticated, NO, "expired-certificate"),
+            Self::Denied(CallDenial::Nameless(_)) => (Code::Unauthenticated, NO, "unauthenticated"),
+            Self::Denied(CallDenial::Client { .. }) => (Code::PermissionDenied, NO, "not-for-clients"),
+            Self::Denied(CallDenial::Module { .. }) => (Code::PermissionDenied, NO, "not-for-module"),
             // The module may run on another node, or here again soon.
             Self::Stopped { .. } => (Code::Unavailable, NO, "stopped"),
             Self::Nowhere { .. } => (Code::Unavailable, NO, "nowhere"),
@@ -296,11 +296,11 @@ mod tests {
             CallError::Panicked,
             CallError::UnknownService("shop.v1.Cart".to_owned()),
             CallError::NotAMethod("/".to_owned()),
-            CallDenied::Token(BadToken::Expired).into(),
-            CallDenied::Expired.into(),
-            CallDenied::Nameless(module()).into(),
-            CallDenied::Client { module: module(), why: "it is internal" }.into(),
-            CallDenied::Module { from: module(), module: module(), why: "".into() }.into(),
+            CallDenial::Token(BadToken::Expired).into(),
+            CallDenial::Expired.into(),
+            CallDenial::Nameless(module()).into(),
+            CallDenial::Client { module: module(), why: "it is internal" }.into(),
+            CallDenial::Module { from: module(), module: module(), why: "".into() }.into(),
             CallError::Stopped { module: module(), epoch: Some(epoch) },
             CallError::NodeStops { module: module() },
             CallError::OtherCluster,

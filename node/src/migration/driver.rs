@@ -60,7 +60,9 @@ pub(crate) use crate::{
         probes::{self, Rule},
     },
     membership::{Hosted, Inside, Members, Membership, Stage},
-    module::{Built, Context, ErasedFactory, ErasedState, Limits, Ownership, StartError, Supply, Throttles, start},
+    module::{
+        BuiltService, Context, ErasedFactory, ErasedState, Limits, Ownership, StartError, Supply, Throttles, start,
+    },
     observe::counters::Durations,
     routing::{ClusterView, Routes},
     security::NodeTls,
@@ -211,7 +213,7 @@ impl ClosedGate {
 
 /// A job that ended.
 enum Done {
-    Started { module: ModuleName, id: InstanceId, built: Result<(Running, Vec<Built>), StartError> },
+    Started { module: ModuleName, id: InstanceId, built: Result<(Running, Vec<BuiltService>), StartError> },
     Asked { modules: Vec<ModuleName> },
     Divided { module: ModuleName, id: InstanceId, move_id: u64, children: Vec<split::Child> },
     With(Event),
@@ -520,7 +522,7 @@ impl Driver {
         self.inside = inside.collect();
     }
 
-    fn install(&mut self, module: ModuleName, id: InstanceId, tasks: Running, built: Vec<Built>) -> Event {
+    fn install(&mut self, module: ModuleName, id: InstanceId, tasks: Running, built: Vec<BuiltService>) -> Event {
         for slot in self.slots(&module) {
             if slot.service.deliveries.keep_answers() && !self.travels(&module) {
                 tracing::warn!(
@@ -610,7 +612,7 @@ impl Driver {
     fn run_factory(
         &self,
         prepared: FactoryCall,
-    ) -> impl Future<Output = Result<(Running, Vec<Built>), StartError>> + use<> {
+    ) -> impl Future<Output = Result<(Running, Vec<BuiltService>), StartError>> + use<> {
         let deps = &self.deps;
         let waits = Arc::clone(&deps.waits);
         let limits = deps.limits;

@@ -8,7 +8,7 @@ use futures_util::{
 };
 use outpost_placement::{Count, Kind};
 
-use super::{Built, ErasedFactory, Module, ServiceSet, Supply, factory, state_class::StateClass};
+use super::{BuiltService, ErasedFactory, Module, ServiceSet, Supply, factory, state_class::StateClass};
 use crate::{BoxError, config::ModuleConfig};
 
 impl Module {
@@ -37,8 +37,8 @@ impl ErasedFactory for EncodingFactory {
         self.0.config()
     }
 
-    fn build(&self, supply: Supply) -> BoxFuture<'static, Result<Vec<Built>, BoxError>> {
-        let encoded = |built: Built| Built { local: built.local.without_direct(), ..built };
+    fn build(&self, supply: Supply) -> BoxFuture<'static, Result<Vec<BuiltService>, BoxError>> {
+        let encoded = |built: BuiltService| BuiltService { local: built.local.without_direct(), ..built };
         self.0.build(supply).map_ok(move |services| services.into_iter().map(encoded).collect()).boxed()
     }
 }

@@ -45,7 +45,7 @@ pub use entity::{Entity, EntityState};
 use memory::NodeMemory;
 pub use reminder::Reminder;
 use store::ErasedStore;
-pub use store::{Store, Stored};
+pub use store::{Store, StoredEntity};
 use store_health::StoreHealth;
 use table::Table;
 pub use turn::EntityService;
@@ -188,7 +188,7 @@ impl<T: EntityState> Entities<T> {
     /// Joins the entities with their methods. The result implements tonic's trait of the service.
     ///
     /// The entities first use their store after all hooks of [`Context::on_activate`], so such a hook can raise its fence.
-    pub fn serve<S>(self, methods: S) -> Keyed<S, T> {
+    pub fn serve<S>(self, methods: S) -> KeyedService<S, T> {
         let entities = Arc::new(self);
         let context = &entities.context;
         if entities.store.is_some() || entities.is_durable() {
@@ -203,7 +203,7 @@ impl<T: EntityState> Entities<T> {
         context.supervise("eviction", Restart::Always, move || Arc::clone(&swept).sweep());
         let reminded = Arc::clone(&entities);
         context.supervise("reminders", Restart::Always, move || Arc::clone(&reminded).remind());
-        Keyed(Arc::new(KeyedParts { methods, entities }))
+        KeyedService(Arc::new(KeyedParts { methods, entities }))
     }
 
     fn is_durable(&self) -> bool {
@@ -236,7 +236,7 @@ impl<T> fmt::Debug for Entities<T> {
 
 /// A service whose methods `S` each get the entity of their key. [`Entities::serve`] makes one.
 #[derive(Debug)]
-pub struct Keyed<S, T>(Arc<KeyedParts<S, T>>);
+pub struct KeyedService<S, T>(Arc<KeyedParts<S, T>>);
 
 #[derive(Debug)]
 struct KeyedParts<S, T> {
@@ -244,7 +244,7 @@ struct KeyedParts<S, T> {
     entities: Arc<Entities<T>>,
 }
 
-impl<S, T> Keyed<S, T> {
+impl<S, T> KeyedService<S, T> {
     /// Returns the methods.
     #[inline]
     pub fn methods(&self) -> &S {
@@ -252,7 +252,7 @@ impl<S, T> Keyed<S, T> {
     }
 }
 
-impl<S, T> Clone for Keyed<S, T> {
+impl<S, T> Clone for KeyedService<S, T> {
     #[inline]
     fn clone(&self) -> Self {
         Self(Arc::clone(&self.0))

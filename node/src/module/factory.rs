@@ -172,7 +172,7 @@ factory!(P1, P2, P3, P4, P5, P6, P7, P8, P9, P10, P11, P12);
 
 /// A service that a factory built.
 #[derive(Debug)]
-pub struct Built {
+pub struct BuiltService {
     pub(crate) service: &'static str,
     pub(crate) local: Local,
 }
@@ -190,7 +190,7 @@ pub trait ServiceSet: Send + 'static {
     #[doc(hidden)]
     fn names() -> Vec<&'static str>;
     #[doc(hidden)]
-    fn into_built(self) -> Vec<Built>;
+    fn into_built(self) -> Vec<BuiltService>;
 }
 
 impl<S, B> ServiceSet for S
@@ -206,9 +206,9 @@ where
         vec![S::NAME]
     }
 
-    fn into_built(self) -> Vec<Built> {
+    fn into_built(self) -> Vec<BuiltService> {
         let direct = direct_of(&self);
-        vec![Built { service: S::NAME, local: Local::new(direct, Box::new(Tonic(self))) }]
+        vec![BuiltService { service: S::NAME, local: Local::new(direct, Box::new(Tonic(self))) }]
     }
 }
 
@@ -225,7 +225,7 @@ impl ServiceSet for Nothing {
         Vec::new()
     }
 
-    fn into_built(self) -> Vec<Built> {
+    fn into_built(self) -> Vec<BuiltService> {
         Vec::new()
     }
 }
@@ -249,7 +249,7 @@ impl<A: ServiceSet, B: ServiceSet> ServiceSet for Services<A, B> {
         [A::names(), B::names()].concat()
     }
 
-    fn into_built(self) -> Vec<Built> {
+    fn into_built(self) -> Vec<BuiltService> {
         self.0.into_built().into_iter().chain(self.1.into_built()).collect()
     }
 }
@@ -257,7 +257,7 @@ impl<A: ServiceSet, B: ServiceSet> ServiceSet for Services<A, B> {
 /// A [`Factory`] without its type, for trait objects.
 pub(crate) trait ErasedFactory: Send + Sync {
     fn config(&self) -> Option<&ModuleConfig>;
-    fn build(&self, supply: Supply) -> BoxFuture<'static, Result<Vec<Built>, BoxError>>;
+    fn build(&self, supply: Supply) -> BoxFuture<'static, Result<Vec<BuiltService>, BoxError>>;
 }
 
 struct TypedFactory<F, P> {
@@ -279,7 +279,7 @@ impl<F: Factory<P>, P: 'static> ErasedFactory for TypedFactory<F, P> {
         self.config.as_ref()
     }
 
-    fn build(&self, supply: Supply) -> BoxFuture<'static, Result<Vec<Built>, BoxError>> {
+    fn build(&self, supply: Supply) -> BoxFuture<'static, Result<Vec<BuiltService>, BoxError>> {
         let services = self.factory.build(supply);
         Box::pin(async move { Ok(services.await?.into_built()) })
     }

@@ -37,12 +37,12 @@ pub use sql::Dialect;
 /// The right of one instance to write to its module's database. [`Context::fence`](crate::Context::fence) returns it.
 ///
 /// ```
-/// use outpost::fence::{Fence, Fenced};
+/// use outpost::fence::{Fence, FenceError};
 ///
 /// let former = Fence::detached("ledger", "blue", 4)?;
 /// let new = Fence::detached("ledger", "blue", 5)?;
 /// assert!(new.may_replace(&former.token()));
-/// assert!(matches!(former.check(Some(&new.token())), Err(Fenced::Replaced { .. })));
+/// assert!(matches!(former.check(Some(&new.token())), Err(FenceError::Replaced { .. })));
 ///
 /// let stranger = Fence::detached("ledger", "green", 9)?;
 /// assert!(!stranger.may_replace(&new.token()));
@@ -62,7 +62,7 @@ pub struct Fence {
 /// The reason why a module may not write.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
-pub enum Fenced {
+pub enum FenceError {
     /// The data belongs to another cluster.
     #[error(
         "the database of `{module}` belongs to another cluster; if that cluster has ended for good, run `outpost adopt \
@@ -152,7 +152,7 @@ impl Fence {
     ///
     /// # Errors
     /// The owner may not write. Roll the transaction back, and let the call fail.
-    pub fn check(&self, stored: Option<&str>) -> Result<(), Fenced> {
+    pub fn check(&self, stored: Option<&str>) -> Result<(), FenceError> {
         let checked = if probes::is_broken(Rule::FenceIsChecked) { Ok(()) } else { self.compare(stored) };
         // An owner without a lease is refused as a matter of course. So is an instance that a restart has replaced.
         let is_owner = |tasks: &&Tasks| tasks.gate().may_answer().is_ok() && tasks.replacement().is_none();
@@ -162,7 +162,7 @@ impl Fence {
             Err(fenced) => {
                 tasks.supervisor().problem_begins(Problem::Fence, &self.shard, &fenced.to_string());
                 if tasks.serves() {
-                    if matches!(fenced, Fenced::Behind { .. }) {
+                    if matches!(fenced, FenceError::Behind { .. }) {
                         let text = format!("{fenced}; restart the nodes, so that all shards load anew");
                         tasks.supervisor().state_lost(&self.shard, &text);
                     }
@@ -173,19 +173,24 @@ impl Fence {
         checked
     }
 
-    fn compare(&self, stored: Option<&str>) -> Result<(), Fenced> {
+    fn compare(&self, stored: Option<&str>) -> Result<(), FenceError> {
         let Some(stored) = stored.filter(|stored| !self.may_replace(stored)).map(Token::parse) else {
-            return Err(Fenced::Behind { shard: self.shard.clone(), ours: self.epoch });
+            return Err(FenceError::Behind { shard: self.shard.clone(), ours: self.epoch });
         };
         if stored.owner != self.claim.owner {
-            return Err(Fenced::OtherCluster {
+            return Err(FenceError::OtherCluster {
                 module: self.shard.module().to_owned(),
                 cluster: stored.owner.to_owned(),
             });
         }
         if stored.epoch != self.epoch || stored.holder != self.holder {
             let holder = stored.holder.to_owned();
-            return Err(Fenced::Replaced { shard: self.shard.clone(), ours: self.epoch, stored: stored.epoch, holder });
+            return Err(FenceError::Replaced {
+                shard: self.shard.clone(),
+                ours: self.epoch,
+                stored: stored.epoch,
+                holder,
+            });
         }
         Ok(())
     }

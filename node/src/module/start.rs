@@ -14,7 +14,7 @@ use tokio::task::JoinSet;
 use super::{
     direct_access::Limits,
     error::StartError,
-    factory::{Built, ErasedFactory, Supply},
+    factory::{BuiltService, ErasedFactory, Supply},
 };
 use crate::{
     call::startup::StartupWaits,
@@ -31,7 +31,7 @@ pub(crate) async fn start(
     factories: Vec<(usize, Arc<dyn ErasedFactory>, Supply)>,
     limits: Limits,
     limit: Duration,
-    mut built: impl FnMut(usize, Vec<Built>),
+    mut built: impl FnMut(usize, Vec<BuiltService>),
 ) -> Result<(), StartError> {
     let mut running = JoinSet::new();
     let mut unfinished = HashMap::new();

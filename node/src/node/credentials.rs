@@ -8,7 +8,7 @@ use crate::{
     config::Settings,
     machine::Switch,
     module::StartError,
-    security::{Acceptor, CallPolicy, Follows, GossipKeys, NodeTls, OperatorAdmission, TrustSummary},
+    security::{Acceptor, CallPolicy, FileFollower, GossipKeys, NodeTls, OperatorAdmission, TrustSummary},
 };
 
 /// All that decides whom a node believes, and what it shows of itself.
@@ -21,7 +21,7 @@ pub(crate) struct Credentials {
     pub(super) operators: OperatorAdmission,
     pub(super) callers: CallPolicy,
     /// All objects that reload files, of this and of other parts of the node.
-    pub(super) followed: Vec<Arc<dyn Follows>>,
+    pub(super) followed: Vec<Arc<dyn FileFollower>>,
 }
 
 debug_fields!(Credentials { for_nodes });

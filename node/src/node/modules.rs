@@ -29,7 +29,7 @@ use crate::{
     machine::{Lag, Threads},
     migration::Runnable,
     module::{Program, StartError},
-    security::{CallPolicy, ExternalTrust, Follows},
+    security::{CallPolicy, ExternalTrust, FileFollower},
     server::{Facts, GrpcHealth, ModuleEntry, Reflection},
     supervision::Supervisor,
 };
@@ -49,7 +49,7 @@ pub(super) struct Modules {
     pub(super) health: HealthReporter,
     pub(super) externals: Arc<Externals>,
     /// The objects that reload the credentials for external modules.
-    pub(super) followed: Vec<Arc<dyn Follows>>,
+    pub(super) followed: Vec<Arc<dyn FileFollower>>,
     pub(super) declaration: Declaration,
     pub(super) waits: Arc<StartupWaits>,
     /// Wakes the driver.

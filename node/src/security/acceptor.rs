@@ -11,10 +11,10 @@ use tokio_rustls::{TlsAcceptor, server};
 
 use super::{
     callers::ClientCertificate,
-    cert_expiry::Until,
+    cert_expiry::ConnectionLifetime,
     client::Client,
     error::TrustError,
-    files::{File, FileValue, Follows, warn_if_open},
+    files::{File, FileFollower, FileValue, warn_if_open},
     node_tls::{NodeTls, Peer, in_words, refused},
     operator_admission::OperatorAdmission,
     tls,
@@ -82,9 +82,9 @@ impl Acceptor {
     }
 
     /// Returns the files that only this acceptor uses, to be followed.
-    pub(crate) fn follows(&self) -> Option<Arc<dyn Follows>> {
+    pub(crate) fn follows(&self) -> Option<Arc<dyn FileFollower>> {
         match &self.0 {
-            Kind::Clients(config) => Some(Arc::clone(config) as Arc<dyn Follows>),
+            Kind::Clients(config) => Some(Arc::clone(config) as Arc<dyn FileFollower>),
             Kind::Nodes(_) | Kind::Operators(..) => None,
         }
     }
@@ -97,17 +97,17 @@ impl Acceptor {
     pub(crate) async fn accept<S: AsyncRead + AsyncWrite + Unpin>(
         &self,
         stream: S,
-    ) -> io::Result<(server::TlsStream<S>, Option<RemoteEnd>, Until)> {
+    ) -> io::Result<(server::TlsStream<S>, Option<RemoteEnd>, ConnectionLifetime)> {
         let (files, tokens) = match &self.0 {
             Kind::Clients(config) => {
                 let changes = config.changes();
                 let now = Arc::clone(&config.now().config);
                 let stream = TlsAcceptor::from(now).accept(stream).await?;
                 let Some(shown) = stream.get_ref().1.peer_certificates() else {
-                    return Ok((stream, None, Until::default()));
+                    return Ok((stream, None, ConnectionLifetime::default()));
                 };
                 let mutual::ClientCertificate { name, expires } = mutual::shown(shown).map_err(refused)?;
-                let until = Until::client(config, changes, shown, expires);
+                let until = ConnectionLifetime::client(config, changes, shown, expires);
                 let client = ClientCertificate { client: Arc::new(Client::new(Some(name), None)), expires };
                 return Ok((stream, Some(RemoteEnd::Client(client)), until));
             }
@@ -121,12 +121,12 @@ impl Acceptor {
         let shown = stream.get_ref().1.peer_certificates();
         if tokens && shown.is_none() {
             // Each call has to show a token.
-            return Ok((stream, None, Until::default()));
+            return Ok((stream, None, ConnectionLifetime::default()));
         }
         let peer = mutual::peer(shown, &credentials.identity).map_err(refused)?;
         let until = match &self.0 {
-            Kind::Operators(..) => Until::shown(files, changes, shown),
-            _ => Until::between(files, changes, &credentials, shown),
+            Kind::Operators(..) => ConnectionLifetime::shown(files, changes, shown),
+            _ => ConnectionLifetime::between(files, changes, &credentials, shown),
         };
         let may =
             matches!((&self.0, &peer.role), (Kind::Nodes(_), Role::Node(_)) | (Kind::Operators(..), Role::Operator(_)));

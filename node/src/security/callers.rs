@@ -23,7 +23,7 @@ use super::{
     Exposure, TrustError,
     caller_policy::{Policy, Verdict},
     client::Client,
-    files::{File, FileValue, Follows},
+    files::{File, FileFollower, FileValue},
     tokens::{BadToken, Tokens},
 };
 use crate::{
@@ -42,7 +42,7 @@ pub(crate) struct ClientCertificate {
 
 /// The reason why a call is denied. The module has not run.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum CallDenied {
+pub(crate) enum CallDenial {
     #[error("{0}")]
     Token(#[from] BadToken),
     #[error("the certificate that was shown on this connection has expired; connect again, with another one")]
@@ -55,7 +55,7 @@ pub(crate) enum CallDenied {
     Module { from: ModuleName, module: ModuleName, why: String },
 }
 
-impl CallDenied {
+impl CallDenial {
     /// The names of the reasons in metrics.
     pub(crate) const REASONS: [&str; 5] = ["token", "expired", "nameless", "client", "module"];
 
@@ -102,8 +102,8 @@ struct Inner {
     /// The warnings that were logged already. They consist of the program's own names, so their number has a bound.
     told: ArcSwap<HashSet<String>>,
     /// The number of refused calls, by reason. `audited` counts the calls that were served only because of an audit mode.
-    refused: [AtomicU64; CallDenied::REASONS.len()],
-    audited: [AtomicU64; CallDenied::REASONS.len()],
+    refused: [AtomicU64; CallDenial::REASONS.len()],
+    audited: [AtomicU64; CallDenial::REASONS.len()],
 }
 
 debug_fields!(CallPolicy {});
@@ -139,9 +139,9 @@ impl CallPolicy {
     }
 
     /// Returns the files, to be followed.
-    pub(crate) fn follows(&self) -> impl Iterator<Item = Arc<dyn Follows>> {
-        let policy = self.0.policy.clone().map(|policy| policy as Arc<dyn Follows>);
-        policy.into_iter().chain(self.0.tokens.clone().map(|tokens| tokens as Arc<dyn Follows>))
+    pub(crate) fn follows(&self) -> impl Iterator<Item = Arc<dyn FileFollower>> {
+        let policy = self.0.policy.clone().map(|policy| policy as Arc<dyn FileFollower>);
+        policy.into_iter().chain(self.0.tokens.clone().map(|tokens| tokens as Arc<dyn FileFollower>))
     }
 
     /// Returns the client who makes a call, if the client is known. Checks that the client may make the call.
@@ -155,10 +155,10 @@ impl CallPolicy {
         path: &str,
         headers: &HeaderMap,
         certified: Option<&ClientCertificate>,
-    ) -> Result<Option<Arc<Client>>, CallDenied> {
+    ) -> Result<Option<Arc<Client>>, CallDenial> {
         // No client may call an internal module, so the token need not be checked.
         let admitted = if exposed == Exposure::Internal {
-            Err(CallDenied::Client { module: module.clone(), why: "it is internal" })
+            Err(CallDenial::Client { module: module.clone(), why: "it is internal" })
         } else {
             self.client(headers, certified).and_then(|client| {
                 self.admits(module, exposed, path, client.as_deref())?;
@@ -168,10 +168,10 @@ impl CallPolicy {
         admitted.inspect_err(|refused| count(&self.0.refused, refused))
     }
 
-    /// Returns the number of calls that were refused, and that would have been, for each of [`CallDenied::REASONS`].
+    /// Returns the number of calls that were refused, and that would have been, for each of [`CallDenial::REASONS`].
     pub(crate) fn counts(&self) -> impl Iterator<Item = (&'static str, u64, u64)> {
         let counts = self.0.refused.iter().zip(&self.0.audited);
-        CallDenied::REASONS.into_iter().zip(counts).map(|(reason, (refused, audited))| {
+        CallDenial::REASONS.into_iter().zip(counts).map(|(reason, (refused, audited))| {
             (reason, refused.load(Ordering::Relaxed), audited.load(Ordering::Relaxed))
         })
     }
@@ -184,11 +184,11 @@ impl CallPolicy {
         &self,
         headers: &HeaderMap,
         certified: Option<&ClientCertificate>,
-    ) -> Result<Option<Arc<Client>>, CallDenied> {
+    ) -> Result<Option<Arc<Client>>, CallDenial> {
         let now = || Duration::from_millis(clock::wall().0);
         // A connection may outlast its certificate, so each call checks the time.
         if certified.is_some_and(|certified| certified.expires <= now()) {
-            return Err(CallDenied::Expired);
+            return Err(CallDenial::Expired);
         }
         let certified = certified.map(|certified| &certified.client);
         let token = match &self.0.tokens {
@@ -196,7 +196,7 @@ impl CallPolicy {
             Some(tokens) => {
                 let check = |token: Option<&str>| token.map(|token| tokens.now().check(token, now())).transpose();
                 let shown = bearer(headers).and_then(check);
-                self.unless_audited(shown.map_err(CallDenied::Token), "", ToString::to_string)?.flatten()
+                self.unless_audited(shown.map_err(CallDenial::Token), "", ToString::to_string)?.flatten()
             }
         };
         Ok(match (certified, token) {
@@ -216,7 +216,7 @@ impl CallPolicy {
         exposed: Exposure,
         path: &str,
         client: Option<&Client>,
-    ) -> Result<(), CallDenied> {
+    ) -> Result<(), CallDenial> {
         let verdict = match &self.0.policy {
             None => Verdict::Unsaid,
             Some(policy) => policy.now().client(module, path, client),
@@ -224,10 +224,10 @@ impl CallPolicy {
         let without = || if exposed == Exposure::Public { Ok(()) } else { self.unmarked(module) };
         let said = match verdict {
             Verdict::Admitted => Ok(()),
-            Verdict::Nameless => Err(CallDenied::Nameless(module.clone())),
+            Verdict::Nameless => Err(CallDenial::Nameless(module.clone())),
             Verdict::Refused => {
                 let why = "the policy (`callers.policy`) does not name this client";
-                Err(CallDenied::Client { module: module.clone(), why })
+                Err(CallDenial::Client { module: module.clone(), why })
             }
             Verdict::Unsaid => return without(),
         };
@@ -239,12 +239,12 @@ impl CallPolicy {
     }
 
     /// Checks that clients may call a module that does not say so, and on which the policy is silent.
-    fn unmarked(&self, module: &ModuleName) -> Result<(), CallDenied> {
+    fn unmarked(&self, module: &ModuleName) -> Result<(), CallDenial> {
         match self.0.unmarked {
             UnmarkedModules::Serve => {}
             UnmarkedModules::Audit => {
                 let why = "it is not marked public";
-                count(&self.0.audited, &CallDenied::Client { module: module.clone(), why });
+                count(&self.0.audited, &CallDenial::Client { module: module.clone(), why });
                 if self.is_first(&format!("{module} unmarked")) {
                     tracing::warn!(
                         %module,
@@ -254,7 +254,7 @@ impl CallPolicy {
                 }
             }
             UnmarkedModules::Refuse => {
-                return Err(CallDenied::Client { module: module.clone(), why: "it is not marked public" });
+                return Err(CallDenial::Client { module: module.clone(), why: "it is not marked public" });
             }
         }
         Ok(())
@@ -280,7 +280,7 @@ impl CallPolicy {
         from: &CallingModule,
         module: &ModuleName,
         path: &str,
-    ) -> Result<(), CallDenied> {
+    ) -> Result<(), CallDenial> {
         match &self.0.policy {
             Some(policy) if from.admitted_by.load(Ordering::Relaxed) != policy.version() => {
                 self.look_at_caller(policy, from, module, path)
@@ -295,7 +295,7 @@ impl CallPolicy {
         from: &CallingModule,
         module: &ModuleName,
         path: &str,
-    ) -> Result<(), CallDenied> {
+    ) -> Result<(), CallDenial> {
         // The version is read before the policy. If the policy changes in between, the next call checks again.
         let version = policy.version();
         if from.asked_by.load(Ordering::Relaxed) != version {
@@ -312,7 +312,7 @@ impl CallPolicy {
     ///
     /// # Errors
     /// The module may not make the call.
-    pub(crate) fn admits_module(&self, from: &ModuleName, module: &ModuleName, path: &str) -> Result<(), CallDenied> {
+    pub(crate) fn admits_module(&self, from: &ModuleName, module: &ModuleName, path: &str) -> Result<(), CallDenial> {
         let Some(policy) = &self.0.policy else { return Ok(()) };
         if policy.now().admits(from, module, path) {
             return Ok(());
@@ -326,14 +326,14 @@ impl CallPolicy {
     /// # Errors
     /// The module may not make the call.
     #[cold]
-    pub(crate) fn undeclared(&self, from: &ModuleName, module: &ModuleName, path: &str) -> Result<(), CallDenied> {
+    pub(crate) fn undeclared(&self, from: &ModuleName, module: &ModuleName, path: &str) -> Result<(), CallDenial> {
         let why = format!("it does not declare that it does; add `.depends_on(\"{module}\")` where it is registered");
         self.refuse_module(from, module, path, why)
     }
 
     #[cold]
-    fn refuse_module(&self, from: &ModuleName, module: &ModuleName, path: &str, why: String) -> Result<(), CallDenied> {
-        let refused = CallDenied::Module { from: from.clone(), module: module.clone(), why };
+    fn refuse_module(&self, from: &ModuleName, module: &ModuleName, path: &str, why: String) -> Result<(), CallDenial> {
+        let refused = CallDenial::Module { from: from.clone(), module: module.clone(), why };
         let admitted = self.unless_audited::<()>(Err(refused), path, |_| format!("{from} {module}")).map(drop);
         admitted.inspect_err(|refused| count(&self.0.refused, refused))
     }
@@ -342,10 +342,10 @@ impl CallPolicy {
     /// `key`. A key holds nothing that a client has sent, so the log has a bound.
     fn unless_audited<T>(
         &self,
-        found: Result<T, CallDenied>,
+        found: Result<T, CallDenial>,
         path: &str,
-        key: impl FnOnce(&CallDenied) -> String,
-    ) -> Result<Option<T>, CallDenied> {
+        key: impl FnOnce(&CallDenial) -> String,
+    ) -> Result<Option<T>, CallDenial> {
         match found {
             Ok(found) => Ok(Some(found)),
             Err(refused) if self.0.mode == CallersMode::Enforce => Err(refused),
@@ -374,7 +374,7 @@ impl CallPolicy {
 }
 
 #[cold]
-fn count(counts: &[AtomicU64; CallDenied::REASONS.len()], refused: &CallDenied) {
+fn count(counts: &[AtomicU64; CallDenial::REASONS.len()], refused: &CallDenial) {
     counts[refused.reason()].fetch_add(1, Ordering::Relaxed);
 }
 

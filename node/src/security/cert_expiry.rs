@@ -22,7 +22,7 @@ const GRACE: Duration = Duration::from_secs(30);
 
 /// The events in the life of a connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Passes {
+pub(crate) enum LifetimeEvent {
     /// This end's certificate, or another of its files, has changed: another connection should replace this one.
     Renew,
     /// A certificate is no longer valid: the connection takes no more calls. Open calls continue.
@@ -33,7 +33,7 @@ pub(crate) enum Passes {
 
 /// The events that are ahead of a connection. The default has none, and lasts for ever.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Until {
+pub(crate) struct ConnectionLifetime {
     /// The times of the events. An event that was reported has none.
     renew: Option<Instant>,
     no_more: Option<Instant>,
@@ -91,7 +91,7 @@ impl PeerTrust {
     }
 }
 
-impl Until {
+impl ConnectionLifetime {
     /// Returns the life of a client's connection. It takes no more calls once the certificate `expires` (since 1970), or is
     /// trusted no more.
     pub(crate) fn client(
@@ -128,15 +128,19 @@ impl Until {
         Self { renew: None, no_more: Some(no_more), over: Some(no_more + GRACE), between }
     }
 
-    /// Waits for the next event. Each event is reported once, but [`Passes::Over`] again and again.
+    /// Waits for the next event. Each event is reported once, but [`LifetimeEvent::Over`] again and again.
     ///
     /// # Cancel safety
     /// Safe: no event is lost.
-    pub(crate) async fn passes(&mut self) -> Passes {
+    pub(crate) async fn passes(&mut self) -> LifetimeEvent {
         loop {
-            let all = [(self.renew, Passes::Renew), (self.no_more, Passes::NoMore), (self.over, Passes::Over)];
+            let all = [
+                (self.renew, LifetimeEvent::Renew),
+                (self.no_more, LifetimeEvent::NoMore),
+                (self.over, LifetimeEvent::Over),
+            ];
             let next = all.into_iter().filter_map(|(at, passes)| Some((at?, passes))).min_by_key(|(at, _)| *at);
-            let (next, passes) = next.map_or((None, Passes::Over), |(at, passes)| (Some(at), passes));
+            let (next, passes) = next.map_or((None, LifetimeEvent::Over), |(at, passes)| (Some(at), passes));
             let reached = async {
                 match next {
                     Some(at) => sleep_until(at).await,
@@ -152,12 +156,12 @@ impl Until {
             tokio::select! {
                 () = reached => {
                     match passes {
-                        Passes::Renew => self.renew = None,
-                        Passes::NoMore => {
+                        LifetimeEvent::Renew => self.renew = None,
+                        LifetimeEvent::NoMore => {
                             self.renew = None;
                             self.no_more = None;
                         }
-                        Passes::Over => {}
+                        LifetimeEvent::Over => {}
                     }
                     return passes;
                 }
@@ -201,10 +205,10 @@ mod tests {
     }
 
     /// Returns the events, and the seconds after which each came. An hour without an event ends the list.
-    async fn passing(mut until: Until) -> Vec<(u64, Passes)> {
+    async fn passing(mut until: ConnectionLifetime) -> Vec<(u64, LifetimeEvent)> {
         let began = Instant::now();
         let mut all = Vec::new();
-        while all.last().is_none_or(|(_, passes)| *passes != Passes::Over)
+        while all.last().is_none_or(|(_, passes)| *passes != LifetimeEvent::Over)
             && let Ok(passes) = tokio::time::timeout(Duration::from_secs(3600), until.passes()).await
         {
             all.push(((began.elapsed() + Duration::from_millis(500)).as_secs(), passes));
@@ -214,15 +218,18 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn expiry_events_come_once_and_in_order() {
-        assert_eq!(passing(Until::default()).await, []);
-        let no_more = |at| Until { no_more: Some(instant(at)), ..Until::default() };
-        assert_eq!(passing(no_more(since_1970(60))).await, [(60, Passes::NoMore)]);
+        assert_eq!(passing(ConnectionLifetime::default()).await, []);
+        let no_more = |at| ConnectionLifetime { no_more: Some(instant(at)), ..ConnectionLifetime::default() };
+        assert_eq!(passing(no_more(since_1970(60))).await, [(60, LifetimeEvent::NoMore)]);
         let at = Instant::now() + Duration::from_secs(10);
         let soon = at - Duration::from_secs(5);
-        let all = Until { renew: Some(soon), no_more: Some(at), over: Some(at + GRACE), between: None };
-        assert_eq!(passing(all).await, [(5, Passes::Renew), (10, Passes::NoMore), (40, Passes::Over)]);
-        let over = Until { over: Some(at), ..Until::default() };
-        assert_eq!(passing(over).await, [(0, Passes::Over)], "what has passed is now");
-        assert_eq!(passing(no_more(Duration::ZERO)).await, [(0, Passes::NoMore)]);
+        let all = ConnectionLifetime { renew: Some(soon), no_more: Some(at), over: Some(at + GRACE), between: None };
+        assert_eq!(
+            passing(all).await,
+            [(5, LifetimeEvent::Renew), (10, LifetimeEvent::NoMore), (40, LifetimeEvent::Over)]
+        );
+        let over = ConnectionLifetime { over: Some(at), ..ConnectionLifetime::default() };
+        assert_eq!(passing(over).await, [(0, LifetimeEvent::Over)], "what has passed is now");
+        assert_eq!(passing(no_more(Duration::ZERO)).await, [(0, LifetimeEvent::NoMore)]);
     }
 }

@@ -5,7 +5,7 @@ use std::{sync::Arc, time::Duration};
 use outpost_proto::id::{NodeId, Timestamp};
 use serde::{Deserialize, Serialize};
 
-use super::{files::Follows, gossip_keys::GossipKeys, node_tls::NodeTls};
+use super::{files::FileFollower, gossip_keys::GossipKeys, node_tls::NodeTls};
 use crate::config::PlainGossip;
 
 /// The state of a node's certificate and gossip keys. The default is that of a node without them.
@@ -23,7 +23,7 @@ pub(crate) struct TrustSummary {
 }
 
 impl TrustSummary {
-    pub(crate) fn of(trust: &NodeTls, seal: Option<&GossipKeys>, followed: &[Arc<dyn Follows>]) -> Self {
+    pub(crate) fn of(trust: &NodeTls, seal: Option<&GossipKeys>, followed: &[Arc<dyn FileFollower>]) -> Self {
         /// The most characters of a problem that other nodes see. The node's own log has the rest.
         const MAX_LENGTH: usize = 300;
         let since = |time: Duration| Timestamp(u64::try_from(time.as_millis()).unwrap_or(u64::MAX));

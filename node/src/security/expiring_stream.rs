@@ -11,7 +11,7 @@ use futures_util::future::{BoxFuture, FutureExt as _};
 use pin_project_lite::pin_project;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-use super::cert_expiry::{Passes, Until};
+use super::cert_expiry::{ConnectionLifetime, LifetimeEvent};
 
 pin_project! {
     /// A stream that fails once `going_on` is ready. `going_on` is `None` from then on.
@@ -23,8 +23,8 @@ pin_project! {
 }
 
 impl<S> ExpiringStream<S> {
-    pub(crate) fn new(stream: S, mut until: Until) -> Self {
-        let ends = async move { while until.passes().await != Passes::Over {} };
+    pub(crate) fn new(stream: S, mut until: ConnectionLifetime) -> Self {
+        let ends = async move { while until.passes().await != LifetimeEvent::Over {} };
         Self { stream, going_on: Some(ends.boxed()) }
     }
 }

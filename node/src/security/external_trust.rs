@@ -22,7 +22,7 @@ use tokio_util::either::Either;
 
 use super::{
     TrustError,
-    files::{File, FileValue, Follows},
+    files::{File, FileFollower, FileValue},
 };
 use crate::{
     config::ExternalSettings,
@@ -43,12 +43,12 @@ static SYSTEM: LazyLock<Arc<RootCertStore>> = LazyLock::new(|| {
 /// The credentials for one external module. The default trusts the system's authorities, and shows nothing.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct ExternalTrust {
-    files: Option<Arc<FileValue<Credentials>>>,
+    files: Option<Arc<FileValue<ExternalCredentials>>>,
     server_name: Option<String>,
 }
 
 #[derive(Default)]
-struct Credentials {
+struct ExternalCredentials {
     roots: Option<Arc<RootCertStore>>,
     own: Option<Arc<CertifiedKey>>,
     token: Option<HeaderValue>,
@@ -62,8 +62,8 @@ impl ExternalTrust {
         Ok(Self { files: Some(Arc::new(FileValue::load(files, credentials)?)), server_name: server_name.clone() })
     }
 
-    pub(crate) fn follows(&self) -> Option<Arc<dyn Follows>> {
-        self.files.clone().map(|files| files as Arc<dyn Follows>)
+    pub(crate) fn follows(&self) -> Option<Arc<dyn FileFollower>> {
+        self.files.clone().map(|files| files as Arc<dyn FileFollower>)
     }
 
     /// Returns the value of the header `authorization`.
@@ -115,8 +115,8 @@ impl ExternalTrust {
     }
 }
 
-fn credentials(files: &[File], contents: &[Vec<u8>]) -> Result<Credentials, TrustError> {
-    let mut all = Credentials::default();
+fn credentials(files: &[File], contents: &[Vec<u8>]) -> Result<ExternalCredentials, TrustError> {
+    let mut all = ExternalCredentials::default();
     let mut chain = Vec::new();
     for (file, content) in files.iter().zip(contents) {
         let unusable = |problem: &dyn ToString| file.unusable(problem.to_string());

@@ -182,7 +182,7 @@ fn digests(contents: &[Vec<u8>]) -> Vec<blake3::Hash> {
 }
 
 /// A value that follows its files.
-pub(crate) trait Follows: fmt::Debug + Send + Sync {
+pub(crate) trait FileFollower: fmt::Debug + Send + Sync {
     /// Reads the files again, which blocks. A change is in force from the second look on.
     fn follow(&self);
 
@@ -193,7 +193,7 @@ pub(crate) trait Follows: fmt::Debug + Send + Sync {
     fn overdue(&self) -> Option<String>;
 }
 
-impl<T: Send + Sync> Follows for FileValue<T> {
+impl<T: Send + Sync> FileFollower for FileValue<T> {
     fn follow(&self) {
         self.look();
         let overdue = self.overdue();
@@ -221,7 +221,7 @@ impl<T: Send + Sync> Follows for FileValue<T> {
 }
 
 /// Reads files again and again.
-pub(crate) async fn follow(followed: Vec<Arc<dyn Follows>>) {
+pub(crate) async fn follow(followed: Vec<Arc<dyn FileFollower>>) {
     if followed.is_empty() {
         return;
     }
@@ -263,7 +263,7 @@ mod tests {
     use super::*;
 
     /// Reads the files as often as a change needs to come into force.
-    fn follow(followed: &dyn Follows) {
+    fn follow(followed: &dyn FileFollower) {
         followed.follow();
         followed.follow();
     }

@@ -154,7 +154,7 @@ pub(crate) struct Sealer {
 /// A message that is too large to be encrypted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("a message of {0} bytes is too large to be sealed")]
-pub(crate) struct TooLong(usize);
+pub(crate) struct OversizedMessage(usize);
 
 impl Sealer {
     /// Creates a sealer. `boot` is random, and new at each start.
@@ -173,8 +173,8 @@ impl Sealer {
         to: SocketAddr,
         seconds: u64,
         mut nonce: impl FnMut() -> [u8; NONCE],
-    ) -> Result<Vec<Vec<u8>>, TooLong> {
-        let too_long = TooLong(message.len());
+    ) -> Result<Vec<Vec<u8>>, OversizedMessage> {
+        let too_long = OversizedMessage(message.len());
         let pieces = u8::try_from(message.len().div_ceil(PIECE).max(1)).ok();
         let pieces = pieces.filter(|pieces| usize::from(*pieces) <= MAX_PIECES).ok_or(too_long)?;
         let (id, cipher) = &ring.0[0];

@@ -6,7 +6,7 @@ use outpost_identity::keyring;
 
 use super::{
     error::TrustError,
-    files::{File, FileValue, Follows, warn_if_open},
+    files::{File, FileFollower, FileValue, warn_if_open},
     gossip_crypto::{Datagrams, Ring},
 };
 use crate::config::{PlainGossip, TrustSettings};
@@ -42,7 +42,7 @@ impl GossipKeys {
     }
 
     /// Returns the keyring's file, to be followed.
-    pub(crate) fn follows(&self) -> Arc<dyn Follows> {
-        Arc::clone(&self.keys) as Arc<dyn Follows>
+    pub(crate) fn follows(&self) -> Arc<dyn FileFollower> {
+        Arc::clone(&self.keys) as Arc<dyn FileFollower>
     }
 }

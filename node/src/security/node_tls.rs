@@ -13,10 +13,10 @@ use tokio_util::either::Either;
 use tonic::{Request, Status, transport::Uri};
 
 use super::{
-    cert_expiry::Until,
+    cert_expiry::ConnectionLifetime,
     error::TrustError,
     expiring_stream::ExpiringStream,
-    files::{File, FileValue, Follows, warn_if_open},
+    files::{File, FileFollower, FileValue, warn_if_open},
     tls,
 };
 use crate::{
@@ -73,8 +73,8 @@ impl NodeTls {
     }
 
     /// Returns the files, to be followed, if there are any.
-    pub(crate) fn follows(&self) -> Option<Arc<dyn Follows>> {
-        self.credentials.clone().map(|credentials| credentials as Arc<dyn Follows>)
+    pub(crate) fn follows(&self) -> Option<Arc<dyn FileFollower>> {
+        self.credentials.clone().map(|credentials| credentials as Arc<dyn FileFollower>)
     }
 
     /// Connects to a node. Without a name in `node`, any node of the cluster will do. Once a certificate on the connection
@@ -82,12 +82,16 @@ impl NodeTls {
     ///
     /// # Errors
     /// An error of the system or of TLS, or another peer than the node that is meant.
-    pub(crate) async fn connect(&self, address: SocketAddr, node: Option<&NodeId>) -> io::Result<(Stream, Until)> {
+    pub(crate) async fn connect(
+        &self,
+        address: SocketAddr,
+        node: Option<&NodeId>,
+    ) -> io::Result<(Stream, ConnectionLifetime)> {
         let stream =
             TcpStream::connect(self.switch.as_ref().map_or(Ok(address), |switch| switch.connect(address))?).await?;
         // Otherwise a small request would wait for the next one to fill a packet.
         stream.set_nodelay(true)?;
-        let Some(files) = &self.credentials else { return Ok((Either::Left(stream), Until::default())) };
+        let Some(files) = &self.credentials else { return Ok((Either::Left(stream), ConnectionLifetime::default())) };
         let changes = files.changes();
         let credentials = files.current();
         let connector = TlsConnector::from(Arc::clone(&credentials.client));
@@ -102,7 +106,7 @@ impl NodeTls {
         if peer.node().is_none() {
             return Err(refused(format!("the peer's certificate names {peer}, which is no node")));
         }
-        let until = Until::between(files, changes, &credentials, shown);
+        let until = ConnectionLifetime::between(files, changes, &credentials, shown);
         Ok((Either::Right(ExpiringStream::new(stream, until.clone())), until))
     }
 

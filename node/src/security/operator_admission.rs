@@ -4,9 +4,9 @@ use std::{path::PathBuf, sync::Arc};
 
 use super::{
     error::TrustError,
-    files::{File, FileValue, Follows},
+    files::{File, FileFollower, FileValue},
     node_tls::NodeTls,
-    operators::{self, Forbidden, Operator, Operators},
+    operators::{self, Operator, OperatorDenial, Operators},
 };
 use crate::{config::AdminSettings, machine::clock};
 
@@ -46,7 +46,7 @@ impl OperatorAdmission {
     ///
     /// # Errors
     /// A caller who is unknown, or who shows an invalid token.
-    pub(crate) fn admit(&self, shown: operators::ShownCredentials<'_>) -> Result<Operator, Forbidden> {
+    pub(crate) fn admit(&self, shown: operators::ShownCredentials<'_>) -> Result<Operator, OperatorDenial> {
         match (self.named, shown.token) {
             (false, None) => Ok(Operator::anyone(shown.from)),
             _ => Operator::of(shown, self.known.as_ref().map(|known| known.current()).as_deref(), clock::wall()),
@@ -59,7 +59,7 @@ impl OperatorAdmission {
     }
 
     /// Returns the file of operators, to be followed, if there is one.
-    pub(crate) fn follows(&self) -> Option<Arc<dyn Follows>> {
-        self.known.clone().map(|known| known as Arc<dyn Follows>)
+    pub(crate) fn follows(&self) -> Option<Arc<dyn FileFollower>> {
+        self.known.clone().map(|known| known as Arc<dyn FileFollower>)
     }
 }

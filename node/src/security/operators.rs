@@ -156,7 +156,7 @@ pub(crate) enum Stranger {
 
 /// The reason why a caller may not make a call.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum Forbidden {
+pub(crate) enum OperatorDenial {
     #[error("{0}")]
     Stranger(#[from] Stranger),
     #[error("operator `{0}` is not listed in the file of `admin.operators`")]
@@ -251,7 +251,7 @@ impl Operator {
         shown: ShownCredentials<'_>,
         known: Option<&Operators>,
         now: Timestamp,
-    ) -> Result<Self, Forbidden> {
+    ) -> Result<Self, OperatorDenial> {
         let ShownCredentials { certificate, token, private, from } = shown;
         let name = match (token, certificate) {
             (Some(_), _) if !private => return Err(Stranger::Plain.into()),
@@ -264,7 +264,7 @@ impl Operator {
         };
         let rights = match known {
             None => ALL,
-            Some(known) => known.rights.get(name).cloned().ok_or_else(|| Forbidden::Unknown(name.to_owned()))?,
+            Some(known) => known.rights.get(name).cloned().ok_or_else(|| OperatorDenial::Unknown(name.to_owned()))?,
         };
         Ok(Self { name: Some(name.to_owned()), from, rights })
     }
@@ -277,7 +277,7 @@ impl Operator {
     ///
     /// # Errors
     /// The operator's scope is too low.
-    pub(crate) fn may_call(&self, method: &str) -> Result<(), Forbidden> {
+    pub(crate) fn may_call(&self, method: &str) -> Result<(), OperatorDenial> {
         self.needs(Scope::of_method(method))
     }
 
@@ -285,11 +285,11 @@ impl Operator {
     ///
     /// # Errors
     /// The operator's scope is too low.
-    pub(crate) fn needs(&self, needs: Scope) -> Result<(), Forbidden> {
+    pub(crate) fn needs(&self, needs: Scope) -> Result<(), OperatorDenial> {
         if self.rights.scope >= needs {
             Ok(())
         } else {
-            Err(Forbidden::Scope { name: self.name(), has: self.rights.scope, needs })
+            Err(OperatorDenial::Scope { name: self.name(), has: self.rights.scope, needs })
         }
     }
 
@@ -297,10 +297,10 @@ impl Operator {
     ///
     /// # Errors
     /// The operator may change only other modules.
-    pub(crate) fn may_change(&self, module: &ModuleName) -> Result<(), Forbidden> {
+    pub(crate) fn may_change(&self, module: &ModuleName) -> Result<(), OperatorDenial> {
         match &self.rights.modules {
             Some(only) if !only.contains(module.module()) => {
-                Err(Forbidden::Module { name: self.name(), module: module.clone(), only: only.clone() })
+                Err(OperatorDenial::Module { name: self.name(), module: module.clone(), only: only.clone() })
             }
             _ => Ok(()),
         }
@@ -310,10 +310,10 @@ impl Operator {
     ///
     /// # Errors
     /// The operator may change only some modules.
-    pub(crate) fn may_change_all(&self) -> Result<(), Forbidden> {
+    pub(crate) fn may_change_all(&self) -> Result<(), OperatorDenial> {
         match &self.rights.modules {
             None => Ok(()),
-            Some(only) => Err(Forbidden::Wide { name: self.name(), only: only.clone() }),
+            Some(only) => Err(OperatorDenial::Wide { name: self.name(), only: only.clone() }),
         }
     }
 }
@@ -337,7 +337,7 @@ mod tests {
         ShownCredentials { certificate: Some(name), token: None, private: true, from: "127.0.0.1:1".to_owned() }
     }
 
-    fn operator(name: &str) -> Result<Operator, Forbidden> {
+    fn operator(name: &str) -> Result<Operator, OperatorDenial> {
         Operator::of(certificate(name), Some(&Operators::parse(FILE).unwrap()), NOW)
     }
 
@@ -357,7 +357,7 @@ mod tests {
             all.iter().filter(|method| operator.may_call(method).is_ok()).count()
         };
         assert_eq!((may("viewer"), may("deploy"), may("alice")), (2, 4, all.len()));
-        assert_eq!(operator("mallory"), Err(Forbidden::Unknown("mallory".to_owned())));
+        assert_eq!(operator("mallory"), Err(OperatorDenial::Unknown("mallory".to_owned())));
     }
 
     #[test]
@@ -399,7 +399,7 @@ mod tests {
             );
         }
         let stranger = |shown, known| match Operator::of(shown, known, NOW) {
-            Err(Forbidden::Stranger(stranger)) => stranger,
+            Err(OperatorDenial::Stranger(stranger)) => stranger,
             other => panic!("{other:?}"),
         };
         // The certificate alone would be valid.

@@ -43,7 +43,7 @@ use super::{
 use crate::{
     consensus::{LeaseView, ProposeError, view},
     link::external::Externals,
-    security::{Forbidden, Operator},
+    security::{Operator, OperatorDenial},
 };
 use error::AdminError;
 
@@ -266,7 +266,7 @@ fn ended() -> AdminError {
 /// Returns the operator who asks, whom [`guard`] has identified.
 fn asker<T>(request: &Request<T>) -> Result<Operator, AdminError> {
     let known = request.extensions().get::<Operator>().cloned();
-    known.ok_or_else(|| Forbidden::Unknown(String::new()).into())
+    known.ok_or_else(|| OperatorDenial::Unknown(String::new()).into())
 }
 
 /// Returns the operator who asks, if that operator may change all modules.

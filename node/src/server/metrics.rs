@@ -51,7 +51,7 @@ use crate::{
     machine::{LeaseEnd, TcpListener},
     membership::Hosted,
     observe::counters::{Codes, Durations, Endings},
-    security::{Acceptor, CallPolicy, Datagrams, Follows, GossipKeys, NodeTls, TrustSummary},
+    security::{Acceptor, CallPolicy, Datagrams, FileFollower, GossipKeys, NodeTls, TrustSummary},
 };
 use page::{Description, Page};
 
@@ -61,7 +61,7 @@ pub(crate) struct Telemetry {
     callers: CallPolicy,
     trust: NodeTls,
     seal: Option<GossipKeys>,
-    followed: Vec<Arc<dyn Follows>>,
+    followed: Vec<Arc<dyn FileFollower>>,
     /// The acceptor of the ingress.
     tls: Option<Acceptor>,
     joined: OnceLock<ClusterSources>,
@@ -160,7 +160,7 @@ impl Telemetry {
         callers: CallPolicy,
         trust: NodeTls,
         seal: Option<GossipKeys>,
-        followed: Vec<Arc<dyn Follows>>,
+        followed: Vec<Arc<dyn FileFollower>>,
         tls: Option<Acceptor>,
     ) -> Self {
         Self { facts, callers, trust, seal, followed, tls, joined: OnceLock::new() }

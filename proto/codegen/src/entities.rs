@@ -52,7 +52,7 @@ pub(crate) fn items(service: &str, service_trait: &Ident, methods: &[Method]) ->
             });
             quote! {
                 let keyed = <Self as ::std::clone::Clone>::clone(&self);
-                ::outpost::Keyed::run_to_end(&self, async move {
+                ::outpost::KeyedService::run_to_end(&self, async move {
                     #visit
                     let mut turn = visit.write(request.metadata()).await?;
                     #recall
@@ -99,7 +99,7 @@ pub(crate) fn items(service: &str, service_trait: &Ident, methods: &[Method]) ->
 
         #[allow(clippy::needless_borrow)]
         #[async_trait]
-        impl<T: ::outpost::EntityState, M: #keyed<State = T>> #service_trait for ::outpost::Keyed<M, T> {
+        impl<T: ::outpost::EntityState, M: #keyed<State = T>> #service_trait for ::outpost::KeyedService<M, T> {
             #(#served)*
         }
     };

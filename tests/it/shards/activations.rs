@@ -2,7 +2,7 @@
 
 use std::sync::atomic::{AtomicBool, AtomicUsize};
 
-use outpost::{BoxError, Context, Entities, HashRange, Key, Shards, Store, Stored};
+use outpost::{BoxError, Context, Entities, HashRange, Key, Shards, Store, StoredEntity};
 use outpost_tests::keyed::v1::counter_server::CounterServer;
 
 use super::*;
@@ -19,11 +19,11 @@ struct Crowd {
 struct FencedStore(Arc<AtomicBool>);
 
 impl Store<i64> for FencedStore {
-    async fn load(&self, _: &Key) -> Result<Option<Stored<i64>>, BoxError> {
+    async fn load(&self, _: &Key) -> Result<Option<StoredEntity<i64>>, BoxError> {
         Ok(None)
     }
 
-    async fn save(&self, _: &Key, _: Option<Stored<&i64>>) -> Result<(), BoxError> {
+    async fn save(&self, _: &Key, _: Option<StoredEntity<&i64>>) -> Result<(), BoxError> {
         Ok(())
     }
 

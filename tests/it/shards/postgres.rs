@@ -4,7 +4,7 @@ use std::process::Stdio;
 
 use outpost::{
     BoxError, Context, StateClass,
-    fence::{Dialect, Fence, Fenced},
+    fence::{Dialect, Fence, FenceError},
 };
 use outpost_proto::admin::v1::AdoptRequest;
 use outpost_tests::{Obedient, v1::kinds_server::KindsServer};
@@ -146,6 +146,6 @@ async fn adoption_takes_all_shards_of_the_other_cluster_even_from_a_frozen_owner
     cluster.any_admin().adopt(AdoptRequest { module: "counter".to_owned(), from, by: String::new() }).await.unwrap();
     healthy(&cluster).await;
     for refused in [database.write(&at("counter/7", 50), 50).await, database.raise(&at("counter/8", 99)).await] {
-        assert!(matches!(refused.unwrap_err().downcast_ref(), Some(Fenced::OtherCluster { .. })));
+        assert!(matches!(refused.unwrap_err().downcast_ref(), Some(FenceError::OtherCluster { .. })));
     }
 }

@@ -12,7 +12,7 @@ use std::{
 };
 
 use futures_util::FutureExt as _;
-use outpost::{BoxError, Context, Entities, Entity, HashRange, Key, Module, Shards, StateClass, Store, Stored};
+use outpost::{BoxError, Context, Entities, Entity, HashRange, Key, Module, Shards, StateClass, Store, StoredEntity};
 use tokio::time::{sleep, timeout};
 use tonic::{Request, Status};
 
@@ -42,7 +42,7 @@ type List = Vec<String>;
 #[derive(Debug, Default)]
 struct Notes {
     /// The store: the fence of each key, and its entity.
-    rows: BTreeMap<Key, (u64, Option<Stored<List>>)>,
+    rows: BTreeMap<Key, (u64, Option<StoredEntity<List>>)>,
     /// The shard, the epoch and the key of each method that runs.
     writers: BTreeSet<(String, u64, u32)>,
     /// The answered calls of each module and key, with their epochs.
@@ -134,7 +134,7 @@ impl Shard {
     }
 
     /// Reads or writes a row, some time after it was asked for.
-    async fn row<T>(&self, key: &Key, act: impl FnOnce(&mut Option<Stored<List>>) -> T) -> Result<T, BoxError> {
+    async fn row<T>(&self, key: &Key, act: impl FnOnce(&mut Option<StoredEntity<List>>) -> T) -> Result<T, BoxError> {
         let epoch = self.0.epoch();
         let is_slow = book::lists(|lists| lists.slow) && rand::random_ratio(1, 10);
         sleep(Duration::from_millis(rand::random_range(0..if is_slow { 600 } else { 5 }))).await;
@@ -171,13 +171,16 @@ fn echo(entry: &KeyedEntry) -> KeyedEntry {
 }
 
 impl Store<List> for Shard {
-    async fn load(&self, key: &Key) -> Result<Option<Stored<List>>, BoxError> {
+    async fn load(&self, key: &Key) -> Result<Option<StoredEntity<List>>, BoxError> {
         self.row(key, |row| row.clone()).await
     }
 
-    async fn save(&self, key: &Key, entity: Option<Stored<&List>>) -> Result<(), BoxError> {
-        let stored =
-            entity.map(|Stored { state, reminders, answers }| Stored { state: state.clone(), reminders, answers });
+    async fn save(&self, key: &Key, entity: Option<StoredEntity<&List>>) -> Result<(), BoxError> {
+        let stored = entity.map(|StoredEntity { state, reminders, answers }| StoredEntity {
+            state: state.clone(),
+            reminders,
+            answers,
+        });
         self.row(key, |row| *row = stored).await
     }
 
@@ -257,7 +260,7 @@ fn answered(module: &'static str, entry: KeyedEntry, Listed { ids, shard, epoch 
 pub fn last_check() {
     NOTES.with_borrow(|notes| {
         for KeyedEntry { key, id, .. } in &notes.promised {
-            let is_parked = |row: &Stored<List>| {
+            let is_parked = |row: &StoredEntity<List>| {
                 let reminders = String::from_utf8_lossy(&row.reminders);
                 // The reason follows the request, before the next reminder's method.
                 let own = reminders.split_once(id).and_then(|(_, rest)| rest.split(SERVICES[1]).next());

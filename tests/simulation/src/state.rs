@@ -20,7 +20,7 @@ use std::{
 use futures_util::TryFutureExt as _;
 use outpost::{
     BoxError, Context, Snapshot, SnapshotReader, SnapshotWriter, State,
-    fence::{Fence, Fenced},
+    fence::{Fence, FenceError},
     simulation::{self, Record},
 };
 use tokio::{sync::oneshot, time::sleep};
@@ -256,7 +256,7 @@ pub async fn rival() {
 }
 
 /// Sends an entry to the store, or only the epoch. What was sent arrives, whatever becomes of the sender.
-async fn at_the_store(cluster: String, epoch: u64, id: Option<String>) -> Result<u64, Fenced> {
+async fn at_the_store(cluster: String, epoch: u64, id: Option<String>) -> Result<u64, FenceError> {
     // The node's own fence would report to its supervisor, from the store's thread of events.
     let fence = Fence::detached(LEDGER, &cluster, epoch).expect("the names are valid");
     let (done, answer) = oneshot::channel();
@@ -283,7 +283,7 @@ struct Sent {
     epoch: u64,
     id: Option<String>,
     node: String,
-    done: oneshot::Sender<Result<u64, Fenced>>,
+    done: oneshot::Sender<Result<u64, FenceError>>,
 }
 
 /// What an instance began to serve with.
@@ -504,7 +504,7 @@ impl Lists {
         self.fence.as_ref().map(|(token, _)| token.as_str())
     }
 
-    fn raise(&mut self, fence: &Fence, epoch: u64) -> Result<(), Fenced> {
+    fn raise(&mut self, fence: &Fence, epoch: u64) -> Result<(), FenceError> {
         if self.token().is_none_or(|stored| fence.may_replace(stored)) {
             self.fence = Some((fence.token(), epoch));
         }
@@ -512,7 +512,7 @@ impl Lists {
     }
 
     /// A transaction of the store.
-    fn write(&mut self, fence: &Fence, epoch: u64, id: &str) -> Result<u64, Fenced> {
+    fn write(&mut self, fence: &Fence, epoch: u64, id: &str) -> Result<u64, FenceError> {
         fence.check(self.token())?;
         if self.fence.as_ref().is_some_and(|(_, stored)| epoch < *stored) {
             let text = format!("the store took {id} at epoch {epoch}, and its fence is at {:?}", self.fence);

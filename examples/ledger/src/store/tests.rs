@@ -33,7 +33,7 @@ fn at(epoch: u64) -> Fence {
 
 #[track_caller]
 fn assert_replaced(answer: Result<impl std::fmt::Debug, StoreError>) {
-    let is_replaced = matches!(answer, Err(StoreError::Fenced(Fenced::Replaced { ours: FORMER, stored: NEW, .. })));
+    let is_replaced = matches!(answer, Err(StoreError::Fenced(FenceError::Replaced { ours: FORMER, stored: NEW, .. })));
     assert!(is_replaced, "{answer:?}");
 }
 
@@ -65,10 +65,10 @@ fn new_owner_keeps_entries_and_fences_former_owner() {
 #[test]
 fn owner_books_nothing_before_raising_its_fence() {
     let Owners { former: _, new, folder: _folder } = owners();
-    assert!(matches!(new.post(&at(NEW), &entry("1")), Err(StoreError::Fenced(Fenced::Behind { ours: NEW, .. }))));
+    assert!(matches!(new.post(&at(NEW), &entry("1")), Err(StoreError::Fenced(FenceError::Behind { ours: NEW, .. }))));
     let folder = tempfile::tempdir().unwrap();
     let empty = Store::open(&folder.path().join("ledger.db")).unwrap();
-    assert!(matches!(empty.post(&at(NEW), &entry("1")), Err(StoreError::Fenced(Fenced::Behind { ours: NEW, .. }))));
+    assert!(matches!(empty.post(&at(NEW), &entry("1")), Err(StoreError::Fenced(FenceError::Behind { ours: NEW, .. }))));
 }
 
 #[test]

@@ -26,7 +26,7 @@ use crate::{
         local::Local,
     },
     migration::checkpoint::Writer,
-    module::{ACTIVATION, Built, ErasedState, Ownership, Tasks},
+    module::{ACTIVATION, BuiltService, ErasedState, Ownership, Tasks},
     supervision::Supervisor,
 };
 
@@ -69,7 +69,7 @@ pub(super) struct Opening {
 }
 
 impl Instance {
-    pub(super) fn new(module: ModuleName, running: Running, built: Vec<Built>, kept: Arc<Dedupe>) -> Self {
+    pub(super) fn new(module: ModuleName, running: Running, built: Vec<BuiltService>, kept: Arc<Dedupe>) -> Self {
         Self {
             module,
             services: services(&running, built, &kept),
@@ -87,7 +87,7 @@ impl Instance {
     }
 
     /// Ends a restart: replaces what the last run of the factory has made, and returns that.
-    pub(super) fn replace(&mut self, running: Running, built: Vec<Built>) -> (Running, Services) {
+    pub(super) fn replace(&mut self, running: Running, built: Vec<BuiltService>) -> (Running, Services) {
         self.down = None;
         self.checkpoints = None;
         let services = services(&running, built, &self.kept);
@@ -113,9 +113,9 @@ impl Instance {
     }
 }
 
-fn services(running: &Running, built: Vec<Built>, kept: &Arc<Dedupe>) -> Services {
+fn services(running: &Running, built: Vec<BuiltService>, kept: &Arc<Dedupe>) -> Services {
     let wire = |local: Local| local.behind(Arc::clone(&running.gate)).keeping(Arc::clone(kept));
-    built.into_iter().map(|Built { service, local }| (service, wire(local))).collect()
+    built.into_iter().map(|BuiltService { service, local }| (service, wire(local))).collect()
 }
 
 /// Waits for the calls inside a closed gate. Ends streams after `grace`, and cuts off all calls after `limit`.

@@ -26,13 +26,13 @@ use tokio::{
 use tokio_util::task::AbortOnDropHandle;
 
 use super::{Driver, Running, finish_calls};
-use crate::module::{Built, Replacement};
+use crate::module::{BuiltService, Replacement};
 
 /// The time after which the log is asked again for a new epoch.
 const ASK_AGAIN: Duration = Duration::from_secs(1);
 
 /// The result of a restart: the new life of the instance, or an error for people.
-type RestartResult = Result<(Running, Vec<Built>), String>;
+type RestartResult = Result<(Running, Vec<BuiltService>), String>;
 
 /// The state of an instance that has failed.
 #[derive(Debug)]

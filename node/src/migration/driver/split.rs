@@ -22,7 +22,7 @@ use crate::{
     BoxError,
     call::slot::Slot,
     machine::probes::{self, Rule},
-    module::{Built, ErasedState},
+    module::{BuiltService, ErasedState},
 };
 
 /// The instance of a new shard, before the log has the shard.
@@ -31,7 +31,7 @@ pub(super) struct Child {
     pub(super) name: ModuleName,
     range: HashRange,
     pub(super) running: Running,
-    built: Vec<Built>,
+    built: Vec<BuiltService>,
 }
 
 impl Driver {

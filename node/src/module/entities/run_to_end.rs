@@ -18,7 +18,7 @@ use std::{
 use futures_util::FutureExt as _;
 use tokio::{runtime::Handle, time::timeout};
 
-use super::Keyed;
+use super::KeyedService;
 use crate::{
     context::{CallContext, caller::BaggageGuard},
     host::gate::Pass,
@@ -59,7 +59,7 @@ struct DetachedCall {
     baggage: Option<BaggageGuard>,
 }
 
-impl<S, T> Keyed<S, T> {
+impl<S, T> KeyedService<S, T> {
     /// Runs a call in the caller's task. If the result is dropped during the call's turn, the call goes on by itself.
     #[doc(hidden)]
     #[inline]

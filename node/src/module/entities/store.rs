@@ -28,7 +28,7 @@ use crate::{
 
 /// An entity as a store keeps it.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Stored<T> {
+pub struct StoredEntity<T> {
     /// The state.
     pub state: T,
     /// The entity's reminders, encoded. Empty if it has none.
@@ -43,13 +43,13 @@ pub struct Stored<T> {
 /// owner may still save, so a store should [fence](crate::fence) its writes.
 pub trait Store<T>: Send + Sync + 'static {
     /// Returns an entity, or `None` for a new key. The future is dropped if the call ends first.
-    fn load(&self, key: &Key) -> impl Future<Output = Result<Option<Stored<T>>, BoxError>> + Send;
+    fn load(&self, key: &Key) -> impl Future<Output = Result<Option<StoredEntity<T>>, BoxError>> + Send;
 
     /// Writes all parts of an entity in one transaction, or deletes the entity if it is `None`.
     ///
     /// After an error, the write may have happened or not. The future runs to its end even if the call does not, for
     /// [`Entities::store_timeout`] at most.
-    fn save(&self, key: &Key, entity: Option<Stored<&T>>) -> impl Future<Output = Result<(), BoxError>> + Send;
+    fn save(&self, key: &Key, entity: Option<StoredEntity<&T>>) -> impl Future<Output = Result<(), BoxError>> + Send;
 
     /// Returns whether a write may still happen after [`Store::save`] has returned this error, as after a broken connection.
     /// The key then fails until its shard has restarted, at an epoch that fences the write off.
@@ -59,7 +59,7 @@ pub trait Store<T>: Send + Sync + 'static {
         true
     }
 
-    /// Returns the key and the [`Stored::reminders`] of each entity in `range` that has some. A shard asks before it
+    /// Returns the key and the [`StoredEntity::reminders`] of each entity in `range` that has some. A shard asks before it
     /// serves after a crash. Keys outside the range are ignored, but a column with
     /// [`key_hash`](crate::AsKey::key_hash) saves reading them.
     fn reminders(&self, range: HashRange) -> impl Future<Output = Result<Vec<(Key, Vec<u8>)>, BoxError>> + Send;
@@ -69,21 +69,21 @@ type StoreFuture<'a, T> = BoxFuture<'a, Result<T, BoxError>>;
 
 /// A [`Store`] without its type.
 pub(super) trait ErasedStore<T>: Send + Sync {
-    fn load<'a>(&'a self, key: &'a Key) -> StoreFuture<'a, Option<Stored<T>>>;
+    fn load<'a>(&'a self, key: &'a Key) -> StoreFuture<'a, Option<StoredEntity<T>>>;
     fn save<'a>(&'a self, entity: &'a Entity<T>) -> StoreFuture<'a, ()>;
     fn may_arrive_late(&self, error: &BoxError) -> bool;
     fn reminders(&self, range: HashRange) -> StoreFuture<'_, Vec<(Key, Vec<u8>)>>;
 }
 
 impl<T: EntityState, S: Store<T>> ErasedStore<T> for S {
-    fn load<'a>(&'a self, key: &'a Key) -> StoreFuture<'a, Option<Stored<T>>> {
+    fn load<'a>(&'a self, key: &'a Key) -> StoreFuture<'a, Option<StoredEntity<T>>> {
         caught(async move { Store::load(self, key).await })
     }
 
     fn save<'a>(&'a self, entity: &'a Entity<T>) -> StoreFuture<'a, ()> {
         let reminders = SavedReminders { reminders: entity.reminders().to_vec() }.encode_to_vec();
         let answers = entity.answers().map(Answers::encode_to_vec).unwrap_or_default();
-        let stored = entity.exists.then_some(Stored { state: &entity.state, reminders, answers });
+        let stored = entity.exists.then_some(StoredEntity { state: &entity.state, reminders, answers });
         caught(async move { Store::save(self, entity.key(), stored).await })
     }
 

@@ -28,7 +28,7 @@ use tokio::{
 use tonic::{Status, metadata::MetadataMap};
 
 use super::{
-    Entities, Entity, EntityState, Keyed,
+    Entities, Entity, EntityState, KeyedService,
     answers::{self, Answers, CallDigest},
     reminder::firing_of,
     run_to_end::turn_begins,
@@ -63,7 +63,7 @@ pub struct Visit<'a, T> {
     baggage: Option<BaggageId>,
 }
 
-impl<S, T: EntityState> Keyed<S, T> {
+impl<S, T: EntityState> KeyedService<S, T> {
     /// Finds the entity of a key.
     #[doc(hidden)]
     #[inline]

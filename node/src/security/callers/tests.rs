@@ -53,7 +53,7 @@ fn client_is_identified_by_token_and_certificate() {
         let client = client(&[&format!("{scheme} {token}")], Some(&certified)).unwrap().unwrap();
         assert_eq!((client.certificate(), client.token().unwrap().subject()), (Some("web"), "alice"));
     }
-    let bad = |problem| Err(CallDenied::Token(problem));
+    let bad = |problem| Err(CallDenial::Token(problem));
     assert_eq!(client(&["Bearer nonsense"], Some(&certified)), bad(BadToken::NotAToken));
     let twice = format!("Bearer {token}");
     assert_eq!(client(&[&twice, &twice], None), bad(BadToken::NotAToken));
@@ -62,7 +62,7 @@ fn client_is_identified_by_token_and_certificate() {
     assert_eq!(client(&["Bearer"], None), bad(BadToken::NotAToken));
     assert_eq!(client(&[&format!("Bearer\t{token}")], None).unwrap().unwrap().token().unwrap().subject(), "alice");
     let expired = ClientCertificate { expires: Duration::from_secs(1_000_000_000), ..certified.clone() };
-    assert_eq!(client(&[&twice], Some(&expired)), Err(CallDenied::Expired), "it goes on with its connection");
+    assert_eq!(client(&[&twice], Some(&expired)), Err(CallDenial::Expired), "it goes on with its connection");
 }
 
 #[test]
@@ -74,12 +74,12 @@ fn module_exposure_decides_where_the_policy_is_silent() {
     let admits = |name: &str, exposed, client: Option<&Arc<Client>>| {
         policy.admits(&module(name), exposed, "/shop.v1.X/Y", client.map(|client| &**client))
     };
-    assert_eq!(admits("orders", Exposure::Public, None), Err(CallDenied::Nameless(module("orders"))));
+    assert_eq!(admits("orders", Exposure::Public, None), Err(CallDenial::Nameless(module("orders"))));
     assert_eq!(admits("orders", Exposure::Unmarked, alice.as_ref()), Ok(()), "the policy says that it may be called");
     assert_eq!(admits("cart", Exposure::Public, None), Ok(()));
     assert!(admits("cart", Exposure::Unmarked, alice.as_ref()).is_err(), "as `ingress.unmarked_modules` has it");
     let internal = policy.admit(&module("payment"), Exposure::Internal, "/shop.v1.X/Y", &HeaderMap::new(), None);
-    assert!(matches!(internal, Err(CallDenied::Client { .. })), "no policy opens what is internal: {internal:?}");
+    assert!(matches!(internal, Err(CallDenial::Client { .. })), "no policy opens what is internal: {internal:?}");
     let exposes = |name, exposed| policy.exposes(&module(name), exposed);
     assert!(exposes("orders", Exposure::Unmarked) && exposes("cart", Exposure::Public));
     assert!(!exposes("cart", Exposure::Unmarked) && !exposes("payment", Exposure::Internal));

@@ -73,7 +73,7 @@ fn large_message_is_reassembled_from_pieces_in_any_order() {
     assert_eq!(opener.open(&ring(&[1]), last, NOW), said(&message));
     assert_eq!(opener.waiting, 0);
     let too_long = vec![0; MAX_PIECES * PIECE + 1];
-    assert_eq!(sealer().seal(&ring(&[1]), &too_long, to(), NOW, nonces()), Err(TooLong(too_long.len())));
+    assert_eq!(sealer().seal(&ring(&[1]), &too_long, to(), NOW, nonces()), Err(OversizedMessage(too_long.len())));
 }
 
 #[test]

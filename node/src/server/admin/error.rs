@@ -7,7 +7,7 @@ use outpost_proto::{
 };
 use tonic::{Code, Status};
 
-use crate::{consensus::ProposeError, security::Forbidden};
+use crate::{consensus::ProposeError, security::OperatorDenial};
 
 /// The reason why an operator's request has failed.
 #[derive(Debug, thiserror::Error)]
@@ -55,15 +55,15 @@ pub(crate) enum AdminError {
     #[error("{what} has {bytes} bytes, and 1024 are the most; write less")]
     TooLong { what: &'static str, bytes: usize },
     #[error("{0}")]
-    Forbidden(#[from] Forbidden),
+    Forbidden(#[from] OperatorDenial),
     #[error("{0}")]
     CommandRejected(#[from] CommandRejected),
     #[error("{0}")]
     Propose(#[from] ProposeError),
 }
 
-impl From<Forbidden> for Status {
-    fn from(forbidden: Forbidden) -> Self {
+impl From<OperatorDenial> for Status {
+    fn from(forbidden: OperatorDenial) -> Self {
         AdminError::Forbidden(forbidden).into()
     }
 }
@@ -106,10 +106,11 @@ impl From<AdminError> for Status {
                 | CommandRejected::Phase { .. } => Code::FailedPrecondition,
             },
             AdminError::Forbidden(forbidden) => match forbidden {
-                Forbidden::Stranger(_) => Code::Unauthenticated,
-                Forbidden::Unknown(_) | Forbidden::Scope { .. } | Forbidden::Module { .. } | Forbidden::Wide { .. } => {
-                    Code::PermissionDenied
-                }
+                OperatorDenial::Stranger(_) => Code::Unauthenticated,
+                OperatorDenial::Unknown(_)
+                | OperatorDenial::Scope { .. }
+                | OperatorDenial::Module { .. }
+                | OperatorDenial::Wide { .. } => Code::PermissionDenied,
             },
             AdminError::Propose(_) => Code::Unavailable,
         };

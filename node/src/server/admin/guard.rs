@@ -28,7 +28,7 @@ use crate::{
     host::{bulkhead::executor::Executor, local::GrpcService},
     machine::Threads,
     security::{
-        Forbidden, Operator, OperatorAdmission, Peer,
+        Operator, OperatorAdmission, OperatorDenial, Peer,
         callers::bearer,
         operators::{Scope, ShownCredentials},
     },
@@ -48,7 +48,7 @@ enum Right {
 }
 
 impl Right {
-    fn check(&self, operator: &Operator, method: &str) -> Result<(), Forbidden> {
+    fn check(&self, operator: &Operator, method: &str) -> Result<(), OperatorDenial> {
         match self {
             Self::Method => operator.may_call(method),
             Self::Read => operator.needs(Scope::Read),
@@ -132,7 +132,7 @@ impl GrpcService for GuardedService {
             }
             Err(forbidden) => {
                 let seldom = || self.strangers.lock().unwrap_or_else(PoisonError::into_inner).may_log();
-                if !matches!(forbidden, Forbidden::Stranger(_)) || seldom() {
+                if !matches!(forbidden, OperatorDenial::Stranger(_)) || seldom() {
                     tracing::warn!(from, method, error = %forbidden, "refused an operator");
                 }
                 Box::pin(async move { Ok(Status::from(forbidden).into_http()) })

@@ -36,7 +36,7 @@ use crate::{
         CoalescedWrites, ConnectionTask, MovableStream, PollLoop, Relocation, Runtimes, StreamExecutor, TcpStream,
         YieldOnce,
     },
-    security::{Acceptor, Passes, RemoteEnd, Until},
+    security::{Acceptor, ConnectionLifetime, LifetimeEvent, RemoteEnd},
 };
 
 /// The largest headers that are read. Headers over the limit of the settings are refused with a status, so they have to be
@@ -108,7 +108,9 @@ impl Connection {
 
     async fn serve_tls(self, stream: MovableStream, streams: StreamExecutor) {
         let peer_address = stream.connect_info().remote_addr();
-        let Some(acceptor) = &self.tls else { return self.serve_http(stream, streams, None, Until::default()).await };
+        let Some(acceptor) = &self.tls else {
+            return self.serve_http(stream, streams, None, ConnectionLifetime::default()).await;
+        };
         let handshake = tokio::time::timeout(self.settings.handshake_timeout.get(), acceptor.accept(stream));
         match self.cut.run_until_cancelled(handshake).await {
             Some(Ok(Ok((stream, accepted, until)))) => self.serve_http(stream, streams, accepted, until).await,
@@ -125,8 +127,13 @@ impl Connection {
         }
     }
 
-    async fn serve_http<S>(self, stream: S, streams: StreamExecutor, accepted: Option<RemoteEnd>, mut until: Until)
-    where
+    async fn serve_http<S>(
+        self,
+        stream: S,
+        streams: StreamExecutor,
+        accepted: Option<RemoteEnd>,
+        mut until: ConnectionLifetime,
+    ) where
         S: AsyncRead + AsyncWrite + Connected + Unpin + Send + 'static,
     {
         let ending = Ending::default();
@@ -174,11 +181,11 @@ impl Connection {
                 }
                 () = sleep_until(closed_at.unwrap_or_else(Instant::now)), if closed_at.is_some() => return,
                 passes = until.passes() => match passes {
-                    Passes::Renew | Passes::NoMore => {
+                    LifetimeEvent::Renew | LifetimeEvent::NoMore => {
                         ending.give();
                         ends = true;
                     }
-                    Passes::Over => {
+                    LifetimeEvent::Over => {
                         tracing::info!("closed a connection, because its certificate is no longer valid");
                         return;
                     }
