@@ -638,7 +638,7 @@ impl ModuleConfig {
 #[derive(Debug)]
 pub(crate) struct Loaded {
     pub(crate) settings: Settings,
-    pub(crate) modules: BTreeMap<String, Box<dyn Any + Send>>,
+    pub(crate) modules: ModuleValues,
     entries: Vec<Setting>,
     /// The environment variables of OpenTelemetry, without the headers, which may hold secrets.
     pub(crate) otel: BTreeMap<String, String>,
@@ -742,7 +742,8 @@ impl Loaded {
     }
 }
 
-type ModuleValues = BTreeMap<String, Box<dyn Any + Send>>;
+/// The configuration of each module that has one.
+pub(crate) type ModuleValues = BTreeMap<String, Box<dyn Any + Send>>;
 
 fn read_modules(
     mut tables: Table,

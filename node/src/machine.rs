@@ -10,6 +10,7 @@ pub(crate) mod connection_task;
 pub(crate) mod disk;
 pub(crate) mod hardware;
 mod lag;
+pub(crate) mod latch;
 pub(crate) mod lease_end;
 pub(crate) mod net;
 mod opaque;

@@ -26,7 +26,7 @@ use tonic_health::server::HealthReporter;
 use crate::{
     call::{channel::Channel, handle::Handle, route::Route, table::Table},
     config::{Loaded, Settings},
-    machine::{Runtimes, Threads},
+    machine::{Runtimes, Threads, latch::first_value},
     migration::Order,
     module::{Program, StartError},
     observe::export::Exporter,
@@ -125,7 +125,7 @@ impl Node {
     /// Returns the address for other nodes.
     #[must_use]
     pub fn cluster_address(&self) -> SocketAddr {
-        self.cluster.address()
+        self.cluster.address
     }
 
     /// Returns a transport for stock tonic clients. It reaches every module, wherever the module is.
@@ -138,11 +138,10 @@ impl Node {
     /// name, a module is stuck, or its gossip, its placement log or the driver of its modules has ended. Then the node
     /// should be stopped, and the process should end.
     pub async fn failed(&self) -> Failure {
-        let stuck = async { self.stuck.clone().wait_for(Option::is_some).await.ok()?.clone() };
         tokio::select! {
             failure = self.cluster.failed() => failure,
             () = self.orders.closed() => Failure::Modules,
-            Some(module) = stuck => Failure::Stuck(module),
+            module = first_value(self.stuck.clone()) => Failure::Stuck(module),
         }
     }
 

@@ -67,8 +67,8 @@ pub struct Placement {
 
 impl Observer {
     pub(crate) fn new(cluster: &Cluster, table: Arc<Table>) -> Self {
-        let log = cluster.log().clone();
-        Self { me: cluster.me().clone(), state: log.state(), log, lease_end: cluster.lease_end(), table }
+        let log = cluster.log.clone();
+        Self { me: cluster.me.clone(), state: log.state(), log, lease_end: Arc::clone(&cluster.lease.end), table }
     }
 
     /// Returns the node's name and generation.

@@ -1,10 +1,12 @@
 //! Checks what the types of settings can't express: bounds, and settings that need or exclude each other.
 
-use std::net::SocketAddr;
+use std::{collections::BTreeSet, net::SocketAddr};
 
 use url::Url;
 
-use super::{ClientCertificates, PlainGossip, Seed, Settings};
+use super::{
+    CallerSettings, ClientCertificates, ClusterSettings, IngressSettings, PlainGossip, Seed, Settings, TrustSettings,
+};
 
 /// The receiver of each invalid setting's key, and of the problem.
 type Report<'a> = &'a mut dyn FnMut(&'static str, &str);
@@ -16,11 +18,11 @@ impl Settings {
         let fault: Report<'_> = &mut |key, problem| faults.push((key, problem.to_owned()));
         self.check_times(fault);
         self.check_node(fault);
-        self.check_cluster(fault);
+        check_cluster(&self.cluster, fault);
         self.check_listeners(fault);
-        self.check_trust(fault);
-        self.check_callers(fault);
-        self.check_ingress(fault);
+        check_trust(&self.trust, fault);
+        check_callers(&self.callers, fault);
+        check_ingress(&self.ingress, fault);
         self.check_output(fault);
         faults
     }
@@ -65,42 +67,6 @@ impl Settings {
         }
         if node.labels.len() > 64 {
             fault("node.labels", "there may be 64 labels at the most");
-        }
-    }
-
-    fn check_cluster(&self, fault: Report<'_>) {
-        let Self { cluster, .. } = self;
-        if cluster.name.len() > 63 {
-            fault("cluster.name", "must be 63 bytes at the most");
-        }
-        if !matches!(cluster.max_voters, 1 | 3 | 5) {
-            fault("cluster.max_voters", "must be 1, 3 or 5: with an even number, one more can fail no more nodes");
-        }
-        if !(50..=10_000).contains(&cluster.gossip_interval.get().as_millis()) {
-            fault("cluster.gossip_interval", "must be from 50ms to 10s");
-        }
-        if !(4.0..=100.0).contains(&cluster.gossip_phi) {
-            fault("cluster.gossip_phi", "must be from 4.0 to 100.0; 12.0 suits an interval of 500ms");
-        }
-        if cluster.max_moves == 0 {
-            fault("cluster.max_moves", "must be at least 1, or nothing can move");
-        }
-        if cluster.handover_timeout.get() <= cluster.seal_timeout.get() {
-            fault(
-                "cluster.handover_timeout",
-                "must be longer than `cluster.seal_timeout`, which is a part of it: raise both",
-            );
-        }
-        if !(1..=300).contains(&cluster.lease.get().as_secs()) {
-            fault("cluster.lease", "must be from 1s to 5m");
-        }
-        for seed in &cluster.seeds {
-            if let Err(error) = Seed::parse(seed) {
-                fault("cluster.seeds", &format!("`{seed}` is no seed: {error}"));
-            }
-        }
-        if !cluster.initial_voters.is_empty() && !matches!(cluster.initial_voters.len(), 1 | 3 | 5) {
-            fault("cluster.initial_voters", "must be the names of 1, 3 or 5 nodes");
         }
     }
 
@@ -161,84 +127,6 @@ impl Settings {
         }
     }
 
-    fn check_trust(&self, fault: Report<'_>) {
-        let Self { trust, .. } = self;
-        for (key, path) in [
-            ("trust.certificate", &trust.certificate),
-            ("trust.key", &trust.key),
-            ("trust.authorities", &trust.authorities),
-        ] {
-            if path.is_none() && (trust.certificate.is_some() || trust.key.is_some() || trust.authorities.is_some()) {
-                fault(key, "is missing: a certificate, its key and the authorities go together");
-            }
-        }
-        if trust.revocations.is_some() && trust.authorities.is_none() {
-            fault("trust.revocations", "is of use only with `trust.authorities`");
-        }
-        if trust.plain_gossip != PlainGossip::Refuse && trust.gossip_keys.is_none() {
-            fault("trust.plain_gossip", "is of use only with `trust.gossip_keys`");
-        }
-    }
-
-    fn check_callers(&self, fault: Report<'_>) {
-        let Self { callers, .. } = self;
-        if let Some(tokens) = &callers.tokens {
-            if tokens.issuer.is_empty() {
-                fault(
-                    "callers.tokens.issuer",
-                    "must name the one whose tokens are believed, as their claim `iss` does",
-                );
-            }
-            if tokens.audiences.is_empty() || tokens.audiences.iter().any(String::is_empty) {
-                fault("callers.tokens.audiences", "must name whom tokens have to be for, as their claim `aud` does");
-            }
-            if tokens.algorithms.is_empty() {
-                fault("callers.tokens.algorithms", "must name one at least, such as \"ES256\"");
-            }
-            if tokens.leeway.get().as_secs() > 600 {
-                fault("callers.tokens.leeway", "must be 10m at the most");
-            }
-        }
-    }
-
-    fn check_ingress(&self, fault: Report<'_>) {
-        let Self { ingress, .. } = self;
-        if let Some(tls) = &ingress.tls
-            && tls.client_certificates == ClientCertificates::Required
-            && tls.client_authorities.is_none()
-        {
-            fault("ingress.tls.client_authorities", "is missing: nobody could show a certificate that is believed");
-        }
-        if let Some(tls) = &ingress.tls
-            && tls.client_revocations.is_some()
-            && tls.client_authorities.is_none()
-        {
-            fault("ingress.tls.client_revocations", "is of use only with `ingress.tls.client_authorities`");
-        }
-        if ingress.max_connections == 0 {
-            fault("ingress.max_connections", "must be at least 1, or no client can connect");
-        }
-        if ingress.max_concurrent_streams == 0 {
-            fault("ingress.max_concurrent_streams", "must be at least 1, or no client can call");
-        }
-        if !(1..=u64::from(u32::MAX)).contains(&ingress.max_message_size.bytes()) {
-            fault("ingress.max_message_size", "must be from 1 byte to 4 GiB, what a gRPC message can announce");
-        }
-        if !(1024..=16 << 20).contains(&ingress.max_header_list_size.bytes()) {
-            fault("ingress.max_header_list_size", "must be from 1 KiB to 16 MiB");
-        }
-        for origin in &ingress.grpc_web_origins {
-            let web = origin.strip_prefix("https://").or_else(|| origin.strip_prefix("http://"));
-            if origin != "*" && !web.is_some_and(|host| !host.is_empty() && !host.contains('/')) {
-                fault(
-                    "ingress.grpc_web_origins",
-                    "an origin is a scheme, a host and perhaps a port, without a path: \"https://shop.example\"; \
-                     or \"*\" for every origin",
-                );
-            }
-        }
-    }
-
     fn check_output(&self, fault: Report<'_>) {
         let Self { checkpoints, log, .. } = self;
         if !checkpoints.url.is_empty() && Url::parse(&checkpoints.url).is_err() {
@@ -247,6 +135,114 @@ impl Settings {
         if let Err(error) = tracing_subscriber::EnvFilter::try_new(&log.filter) {
             let problem = format!("{error}; write a level (error, warn, info, debug, trace), or `warn,shop=debug`");
             fault("log.filter", &problem);
+        }
+    }
+}
+
+fn check_cluster(cluster: &ClusterSettings, fault: Report<'_>) {
+    if cluster.name.len() > 63 {
+        fault("cluster.name", "must be 63 bytes at the most");
+    }
+    if !matches!(cluster.max_voters, 1 | 3 | 5) {
+        fault("cluster.max_voters", "must be 1, 3 or 5: with an even number, one more can fail no more nodes");
+    }
+    if !(50..=10_000).contains(&cluster.gossip_interval.get().as_millis()) {
+        fault("cluster.gossip_interval", "must be from 50ms to 10s");
+    }
+    if !(4.0..=100.0).contains(&cluster.gossip_phi) {
+        fault("cluster.gossip_phi", "must be from 4.0 to 100.0; 12.0 suits an interval of 500ms");
+    }
+    if cluster.max_moves == 0 {
+        fault("cluster.max_moves", "must be at least 1, or nothing can move");
+    }
+    if cluster.handover_timeout.get() <= cluster.seal_timeout.get() {
+        fault(
+            "cluster.handover_timeout",
+            "must be longer than `cluster.seal_timeout`, which is a part of it: raise both",
+        );
+    }
+    if !(1..=300).contains(&cluster.lease.get().as_secs()) {
+        fault("cluster.lease", "must be from 1s to 5m");
+    }
+    for seed in &cluster.seeds {
+        if let Err(error) = Seed::parse(seed) {
+            fault("cluster.seeds", &format!("`{seed}` is no seed: {error}"));
+        }
+    }
+    let voters: BTreeSet<_> = cluster.initial_voters.iter().collect();
+    if voters.len() != cluster.initial_voters.len() || !matches!(voters.len(), 0 | 1 | 3 | 5) {
+        fault("cluster.initial_voters", "must be the names of 1, 3 or 5 different nodes");
+    }
+}
+
+fn check_trust(trust: &TrustSettings, fault: Report<'_>) {
+    for (key, path) in [
+        ("trust.certificate", &trust.certificate),
+        ("trust.key", &trust.key),
+        ("trust.authorities", &trust.authorities),
+    ] {
+        if path.is_none() && (trust.certificate.is_some() || trust.key.is_some() || trust.authorities.is_some()) {
+            fault(key, "is missing: a certificate, its key and the authorities go together");
+        }
+    }
+    if trust.revocations.is_some() && trust.authorities.is_none() {
+        fault("trust.revocations", "is of use only with `trust.authorities`");
+    }
+    if trust.plain_gossip != PlainGossip::Refuse && trust.gossip_keys.is_none() {
+        fault("trust.plain_gossip", "is of use only with `trust.gossip_keys`");
+    }
+}
+
+fn check_callers(callers: &CallerSettings, fault: Report<'_>) {
+    if let Some(tokens) = &callers.tokens {
+        if tokens.issuer.is_empty() {
+            fault("callers.tokens.issuer", "must name the one whose tokens are believed, as their claim `iss` does");
+        }
+        if tokens.audiences.is_empty() || tokens.audiences.iter().any(String::is_empty) {
+            fault("callers.tokens.audiences", "must name whom tokens have to be for, as their claim `aud` does");
+        }
+        if tokens.algorithms.is_empty() {
+            fault("callers.tokens.algorithms", "must name one at least, such as \"ES256\"");
+        }
+        if tokens.leeway.get().as_secs() > 600 {
+            fault("callers.tokens.leeway", "must be 10m at the most");
+        }
+    }
+}
+
+fn check_ingress(ingress: &IngressSettings, fault: Report<'_>) {
+    if let Some(tls) = &ingress.tls
+        && tls.client_certificates == ClientCertificates::Required
+        && tls.client_authorities.is_none()
+    {
+        fault("ingress.tls.client_authorities", "is missing: nobody could show a certificate that is believed");
+    }
+    if let Some(tls) = &ingress.tls
+        && tls.client_revocations.is_some()
+        && tls.client_authorities.is_none()
+    {
+        fault("ingress.tls.client_revocations", "is of use only with `ingress.tls.client_authorities`");
+    }
+    if ingress.max_connections == 0 {
+        fault("ingress.max_connections", "must be at least 1, or no client can connect");
+    }
+    if ingress.max_concurrent_streams == 0 {
+        fault("ingress.max_concurrent_streams", "must be at least 1, or no client can call");
+    }
+    if !(1..=u64::from(u32::MAX)).contains(&ingress.max_message_size.bytes()) {
+        fault("ingress.max_message_size", "must be from 1 byte to 4 GiB, what a gRPC message can announce");
+    }
+    if !(1024..=16 << 20).contains(&ingress.max_header_list_size.bytes()) {
+        fault("ingress.max_header_list_size", "must be from 1 KiB to 16 MiB");
+    }
+    for origin in &ingress.grpc_web_origins {
+        let web = origin.strip_prefix("https://").or_else(|| origin.strip_prefix("http://"));
+        if origin != "*" && !web.is_some_and(|host| !host.is_empty() && !host.contains('/')) {
+            fault(
+                "ingress.grpc_web_origins",
+                "an origin is a scheme, a host and perhaps a port, without a path: \"https://shop.example\"; \
+                 or \"*\" for every origin",
+            );
         }
     }
 }

@@ -7,9 +7,7 @@ use std::{
 };
 
 use futures_util::{StreamExt as _, stream};
-use outpost_placement::{
-    AssignmentChange, Command, Facts, Hosting, Limits, Plan, Proposal, State, Versions, scheduler,
-};
+use outpost_placement::{AssignmentChange, Command, Facts, Hosting, Limits, Plan, State, Versions, scheduler};
 use outpost_proto::id::{Incarnation, ModuleName, NodeId};
 use tokio::{
     sync::watch,
@@ -38,7 +36,6 @@ const IN_FLIGHT: usize = 8;
 /// The planner of the placement. It runs at every node, and works at the one that leads.
 #[derive(Debug)]
 pub(crate) struct Leader {
-    pub(crate) me: NodeId,
     pub(crate) log: Log,
     pub(crate) members: watch::Receiver<Arc<Members>>,
     pub(crate) limits: Limits,
@@ -107,8 +104,7 @@ impl Leader {
         });
         if let Some((name, node)) = long_gone {
             let command = Command::Expire(Incarnation { node: name.clone(), generation: node.generation });
-            let proposal = Proposal::new(self.log.clock().now(), self.me.to_string(), command);
-            if let Err(error) = self.log.propose(proposal).await {
+            if let Err(error) = self.log.propose_own(command).await {
                 tracing::debug!(node = %name, %error, "can't forget a node that has left");
             }
         }
@@ -124,7 +120,7 @@ impl Leader {
             let Some(module) = state.assignments.keys().next().cloned() else { continue };
             let command = Command::Assignment { module, expect, change, why: String::new() };
             match self.propose_one(command, Some(term)).await {
-                ProposalFate::Yes => self.log.leases().release(&owner),
+                ProposalFate::Decided => self.log.leases().release(&owner),
                 ProposalFate::Unknown => {
                     undecided.insert(owner, term);
                 }
@@ -253,12 +249,11 @@ impl Leader {
         let (module, text) = match command.members().first() {
             Some(Command::Assignment { module, change, .. }) => (module.clone(), change.to_string()),
             Some(Command::Split(split)) => (split.module.clone(), "split".to_owned()),
-            _ => return ProposalFate::Yes,
+            _ => return ProposalFate::Decided,
         };
-        let proposal = Proposal::new(self.log.clock().now(), self.me.to_string(), command);
         let proposed = match term {
-            Some(term) => self.log.propose_in_term(term, proposal).await,
-            None => self.log.propose(proposal).await,
+            Some(term) => self.log.propose_in_term(term, command).await,
+            None => self.log.propose_own(command).await,
         };
         match proposed {
             Ok(Ok(index)) => {
@@ -273,7 +268,7 @@ impl Leader {
                 }
             }
         }
-        ProposalFate::Yes
+        ProposalFate::Decided
     }
 }
 
@@ -392,7 +387,8 @@ impl Moves {
 /// The fate of a proposal, as far as it is known.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum ProposalFate {
-    Yes,
+    /// The change was applied, or will not be while this node grants leases.
+    Decided,
     /// The change may still be applied.
     Unknown,
 }
@@ -419,22 +415,16 @@ fn silent(state: &State, members: &Members, command: &Command) -> BTreeSet<Incar
     servers.filter(|who| *who != to && !view::has_gone(state, who)).cloned().collect()
 }
 
-/// Returns every process that may host something, by the state.
-fn incarnations(state: &State) -> impl Iterator<Item = Incarnation> {
-    let mut all = view::owners(state);
-    all.extend(state.incarnations());
-    all.into_iter()
-}
-
 /// Returns what the leases say. Only the leader knows leases; elsewhere the view has none.
 pub(crate) fn heard(log: &Log, state: &State) -> LeaseView {
     let now = Instant::now();
     let mut leases = log.leases();
     // If nodes differ in their settings, the longest lease counts.
     leases.at_least(Duration::from_millis(state.nodes.values().map(|node| node.lease_ms).max().unwrap_or_default()));
+    let hosts = view::owners(state).into_iter().chain(state.incarnations());
     LeaseView {
         renewing: leases.live(now).cloned().collect(),
-        ended: incarnations(state).filter(|incarnation| leases.expired(now, incarnation)).collect(),
+        ended: hosts.filter(|incarnation| leases.expired(now, incarnation)).collect(),
         applied_by_leased: state
             .incarnations()
             .filter(|it| !leases.expired(now, it))

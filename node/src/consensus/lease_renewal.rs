@@ -128,7 +128,7 @@ async fn pause(end: &LeaseEnd, leadership: &mut watch::Receiver<Leadership>, pau
     }
 }
 
-pub(crate) fn lost(held: &watch::Sender<Option<u64>>) {
+fn lost(held: &watch::Sender<Option<u64>>) {
     if held.send_replace(None).is_some() {
         tracing::warn!("lost the lease: this node does not serve exclusive modules until it has a new one");
     }

@@ -67,7 +67,7 @@ use tracing::warn;
 use wire::{consensus_server::ConsensusServer, placement_server::PlacementServer};
 
 use crate::{
-    machine::{ClusterClock, Opaque, disk},
+    machine::{ClusterClock, Opaque, disk, latch::first_value},
     membership::{Identity, Members},
     security::{Datagrams, NodeTls},
 };
@@ -114,10 +114,6 @@ pub(crate) struct Options {
 pub(crate) enum LogError {
     #[error(transparent)]
     Store(#[from] StoreError),
-    #[error("`cluster.initial_voters` names {0} nodes; it must name 1, 3 or 5 different ones, or none")]
-    InitialVoters(usize),
-    #[error("`cluster.max_voters` is {0}; it must be 1, 3 or 5")]
-    MaxVoters(u32),
     #[error("can't start the placement log: {0}")]
     Raft(String),
 }
@@ -164,7 +160,7 @@ impl Log {
     /// Other nodes must reach [`Log::services`] at the address that gossip has of this node, or none can join.
     ///
     /// # Errors
-    /// Returns a [`LogError`] if the data directory can't be used, or if the options make no sense.
+    /// Returns a [`LogError`] if the data directory can't be used, or if Raft does not start.
     pub(crate) async fn open(options: Options) -> Result<Self, LogError> {
         let Options {
             identity,
@@ -180,15 +176,7 @@ impl Log {
             clock,
             timing,
         } = options;
-        let named = initial_voters.len();
         initial_voters.sort();
-        initial_voters.dedup();
-        if initial_voters.len() != named || ![0, 1, 3, 5].contains(&named) {
-            return Err(LogError::InitialVoters(named));
-        }
-        if ![1, 3, 5].contains(&max_voters) {
-            return Err(LogError::MaxVoters(max_voters));
-        }
 
         let owner = Owner { raft_id: identity.raft_id, marker: identity.marker.clone() };
         let states = watch::Sender::new(Arc::new(State::default()));
@@ -252,17 +240,16 @@ impl Log {
             recent,
             states,
         });
-        let mut tasks = JoinSet::new();
-        let stop = &shared.stop;
-        tasks.spawn(until(stop.clone(), election::run(shared.clone())).boxed());
-        tasks.spawn(until(stop.clone(), bootstrap::run(shared.clone())).boxed());
-        tasks.spawn(until(stop.clone(), follow::run(shared.clone())).boxed());
-        tasks.spawn(until(stop.clone(), autopilot::run(shared.clone())).boxed());
-        tasks.spawn(until(stop.clone(), lost_log::run(shared.clone())).boxed());
-        tasks.spawn(until(stop.clone(), clocks::run(shared.clone())).boxed());
-        let tasks = AsyncMutex::new(tasks);
-        let changed = Default::default();
-        Ok(Self { inner: Opaque::new(Inner { shared, tasks, changed }) })
+        let tasks = [
+            election::run(shared.clone()).boxed(),
+            bootstrap::run(shared.clone()).boxed(),
+            follow::run(shared.clone()).boxed(),
+            autopilot::run(shared.clone()).boxed(),
+            lost_log::run(shared.clone()).boxed(),
+            clocks::run(shared.clone()).boxed(),
+        ];
+        let tasks: JoinSet<()> = tasks.into_iter().map(|task| until(shared.stop.clone(), task)).collect();
+        Ok(Self { inner: Opaque::new(Inner { shared, tasks: AsyncMutex::new(tasks), changed: Default::default() }) })
     }
 
     /// Returns the two services that other nodes call, for the cluster listener.
@@ -341,6 +328,11 @@ impl Log {
         proposed
     }
 
+    /// Proposes a command in this node's name: see [`Log::propose`].
+    pub(crate) async fn propose_own(&self, command: Command) -> Result<Outcome, ProposeError> {
+        self.propose(self.inner.shared.proposal(command)).await
+    }
+
     fn count(&self, kinds: &[usize], proposed: &Result<Outcome, ProposeError>) {
         for kind in kinds.iter().filter(|_| matches!(proposed, Ok(Ok(_)))) {
             self.inner.changed[*kind].fetch_add(1, Ordering::Relaxed);
@@ -353,7 +345,7 @@ impl Log {
         AssignmentChange::KINDS.into_iter().zip(counts)
     }
 
-    /// Proposes a change as the leader of one term. The change is applied in this term, or never. Does not wait for an
+    /// Proposes a command as the leader of one term. The change is applied in this term, or never. Does not wait for an
     /// election and does not forward the change. Waits for `timing.propose` at the most.
     ///
     /// # Errors
@@ -361,16 +353,13 @@ impl Log {
     ///
     /// # Cancel safety
     /// The change may be made although nobody waits for it any more.
-    pub(crate) async fn propose_in_term(&self, term: u64, proposal: Proposal) -> Result<Outcome, ProposeError> {
+    pub(crate) async fn propose_in_term(&self, term: u64, command: Command) -> Result<Outcome, ProposeError> {
         let shared = &self.inner.shared;
-        let (current, is_me) = {
-            let leadership = shared.leadership.borrow();
-            (leadership.term, leadership.is_me)
-        };
-        if !is_me || current != term {
+        if !shared.leadership.borrow().leads_in(term) {
             return Err(ProposeError::LostLead);
         }
         let waited = shared.timing.propose;
+        let proposal = shared.proposal(command);
         let kinds = kinds(&proposal);
         let proposed = match shared.write(Request { proposal: Some(proposal), term: Some(term) }, waited).await {
             WriteOutcome::Applied(_, outcome) => Ok(outcome),
@@ -419,15 +408,11 @@ impl Log {
     /// Waits until the log fails, and returns the reason. The process has to end then: a disk that failed once is not tried
     /// again. Never returns after [`Log::shutdown`].
     pub(crate) async fn ended(&self) -> String {
-        let mut ended = self.inner.shared.ended.subscribe();
-        match ended.wait_for(Option::is_some).await {
-            Ok(reason) => reason.clone().unwrap_or_default(),
-            Err(_) => std::future::pending().await,
-        }
+        first_value(self.inner.shared.ended.subscribe()).await
     }
 }
 
-/// Returns the kind of the proposed change, if it is one of an assignment.
+/// Returns the kind of each change of an assignment that a proposal has.
 fn kinds(proposal: &Proposal) -> Vec<usize> {
     let kind = |command: &Command| match command {
         Command::Assignment { change, .. } => Some(change.kind()),

@@ -80,10 +80,9 @@ pub(crate) fn facts<'a>(
             let exclusive = record.modules.iter().filter(|(_, declared)| declared.kind == Kind::Exclusive);
             avoids.extend(exclusive.map(|(module, _)| (module.clone(), "the clock is wrong there".to_owned())));
         }
-        let is_known = member.is_some();
         observed.insert(
             node.clone(),
-            NodeReport { standing, ends, is_known, serves, failed, avoids, unfit: BTreeMap::new() },
+            NodeReport { standing, ends, is_known: member.is_some(), serves, failed, avoids, unfit: BTreeMap::new() },
         );
     }
     // A node that is leaving or silent will hardly call the modules that move now, and its own modules need a place.

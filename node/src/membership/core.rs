@@ -2,12 +2,7 @@
 //!
 //! **Invariant:** nothing that another node sends makes this file panic. It becomes a member or an error.
 
-use std::{
-    cmp::Reverse,
-    collections::{BTreeMap, btree_map::Entry},
-    net::SocketAddr,
-    sync::Arc,
-};
+use std::{cmp::Reverse, collections::BTreeMap, net::SocketAddr, sync::Arc};
 
 use outpost_proto::{
     id::{ModuleName, NodeId},
@@ -311,16 +306,11 @@ pub(crate) fn members(
 /// Returns one member for each name: the newest generation, alive or not. An old process must not come back into view
 /// because the new one is gone. If two processes have one generation, all nodes must choose the same one.
 fn newest(all: impl Iterator<Item = (NodeId, Arc<Member>)>) -> Members {
+    let process = |member: &Member| Process { generation: member.generation, address: member.address };
     let mut members = Members::new();
     for (node, member) in all {
-        match members.entry(node) {
-            Entry::Vacant(vacant) => drop(vacant.insert(member)),
-            Entry::Occupied(mut known) => {
-                let place = |member: &Member| Process { generation: member.generation, address: member.address };
-                if supersedes(place(&member), place(known.get())) {
-                    known.insert(member);
-                }
-            }
+        if members.get(&node).is_none_or(|known| supersedes(process(&member), process(known))) {
+            members.insert(node, member);
         }
     }
     members

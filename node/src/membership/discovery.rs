@@ -107,15 +107,11 @@ impl Seeds {
                     warn!("{problem}");
                 }
                 told = problems;
-                found.send_if_modified(|known| {
-                    let addresses: Vec<_> = addresses.into_iter().collect();
-                    let new = *known != addresses;
-                    if new {
-                        info!(seeds = ?addresses, "seeds resolved");
-                        *known = addresses;
-                    }
-                    new
-                });
+                let addresses: Vec<_> = addresses.into_iter().collect();
+                if *found.borrow() != addresses {
+                    info!(seeds = ?addresses, "seeds resolved");
+                    found.send_replace(addresses);
+                }
             }
             // `changed` never fails, since `services` also has the sender.
             let _ = timeout(RETRY_INTERVAL, services.news.changed()).await;

@@ -25,6 +25,7 @@ use chitchat::{
     Chitchat, ChitchatConfig, ChitchatHandle, ChitchatId, FailureDetectorConfig, ListenerHandle, ProtocolVersion,
     spawn_chitchat, transport::Transport,
 };
+use futures_util::{FutureExt as _, future::join};
 use outpost_proto::{
     id::{ModuleName, NodeId},
     keys::gossip as keys,
@@ -44,7 +45,7 @@ use super::{
     discovery::Seeds,
 };
 use crate::{
-    machine::{Switch, SwitchedTransport, UdpTransport},
+    machine::{Switch, SwitchedTransport, UdpTransport, latch::first_value},
     security::{GossipKeys, TrustSummary},
 };
 
@@ -197,17 +198,17 @@ impl Membership {
         let Options { node, listen, seeds, remembered, interval, phi, own, .. } = options;
 
         let news = Arc::new(Notify::new());
-        let bell = news.clone();
         // This runs under chitchat's lock, so it only wakes the task. The task looks at the load in its own time.
-        let listener = chitchat.with_chitchat(|chitchat| {
-            let bell = bell.clone();
-            chitchat.subscribe_event("", move |event| {
-                if event.key != keys::LOAD {
-                    bell.notify_one();
-                }
+        let listener = chitchat
+            .with_chitchat(|chitchat| {
+                let bell = news.clone();
+                chitchat.subscribe_event("", move |event| {
+                    if event.key != keys::LOAD {
+                        bell.notify_one();
+                    }
+                })
             })
-        });
-        let listener = listener.await;
+            .await;
 
         let stop = CancellationToken::new();
         let gone = CancellationToken::new();
@@ -237,19 +238,13 @@ impl Membership {
         run.look(true).await;
 
         let mut tasks = JoinSet::new();
-        let ended = stop.clone();
-        tasks.spawn(async move {
-            ended.run_until_cancelled(run.run(news, live)).await;
-        });
+        tasks.spawn(stop.clone().run_until_cancelled_owned(run.run(news, live)).map(drop));
         let mut sought = None;
         if !seeds.is_empty() || !remembered.is_empty() {
             let (found, addresses) = watch::channel(Vec::new());
             sought = (!seeds.is_empty()).then(|| addresses.clone());
             let greeting = introduce(chitchat.clone(), node.clone(), addresses, remembered, members.clone(), interval);
-            let ended = stop.clone();
-            tasks.spawn(async move {
-                ended.run_until_cancelled(async { tokio::join!(seeds.watch(found), greeting) }).await;
-            });
+            tasks.spawn(stop.clone().run_until_cancelled_owned(join(seeds.watch(found), greeting)).map(drop));
         }
         info!(node_id = %node, %listen, "gossip started");
         let inner = Inner {
@@ -384,16 +379,11 @@ impl Membership {
             if changed == *own {
                 return false;
             }
-            match core::encode(&changed) {
-                Ok(_) => {
-                    *own = changed;
-                    true
-                }
-                Err(error) => {
-                    outcome = Err(error);
-                    false
-                }
+            outcome = core::encode(&changed).map(drop);
+            if outcome.is_ok() {
+                *own = changed;
             }
+            outcome.is_ok()
         });
         outcome
     }
@@ -461,48 +451,23 @@ impl Membership {
     /// Waits until another live process of this node's name has a higher generation, and returns that generation. From then
     /// on this process is not the node. If both have one generation, the process with the higher address yields.
     pub(crate) fn superseded(&self) -> impl Future<Output = u64> + Send + use<> {
-        let mut superseded = self.inner.superseded.clone();
-        async move {
-            loop {
-                match superseded.wait_for(Option::is_some).await.map(|generation| *generation) {
-                    Ok(Some(generation)) => return generation,
-                    Ok(None) => {}
-                    Err(_) => std::future::pending().await, // gossip has ended: no news will come
-                }
-            }
-        }
+        first_value(self.inner.superseded.clone())
     }
-}
 
-impl Membership {
     /// Waits until it is clear that this node runs on a copy of a data directory whose own process runs, too. Returns the
     /// address of that process.
     pub(crate) fn copied(&self) -> impl Future<Output = SocketAddr> + Send + use<> {
-        let mut copied = self.inner.copied.clone();
-        async move {
-            match copied.wait_for(Option::is_some).await.map(|address| *address) {
-                Ok(Some(address)) => address,
-                _ => std::future::pending().await, // gossip has ended: no news will come
-            }
-        }
+        first_value(self.inner.copied.clone())
     }
 }
 
 /// Returns the addresses of all other nodes in random order, those that seem alive first.
 fn peers(node: &NodeId, members: &Members) -> Vec<SocketAddr> {
-    let others = |alive| {
-        let mut addresses: Vec<_> = members
-            .iter()
-            .filter(|(name, member)| *name != node && member.alive == alive)
-            .map(|(_, member)| member.address)
-            .collect();
-        addresses.shuffle(&mut rand::rng());
-        addresses
-    };
+    let mut others: Vec<_> = members.iter().filter(|(name, _)| *name != node).collect();
+    others.shuffle(&mut rand::rng());
     // A node that joined a moment ago does not count as alive yet, but needs the news, too.
-    let mut peers = others(true);
-    peers.extend(others(false));
-    peers
+    others.sort_by_key(|(_, member)| !member.alive);
+    others.into_iter().map(|(_, member)| member.address).collect()
 }
 
 /// Begins an exchange with each of `addresses`. Both sides receive what is new to them.
@@ -719,13 +684,9 @@ impl Run {
             }
             if newer && alive.contains(id) {
                 // If there are several newer processes, the first is reason enough.
-                let first = self.superseded.send_if_modified(|superseded| {
-                    let first = superseded.is_none();
-                    superseded.get_or_insert(generation);
-                    first
-                });
-                if first {
+                if self.superseded.borrow().is_none() {
                     error!(node_id = %self.node, generation, %address, "a newer process has this node's name");
+                    self.superseded.send_replace(Some(generation));
                 }
                 continue;
             }

@@ -107,7 +107,6 @@ impl Identity {
             let starts = Vec::new();
             return Ok(Self { generation: wall.0, marker, raft_id, persistent: false, starts, _lock: None });
         };
-        create(dir).map_err(io_error("create", dir))?;
         let lock = lock(dir)?;
         let (IdentityFile { marker, raft_id }, last) = match read_identity(&dir.join(IDENTITY))? {
             Some(written) => (written, read_generation(&dir.join(GENERATION), wall)?),
@@ -138,7 +137,6 @@ impl Identity {
 /// # Errors
 /// The errors of [`Identity::load`] for such a directory.
 pub(crate) fn check_free(dir: &Path) -> Result<(), IdentityError> {
-    create(dir).map_err(io_error("create", dir))?;
     lock(dir).map(drop)
 }
 
@@ -171,7 +169,9 @@ fn open_own(path: &Path, truncate: bool) -> io::Result<File> {
     options.open(path)
 }
 
+/// Locks a data directory, which is created if needed.
 fn lock(dir: &Path) -> Result<File, IdentityError> {
+    create(dir).map_err(io_error("create", dir))?;
     let path = dir.join(LOCK);
     let file = open_own(&path, false).map_err(io_error("open", &path))?;
     match file.try_lock() {

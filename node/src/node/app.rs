@@ -4,13 +4,10 @@ use std::sync::{Arc, atomic::AtomicI64};
 
 use super::Node;
 use crate::{
-    config::Setting,
+    config::{Loaded, Setting, Sources},
     machine::Switch,
-    observe::interceptor::{Interceptor, Interceptors},
-};
-pub(crate) use crate::{
-    config::{Loaded, Sources},
     module::{Factory, Module, Program, Registration, StartError},
+    observe::interceptor::{Interceptor, Interceptors},
 };
 
 /// A program made of modules.

@@ -12,7 +12,7 @@ use std::{
 };
 
 use futures_util::FutureExt as _;
-use outpost_placement::{Command, Node as Record, Proposal, State, StateClass};
+use outpost_placement::{Command, Node as Record, State, StateClass};
 use outpost_proto::id::{Incarnation, ModuleName, NodeId};
 use tokio::{
     sync::watch,
@@ -27,7 +27,7 @@ use crate::{
         Departure, Log, LogLoss,
         log::autopilot::{odd, usual_voters},
     },
-    machine::LeaseEnd,
+    machine::{LeaseEnd, latch::first_value},
     membership::{Lifecycle, Load, Member, Membership, own_address},
     migration::Offers,
     server::{Front, Server, View},
@@ -101,33 +101,37 @@ pub enum Failure {
 /// The membership of a node in its cluster.
 #[derive(Debug)]
 pub(crate) struct Cluster {
-    me: Incarnation,
+    pub(crate) me: Incarnation,
     /// The name of this node's address, if the settings have one.
     advertise: Option<String>,
-    address: SocketAddr,
-    membership: Membership,
-    log: Log,
-    view: View,
-    lease: Lease,
-    offers: Arc<Offers>,
+    /// The address for other nodes.
+    pub(super) address: SocketAddr,
+    pub(super) membership: Membership,
+    pub(crate) log: Log,
+    pub(super) view: View,
+    pub(crate) lease: Lease,
+    /// The modules that move away from here. Their targets ask for them.
+    pub(super) offers: Arc<Offers>,
     settled: watch::Receiver<Option<u64>>,
     server: Server,
     credentials: Credentials,
     /// The front of the listener for other nodes.
     front: Front,
-    joined_at: u64,
+    /// The index of the entry with which this node has registered.
+    pub(super) joined_at: u64,
     /// Cancelled when the node is about to end.
     going: CancellationToken,
     ended: CancellationToken,
     _tasks: JoinSet<()>,
 }
 
-/// The lease of a node, as its renewals report it.
+/// The lease under which a node may serve exclusive modules, as its renewals report it.
 #[derive(Debug)]
-struct Lease {
+pub(crate) struct Lease {
     /// The term of the lease, while the node holds one.
-    term: watch::Receiver<Option<u64>>,
-    end: Arc<LeaseEnd>,
+    pub(super) term: watch::Receiver<Option<u64>>,
+    /// The end of the lease, which gates check.
+    pub(crate) end: Arc<LeaseEnd>,
     /// The generation of the process that has taken this node's place, if there is one.
     superseded: watch::Receiver<Option<u64>>,
 }
@@ -145,47 +149,6 @@ pub(crate) struct Announcement {
 }
 
 impl Cluster {
-    pub(crate) fn me(&self) -> &Incarnation {
-        &self.me
-    }
-
-    /// Returns the address for other nodes.
-    pub(crate) fn address(&self) -> SocketAddr {
-        self.address
-    }
-
-    /// Returns the index of the entry with which this node has registered.
-    pub(crate) fn joined_at(&self) -> u64 {
-        self.joined_at
-    }
-
-    pub(crate) fn membership(&self) -> &Membership {
-        &self.membership
-    }
-
-    pub(crate) fn log(&self) -> &Log {
-        &self.log
-    }
-
-    /// Returns the term of the lease under which this node may serve exclusive modules. `None` while it holds no lease.
-    pub(crate) fn lease(&self) -> watch::Receiver<Option<u64>> {
-        self.lease.term.clone()
-    }
-
-    /// Returns the end of the lease, which gates check.
-    pub(crate) fn lease_end(&self) -> Arc<LeaseEnd> {
-        Arc::clone(&self.lease.end)
-    }
-
-    /// Returns the modules that move away from here. Their targets ask for them.
-    pub(crate) fn offers(&self) -> Arc<Offers> {
-        Arc::clone(&self.offers)
-    }
-
-    pub(crate) fn view(&self) -> View {
-        self.view.clone()
-    }
-
     /// Whether this node is the only one in its cluster.
     pub(crate) fn is_alone(&self) -> bool {
         is_alone(&self.log.state().borrow())
@@ -205,7 +168,6 @@ impl Cluster {
     /// Waits until this node can't be part of the cluster any more, and returns the reason.
     pub(crate) async fn failed(&self) -> Failure {
         let node = self.me.node.clone();
-        let mut by_lease = self.lease.superseded.clone();
         // With certificates, gossip alone ends no node, since everybody with a gossip key could send this news. The log
         // confirms it a moment later by refusing the lease.
         let by_gossip = async {
@@ -221,14 +183,12 @@ impl Cluster {
         };
         let failure = tokio::select! {
             generation = by_gossip => Failure::Superseded { node, generation },
-            Ok(generation) = by_lease.wait_for(Option::is_some) => {
-                Failure::Superseded { node, generation: generation.unwrap_or_default() }
-            }
+            generation = first_value(self.lease.superseded.clone()) => Failure::Superseded { node, generation },
             address = self.membership.copied() => Failure::Copied { node, address },
             now = self.moved() => Failure::Moved { before: self.address, now },
             reason = self.membership.ended() => Failure::Gossip(reason),
             reason = self.log.ended() => Failure::Log(reason),
-            (reason, epoch) = self.log_lost() => Failure::LogLost { reason, epoch },
+            failure = self.log_lost() => failure,
         };
         if self.ended.is_cancelled() {
             std::future::pending::<()>().await;
@@ -246,23 +206,19 @@ impl Cluster {
 
     /// Waits until the log is lost for good and a restart would help. If a module here has state in memory, which a
     /// restart would lose, the function never returns.
-    async fn log_lost(&self) -> (String, u64) {
+    async fn log_lost(&self) -> Failure {
         let mut lost = self.log.lost();
-        let state = self.log.state();
         // The log ends with the node.
         let Ok(Some(LogLoss { reason, .. })) =
             lost.wait_for(|lost| lost.as_ref().is_some_and(|lost| lost.restart_helps)).await.map(|lost| lost.clone())
         else {
             std::future::pending().await
         };
-        let (epoch, keeps) = {
-            let state = state.borrow();
-            let epoch = highest_epoch(&state);
-            let in_memory =
-                |module: &ModuleName| !matches!(state.class(module), StateClass::None | StateClass::Durable);
-            let mine = state.assignments.iter().filter(|(_, assignment)| assignment.hosts().contains(&&self.me.node));
-            (epoch, mine.filter(|(module, _)| in_memory(module)).map(|(module, _)| module.clone()).collect::<Vec<_>>())
-        };
+        let state = Arc::clone(&self.log.state().borrow());
+        let epoch = highest_epoch(&state);
+        let in_memory = |module: &ModuleName| !matches!(state.class(module), StateClass::None | StateClass::Durable);
+        let mine = state.assignments.iter().filter(|(_, assignment)| assignment.hosts().contains(&&self.me.node));
+        let keeps: Vec<ModuleName> = mine.map(|(module, _)| module.clone()).filter(in_memory).collect();
         if !keeps.is_empty() {
             let modules = outpost_proto::text::names(&keeps);
             tracing::error!(
@@ -273,12 +229,7 @@ impl Cluster {
             );
             std::future::pending::<()>().await;
         }
-        (reason, epoch)
-    }
-
-    /// Returns the loss of the log, if it is lost for good. Then no node can take over modules.
-    pub(crate) fn lost(&self) -> watch::Receiver<Option<LogLoss>> {
-        self.log.lost()
+        Failure::LogLost { reason, epoch }
     }
 
     /// Announces to other nodes what this node serves, until the node is about to end.
@@ -286,7 +237,6 @@ impl Cluster {
         let membership = self.membership.clone();
         let mut state = self.log.state();
         let node = self.me.node.clone();
-        let going = self.going.clone();
         let own = self.address.ip();
         let credentials = self.credentials.clone();
         let announce = async move {
@@ -328,9 +278,7 @@ impl Cluster {
                 });
             }
         };
-        async move {
-            going.run_until_cancelled_owned(announce).await;
-        }
+        self.going.clone().run_until_cancelled_owned(announce).map(drop)
     }
 
     /// Announces that this node is about to end, so that its modules move to other nodes.
@@ -476,13 +424,8 @@ impl Cluster {
         if self.is_alone() {
             return Ok(());
         }
-        let proposal = self.proposal(Command::Leave(self.me.clone()));
-        let proposed = timeout(LEAVE_TIMEOUT, self.log.propose(proposal)).await;
+        let proposed = timeout(LEAVE_TIMEOUT, self.log.propose_own(Command::Leave(self.me.clone()))).await;
         proposed.map_err(|_| "no majority has confirmed it in time")?.map(drop).map_err(|error| error.to_string())
-    }
-
-    fn proposal(&self, command: Command) -> Proposal {
-        Proposal::new(self.log.clock().now(), self.me.node.to_string(), command)
     }
 }
 

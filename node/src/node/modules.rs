@@ -23,7 +23,7 @@ use crate::{
         startup::StartupWaits,
         table::Table,
     },
-    config::Settings,
+    config::{ModuleValues, Settings},
     host::{local::Tonic, queue::QueueLimits},
     link::external::{Contract, Externals},
     machine::{Lag, Threads},
@@ -70,7 +70,7 @@ pub(super) struct Workload {
 pub(super) fn assemble(
     app: &App,
     program: &Program,
-    configs: Configs,
+    configs: ModuleValues,
     settings: &Settings,
     callers: &CallPolicy,
     workers: &Threads,
@@ -99,14 +99,11 @@ pub(super) fn assemble(
     Ok((modules, Workload { runnables, notices }))
 }
 
-/// The settings of each module that has any.
-pub(super) type Configs = BTreeMap<String, Box<dyn std::any::Any + Send>>;
-
 /// Returns each module, as the driver runs it.
 fn runnables(
     app: &App,
     program: &Program,
-    mut configs: Configs,
+    mut configs: ModuleValues,
     facts: &Facts,
     waits: &Arc<StartupWaits>,
     settings: &Settings,
@@ -151,9 +148,13 @@ fn declared(app: &App, facts: &Facts, reflection: &Reflection, max_message: usiz
     let mut left = INTERFACES;
     for (entry, module) in facts.modules.iter().zip(&app.modules) {
         let name = entry.supervisor.module();
-        let services: Vec<String> = module.services.iter().map(ToString::to_string).collect();
-        let mut declared =
-            Declared { kind: module.kind, state: module.class(), services, interface: None, sharding: None };
+        let mut declared = Declared {
+            kind: module.kind,
+            state: module.class(),
+            services: entry.services.clone(),
+            interface: None,
+            sharding: None,
+        };
         let descriptors = reflection.descriptors_of(&declared.services);
         if let Some(registration) = &module.sharding {
             let resolved = match module.kind {

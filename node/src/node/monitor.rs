@@ -173,9 +173,14 @@ impl Monitor {
                 *node != self.view.me && other.alive && other.lifecycle == Lifecycle::Ready && !fails(&other.troubles)
             });
         let (from, to) = if unready { (Phase::Serving, Phase::Failing) } else { (Phase::Failing, Phase::Serving) };
-        self.phase.send_if_modified(|phase| *phase == from && std::mem::replace(phase, to) == from);
+        change_phase(&self.phase, from, to);
         self.membership.set_troubles(troubles);
     }
+}
+
+/// Changes the node's phase, but only if it is `from`: other tasks change it too.
+pub(super) fn change_phase(phase: &watch::Sender<Phase>, from: Phase, to: Phase) {
+    phase.send_if_modified(|phase| *phase == from && std::mem::replace(phase, to) == from);
 }
 
 /// Writes the supervisors' notices into the cluster's events, until the future is dropped.

@@ -216,7 +216,7 @@ impl<'a> Startup<'a> {
     }
 
     fn export_traces(&self, export: Export, cluster: &Cluster) -> Exporter {
-        let (tracer, exporter) = export.start(&self.app.name, &self.app.version, cluster.me().node.as_str());
+        let (tracer, exporter) = export.start(&self.app.name, &self.app.version, cluster.me.node.as_str());
         for module in self.modules.facts.modules() {
             module.observer.tracer.set(tracer.clone()).ok();
         }
@@ -231,20 +231,16 @@ impl<'a> Startup<'a> {
         if let Some(risk) = risk_of_checkpoints(settings).filter(|_| checkpointed) {
             tracing::warn!("{risk}");
         }
-        let checkpoints = Checkpoints::open(
-            place.as_deref(),
-            cluster.log().cluster(),
-            max_state,
-            settings.checkpoints.timeout.get(),
-        )?;
+        let checkpoints =
+            Checkpoints::open(place.as_deref(), cluster.log.cluster(), max_state, settings.checkpoints.timeout.get())?;
         Ok(Deps {
-            me: cluster.me().clone(),
+            me: cluster.me.clone(),
             trust: self.credentials.for_nodes.clone(),
-            log: cluster.log().clone(),
-            membership: cluster.membership().clone(),
-            lease: cluster.lease(),
-            lease_end: cluster.lease_end(),
-            offers: cluster.offers(),
+            log: cluster.log.clone(),
+            membership: cluster.membership.clone(),
+            lease: cluster.lease.term.clone(),
+            lease_end: Arc::clone(&cluster.lease.end),
+            offers: Arc::clone(&cluster.offers),
             checkpoints,
             externals: Arc::clone(&modules.externals),
             table: Arc::clone(&modules.table),
@@ -270,13 +266,14 @@ impl<'a> Startup<'a> {
     /// modules away.
     fn supervise(&mut self, cluster: &Cluster, notices: mpsc::Receiver<Notice>) -> watch::Receiver<Option<ModuleName>> {
         let settings = self.settings;
-        let membership = cluster.membership();
+        let membership = &cluster.membership;
         let (done, stuck) = watch::channel(None);
-        let evacuation = Evacuation { me: cluster.me().clone(), view: cluster.view(), drain: self.drain.clone(), done };
+        let evacuation =
+            Evacuation { me: cluster.me.clone(), view: cluster.view.clone(), drain: self.drain.clone(), done };
         let monitor = Monitor {
             facts: self.facts(),
             table: Arc::clone(&self.modules.table),
-            view: cluster.view(),
+            view: cluster.view.clone(),
             membership: membership.clone(),
             phase: self.phase.clone(),
             workers: self.runtimes.workers.clone(),
@@ -285,9 +282,10 @@ impl<'a> Startup<'a> {
             evacuation: settings.cluster.abort_when_stuck.then_some(evacuation),
         };
         self.tasks.spawn(monitor.run().boxed());
-        self.tasks.spawn(monitor::announce(cluster.view(), notices).boxed());
-        self.tasks
-            .spawn(pools::scale(self.facts(), cluster.view(), membership.clone(), settings.pools.clone()).boxed());
+        self.tasks.spawn(monitor::announce(cluster.view.clone(), notices).boxed());
+        self.tasks.spawn(
+            pools::scale(self.facts(), cluster.view.clone(), membership.clone(), settings.pools.clone()).boxed(),
+        );
         if self.app.modules.iter().any(|module| module.sharding.is_some()) {
             self.tasks.spawn(load::report(self.facts(), membership.clone()).boxed());
         }
@@ -305,8 +303,8 @@ impl<'a> Startup<'a> {
         let mut driver = workers.enter(|| Driver::new(deps, runnables));
         self.modules.facts.hosting.set(driver.hosting()).ok();
         self.telemetry.joined(metrics::ClusterSources {
-            view: cluster.view(),
-            lease: cluster.lease_end(),
+            view: cluster.view.clone(),
+            lease: Arc::clone(&cluster.lease.end),
             links: driver.links(),
             pauses: driver.pauses(),
         });
@@ -316,7 +314,7 @@ impl<'a> Startup<'a> {
                 cluster.settled().await;
                 // The node is sure that it is alone only once most voters have confirmed its lease, even if it is the only
                 // voter.
-                let _ = cluster.lease().wait_for(Option::is_some).await;
+                let _ = cluster.lease.term.clone().wait_for(Option::is_some).await;
                 workers.around(driver.start_all()).await
             };
             tokio::select! {
@@ -350,8 +348,8 @@ impl<'a> Startup<'a> {
     fn announce(&mut self, cluster: &Cluster, ingress: &Server) -> Result<(), StartError> {
         let has_tls = self.settings.ingress.tls.is_some();
         self.modules.facts.serving(ingress, self.calls.clone(), has_tls);
-        self.modules.facts.cluster.set((cluster.me().node.to_string(), cluster.address())).ok();
-        self.serve_operators(cluster.view())?;
+        self.modules.facts.cluster.set((cluster.me.node.to_string(), cluster.address)).ok();
+        self.serve_operators(cluster.view.clone())?;
         let announcement = Announcement {
             ingress: ingress.address,
             has_tls,
@@ -370,7 +368,7 @@ impl<'a> Startup<'a> {
         let workers = &self.runtimes.workers;
         let facts = Arc::clone(&self.modules.facts);
         let is_tried = settings.cluster.incompatible_versions == IncompatibleVersions::Refuse;
-        let mut trial = follow_trial(is_tried.then_some(trial), cluster.joined_at(), facts).boxed();
+        let mut trial = follow_trial(is_tried.then_some(trial), cluster.joined_at, facts).boxed();
         // Most starts have nothing to try, and are ready when this function returns.
         if workers.enter(|| (&mut trial).now_or_never()).is_none() {
             tasks.spawn_on(trial, workers.handle());
@@ -382,7 +380,7 @@ impl<'a> Startup<'a> {
             phase.send_replace(Phase::AwaitsVoters);
             tasks.spawn(follow_voters(voters, phase.clone()).boxed());
         }
-        tasks.spawn(follow_loss(cluster.lost(), phase.clone()).boxed());
+        tasks.spawn(follow_loss(cluster.log.lost(), phase.clone()).boxed());
     }
 }
 
@@ -392,13 +390,7 @@ async fn follow_voters(voters: impl Future<Output = ()>, phase: watch::Sender<Ph
     if timeout(VOTERS_TIMEOUT, voters).await.is_err() {
         tracing::warn!("fewer nodes vote than a cluster of this size should have; `outpost voters` says why");
     }
-    phase.send_if_modified(|phase| {
-        let waits = *phase == Phase::AwaitsVoters;
-        if waits {
-            *phase = Phase::Serving;
-        }
-        waits
-    });
+    monitor::change_phase(&phase, Phase::AwaitsVoters, Phase::Serving);
 }
 
 /// Lets the node be ready once it has passed its trial, if it has one.

@@ -7,7 +7,7 @@
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use futures_util::FutureExt as _;
-use outpost_placement::{AssignmentChange, Command, Hosting, Proposal, State, scheduler};
+use outpost_placement::{AssignmentChange, Command, Hosting, State, scheduler};
 use outpost_proto::id::{Incarnation, ModuleName, NodeId};
 use tokio::{sync::watch, task::JoinSet, time::sleep};
 use tokio_util::sync::CancellationToken;
@@ -84,8 +84,7 @@ impl Evacuation {
                 Some(Command::Assignment { module: name.clone(), expect: assignment.version, change, why })
             });
             for command in Command::batched(commands.collect()) {
-                let proposal = Proposal::new(self.view.log.clock().now(), self.me.node.to_string(), command);
-                if let Ok(Ok(index)) = self.view.log.propose(proposal).await {
+                if let Ok(Ok(index)) = self.view.log.propose_own(command).await {
                     self.view.log.tell_loss(index);
                 }
             }

@@ -359,9 +359,8 @@ pub(crate) async fn run(shared: Arc<Shared>) {
     let mut leadership = shared.leadership.subscribe();
     loop {
         shared.autopilot.send_replace(String::new());
-        if leadership.wait_for(|leadership| leadership.is_me).await.is_err() {
-            return;
-        }
+        // `shared` keeps the channel open.
+        let _ = leadership.wait_for(|leadership| leadership.is_me).await;
         let mut since = FactAges::default();
         let mut members = shared.peers.watch();
         while leadership.borrow_and_update().is_me {

@@ -30,6 +30,7 @@ use tonic::Status;
 use tracing::{error, info, warn};
 
 use super::{
+    peers::answer_within,
     shared::Shared,
     store::{Promise, StoreError},
     types::Peer,
@@ -111,7 +112,7 @@ async fn attempt(shared: &Shared) -> Result<(), String> {
         shared.tell("waiting for a leader".to_owned());
         return Ok(());
     }
-    let me = shared.node();
+    let me = &shared.node;
     let alone = shared.initial_voters.is_empty() || shared.initial_voters == [me.clone()];
     if alone && shared.seeds.is_none() {
         return begin(shared, BTreeMap::from([(me.clone(), shared.me())]), &BTreeMap::new()).await;
@@ -196,9 +197,8 @@ async fn begin(
     };
     for (node, address) in addresses {
         let mut client = shared.peers.placement(*address, Some(node));
-        let answer = timeout(shared.timing.election_max, client.elect(request.clone())).await;
-        let answer = answer.map_err(|_| format!("node `{node}` does not answer"))?;
-        let answer = answer.map_err(|status| format!("node `{node}`: {}", status.message()))?.into_inner();
+        let answer = answer_within(shared.timing.election_max, client.elect(request.clone())).await;
+        let answer = answer.map_err(|status| format!("node `{node}`: {}", status.message()))?;
         if !answer.agreed {
             return Err(format!("node `{node}` does not agree: {}", answer.reason));
         }
@@ -264,17 +264,16 @@ fn addressees<'a>(
 /// Says hello to other nodes, and returns their answers.
 async fn ask_around(shared: &Shared) -> Vec<(SocketAddr, HelloResponse)> {
     let members = shared.peers.members();
-    let me = shared.node();
-    let seeds = shared.seeds.as_ref().map(|seeds| seeds.borrow().clone()).unwrap_or_default();
+    let me = &shared.node;
     let others = members.iter().filter(|(node, _)| *node != me);
-    let addresses = addressees(others, &seeds, shared.initial_voters.contains(me));
+    let addresses = addressees(others, &shared.seed_addresses(), shared.initial_voters.contains(me));
     let asked =
         addresses.into_iter().map(|(address, node)| async move { (address, hello(shared, address, node).await) });
     let mut answers = Vec::new();
     for (address, answer) in join_all(asked).await {
         match answer {
             Ok(hello) if hello.raft_id == shared.me() => {}
-            Ok(hello) if hello.node == shared.node().as_str() => {
+            Ok(hello) if hello.node == shared.node.as_str() => {
                 warn!(peer = %address, "another node has this node's name");
             }
             Ok(hello) => answers.push((address, hello)),
@@ -290,10 +289,9 @@ pub(crate) async fn hello(
     address: SocketAddr,
     node: Option<&NodeId>,
 ) -> Result<HelloResponse, Status> {
-    let request = HelloRequest { cluster_name: shared.cluster_name.clone(), node: shared.node().to_string() };
+    let request = HelloRequest { cluster_name: shared.cluster_name.clone(), node: shared.node.to_string() };
     let mut client = shared.peers.placement(address, node);
-    let answer = timeout(shared.timing.ask.max(shared.timing.election_min), client.hello(request)).await;
-    Ok(answer.map_err(|_| Status::deadline_exceeded("it took too long"))??.into_inner())
+    answer_within(shared.timing.ask.max(shared.timing.election_min), client.hello(request)).await
 }
 
 #[cfg(test)]

@@ -7,7 +7,7 @@ use std::{
 };
 
 use openraft::{Instant as _, RaftMetrics, async_runtime::WatchReceiver as _};
-use outpost_placement::{Command, Proposal};
+use outpost_placement::Command;
 use outpost_proto::id::{NodeId, RaftId};
 use tokio::time::{Instant, sleep, timeout};
 use tracing::{error, info};
@@ -84,15 +84,11 @@ pub(super) async fn run(shared: Arc<Shared>) {
 }
 
 fn publish(shared: &Shared, seen: Leadership) {
-    shared.leadership.send_if_modified(|known| {
-        let changed = *known != seen;
-        if known.leader != seen.leader {
-            let leader = seen.leader.as_ref().map(|(_, node)| node.as_str());
-            info!(term = seen.term, leader, role = ?seen.role, "who leads the placement log has changed");
-        }
-        *known = seen;
-        changed
-    });
+    if shared.leadership.borrow().leader != seen.leader {
+        let leader = seen.leader.as_ref().map(|(_, node)| node.as_str());
+        info!(term = seen.term, leader, role = ?seen.role, "who leads the placement log has changed");
+    }
+    shared.leadership.send_if_modified(|known| std::mem::replace(known, seen) != *known);
 }
 
 /// Returns the leader and the voters, by this node's own membership or by another node's report. `vote_age` is the time
@@ -151,10 +147,7 @@ fn observe(shared: &Shared, metrics: &RaftMetrics<Types>, vote_age: Duration, pr
 /// first such entry founds the cluster.
 async fn prove(shared: &Shared, term: u64) -> bool {
     let is_founded = !shared.states.borrow().cluster.is_empty();
-    let found = || {
-        let command = Command::Found { cluster: shared.cluster.borrow().clone() };
-        Proposal::new(shared.clock.now(), shared.node.to_string(), command)
-    };
+    let found = || shared.proposal(Command::Found { cluster: shared.cluster.borrow().clone() });
     let request = Request { proposal: (!is_founded).then(found), term: Some(term) };
     let written = timeout(shared.timing.election_max, shared.raft.client_write(request)).await;
     matches!(written, Ok(Ok(written)) if written.data != Answer::OtherTerm)

@@ -18,7 +18,12 @@ use tokio::{
 };
 use tracing::{debug, info};
 
-use super::{leadership::LeaderReport, machine, shared::Shared};
+use super::{
+    leadership::{LeaderReport, Leadership},
+    machine,
+    peers::answer_within,
+    shared::Shared,
+};
 use crate::BoxError;
 
 /// The most changes that are applied to one copy of the state.
@@ -33,12 +38,9 @@ pub(crate) async fn run(shared: Arc<Shared>) {
     let mut pause = first;
     let mut behind = false;
     loop {
-        if cluster.wait_for(|cluster| !cluster.is_empty()).await.is_err() {
-            return;
-        }
-        if leadership.wait_for(|leadership| !leadership.own).await.is_err() {
-            return;
-        }
+        // `shared` keeps both channels open.
+        let _ = cluster.wait_for(|cluster| !cluster.is_empty()).await;
+        let _ = leadership.wait_for(|leadership| !leadership.own).await;
         if let Some((node, address)) = someone(&shared, behind) {
             let watching = watch(&shared, node.as_ref(), address);
             let mut own = leadership.clone();
@@ -73,10 +75,8 @@ async fn falls_behind(shared: &Shared, decided: &mut watch::Receiver<u64>) {
 /// Returns a node to watch: a voter if one is known, and preferably not the leader, which has enough to do. A node that is
 /// `behind` watches the leader, which has just answered and knows everything.
 fn someone(shared: &Shared, behind: bool) -> Option<(Option<NodeId>, SocketAddr)> {
-    let (voters, leader) = {
-        let leadership = shared.leadership.borrow();
-        (leadership.voters.clone(), leadership.leader.as_ref().map(|(raft_id, _)| *raft_id))
-    };
+    let Leadership { voters, leader, .. } = shared.leadership.borrow().clone();
+    let leader = leader.map(|(raft_id, _)| raft_id);
     let mut known: Vec<(bool, u32, NodeId, SocketAddr)> = voters
         .iter()
         .filter(|(raft_id, _)| **raft_id != shared.me())
@@ -90,14 +90,14 @@ fn someone(shared: &Shared, behind: bool) -> Option<(Option<NodeId>, SocketAddr)
     // The known voters may be out of date.
     if known.is_empty() || rand::random_ratio(1, 4) {
         let members = shared.peers.members();
-        let others = members.iter().filter(|(node, member)| member.alive && *node != shared.node());
+        let others = members.iter().filter(|(node, member)| member.alive && **node != shared.node);
         known.extend(others.map(|(node, member)| (false, rand::random(), node.clone(), member.address)));
     }
     known.sort();
     if let Some((_, _, node, address)) = known.into_iter().next() {
         return Some((Some(node), address));
     }
-    let seeds = shared.seeds.as_ref()?.borrow();
+    let seeds = shared.seed_addresses();
     (!seeds.is_empty()).then(|| (None, seeds[rand::random_range(0..seeds.len())]))
 }
 
@@ -107,13 +107,12 @@ async fn watch(shared: &Shared, node: Option<&NodeId>, address: SocketAddr) -> b
     let after = shared.states.borrow().index;
     let request = WatchRequest { cluster: shared.cluster.borrow().clone(), after };
     let mut client = shared.peers.placement(address, node);
-    let mut changes = match timeout(silence, client.watch(request)).await {
-        Ok(Ok(changes)) => changes.into_inner().ready_chunks(AT_ONCE),
-        Ok(Err(status)) => {
+    let mut changes = match answer_within(silence, client.watch(request)).await {
+        Ok(changes) => changes.ready_chunks(AT_ONCE),
+        Err(status) => {
             debug!(peer_node_id = node.map(NodeId::as_str), error = status.message(), "can't watch a node");
             return false;
         }
-        Err(_) => return false,
     };
     let mut progress = false;
     loop {
@@ -139,10 +138,14 @@ async fn watch(shared: &Shared, node: Option<&NodeId>, address: SocketAddr) -> b
 
 /// Applies a change to a state. After an error, the node has to ask again.
 fn learn(shared: &Shared, state: &mut Arc<State>, change: Option<Change>) -> Result<(), BoxError> {
-    let whole: State = match change {
-        Some(Change::State(packed)) => serde_json::from_slice::<PackedState>(&packed)?
-            .unpack()
-            .ok_or("the state refers to a node that it lacks")?,
+    match change {
+        Some(Change::State(packed)) => {
+            let packed: PackedState = serde_json::from_slice(&packed)?;
+            let whole = packed.unpack().ok_or("the state refers to a node that it lacks")?;
+            if whole.index > state.index {
+                *state = Arc::new(whole);
+            }
+        }
         Some(Change::Entry(entry)) if entry.index > state.index + 1 => return Err("entries are missing".into()),
         Some(Change::Entry(entry)) if entry.index == state.index + 1 => {
             let state = Arc::make_mut(state);
@@ -155,17 +158,10 @@ fn learn(shared: &Shared, state: &mut Arc<State>, change: Option<Change>) -> Res
                 drop(state.apply(entry.index, &proposal));
             }
             state.index = entry.index;
-            return Ok(());
         }
-        Some(Change::Leader(leader)) => {
-            hear(shared, LeaderReport::from_wire(leader));
-            return Ok(());
-        }
+        Some(Change::Leader(leader)) => hear(shared, LeaderReport::from_wire(leader)),
         // The entry is known from elsewhere, or the change is of a later version.
-        Some(Change::Entry(_)) | None => return Ok(()),
-    };
-    if whole.index > state.index {
-        *state = Arc::new(whole);
+        Some(Change::Entry(_)) | None => {}
     }
     Ok(())
 }
@@ -175,10 +171,6 @@ fn learn(shared: &Shared, state: &mut Arc<State>, change: Option<Change>) -> Res
 fn hear(shared: &Shared, heard: LeaderReport) {
     let known = shared.heard.borrow().as_ref().map_or(0, |known| known.term);
     if heard.leader.is_some() && heard.term >= known.max(shared.own_term.load(Ordering::Relaxed)) {
-        shared.heard.send_if_modified(|known| {
-            let changed = known.as_ref() != Some(&heard);
-            *known = Some(heard);
-            changed
-        });
+        shared.heard.send_if_modified(|known| known.replace(heard) != *known);
     }
 }

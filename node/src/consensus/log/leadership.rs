@@ -40,8 +40,20 @@ pub(crate) struct Leadership {
 
 impl Leadership {
     pub(crate) fn nobody() -> Self {
-        let voters = BTreeMap::new();
-        Self { term: 0, leader: None, is_me: false, role: Role::Watcher, voters, is_in_change: false, own: false }
+        Self {
+            term: 0,
+            leader: None,
+            is_me: false,
+            role: Role::Watcher,
+            voters: BTreeMap::new(),
+            is_in_change: false,
+            own: false,
+        }
+    }
+
+    /// Returns whether this node leads, and does so in this term.
+    pub(super) fn leads_in(&self, term: u64) -> bool {
+        self.is_me && self.term == term
     }
 
     /// Returns the voters that do not run, in the order of their names.

@@ -76,10 +76,9 @@ impl Leases {
             return false;
         }
         // An older process of this name may still run, and serves until its own lease has ended.
-        let lease = self.lease;
         self.nodes.retain(|known, seen| {
             let older = known.node == incarnation.node && known.generation < incarnation.generation;
-            !older || asked.saturating_duration_since(seen.at) < lease
+            !older || asked.saturating_duration_since(seen.at) < self.lease
         });
         let seen = self.nodes.entry(incarnation.clone()).or_insert(LastRequest { at: asked, applied });
         seen.at = seen.at.max(asked);

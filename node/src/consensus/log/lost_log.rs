@@ -38,14 +38,12 @@ pub(crate) async fn run(shared: Arc<Shared>) {
             }
             _ => None,
         };
-        shared.lost.send_if_modified(|known| {
-            let new = *known != lost;
-            if new && let Some(LogLoss { reason, .. }) = &lost {
+        if *shared.lost.borrow() != lost {
+            if let Some(LogLoss { reason, .. }) = &lost {
                 error!("{reason}");
             }
-            known.clone_from(&lost);
-            new
-        });
+            shared.lost.send_replace(lost);
+        }
     }
 }
 
@@ -59,8 +57,7 @@ fn is_led(shared: &Shared) -> bool {
 
 async fn look(shared: &Shared) -> Option<Vec<NodeId>> {
     let voters = shared.leadership.borrow().voters.clone();
-    let seeds = shared.seeds.as_ref().map(|seeds| seeds.borrow().clone()).unwrap_or_default();
-    let asked = seeds.into_iter().map(|seed| hello(shared, seed, None));
+    let asked = shared.seed_addresses().into_iter().map(|seed| hello(shared, seed, None));
     let mut answers: Vec<HelloResponse> = join_all(asked).await.into_iter().filter_map(Result::ok).collect();
     // This node may itself be a voter that is back with another log.
     answers.push(HelloResponse { node: shared.node.to_string(), raft_id: shared.me(), ..HelloResponse::default() });

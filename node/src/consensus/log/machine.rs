@@ -69,8 +69,7 @@ impl Image {
 
     fn decode(snapshot: &[u8]) -> Result<Self, String> {
         let end = snapshot.iter().position(|byte| *byte == b'\n').ok_or("the snapshot has no header")?;
-        let header = &snapshot[..end];
-        let body = &snapshot[end + 1..];
+        let (header, body) = snapshot.split_at(end + 1);
         let header: Header = serde_json::from_slice(header).map_err(|error| format!("snapshot header: {error}"))?;
         if header.format != FORMAT {
             return Err(format!("the snapshot has format {}, not {FORMAT}", header.format));

@@ -21,15 +21,12 @@ use outpost_proto::{
     id::{NodeId, RaftId},
 };
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
-use tokio::{
-    sync::watch,
-    time::{Instant, timeout},
-};
+use tokio::{sync::watch, time::Instant};
 use tonic::Request;
 
 use super::{
     contact::LeaderContact,
-    peers::Peers,
+    peers::{Peers, answer_within},
     types::{Peer, Snapshot, SnapshotMeta, Types, Vote},
 };
 
@@ -133,9 +130,8 @@ impl Connection {
             }
             Method::TransferLeader => Box::pin(client.transfer_leader(request)),
         };
-        // The request's own limit does not cover the wait for a connection, and Raft sets none.
-        let response = timeout(limit, call).await.map_err(unreachable)?.map_err(unreachable)?;
-        serde_json::from_slice(&response.into_inner().body).map_err(unreachable)
+        let response = answer_within(limit, call).await.map_err(unreachable)?;
+        serde_json::from_slice(&response.body).map_err(unreachable)
     }
 }
 

@@ -11,8 +11,11 @@ use outpost_proto::{
     cluster::v1::{consensus_client::ConsensusClient, placement_client::PlacementClient},
     id::{NodeId, RaftId},
 };
-use tokio::sync::watch;
-use tonic::transport::{Channel, Endpoint};
+use tokio::{sync::watch, time::timeout};
+use tonic::{
+    Response, Status,
+    transport::{Channel, Endpoint},
+};
 
 use crate::{
     machine::Threads,
@@ -103,6 +106,15 @@ impl Peers {
         channels.insert(key, channel.clone());
         channel
     }
+}
+
+/// Waits for the answer to a call. A request's own time limit does not cover the wait for a connection.
+pub(super) async fn answer_within<T>(
+    limit: Duration,
+    call: impl Future<Output = Result<Response<T>, Status>>,
+) -> Result<T, Status> {
+    let answered = timeout(limit, call).await.map_err(|_| Status::deadline_exceeded("no answer came in time"))?;
+    answered.map(Response::into_inner)
 }
 
 #[cfg(test)]

@@ -3,10 +3,7 @@
 use std::sync::Arc;
 
 use openraft::raft::{AppendEntriesRequest, TransferLeaderRequest, VoteRequest};
-use outpost_proto::{
-    cluster::v1::{ConsensusRequest, ConsensusResponse, consensus_server::Consensus},
-    id::RaftId,
-};
+use outpost_proto::cluster::v1::{ConsensusRequest, ConsensusResponse, consensus_server::Consensus};
 use serde::{Serialize, de::DeserializeOwned};
 use tokio::time::Instant;
 use tonic::{Request, Response, Status};
@@ -38,15 +35,11 @@ impl RaftService {
             return Err(Status::failed_precondition(format!(
                 "this is member {:x} (node {}), not {:x}",
                 shared.me(),
-                shared.node(),
+                shared.node,
                 request.to
             )));
         }
-        let mine = shared.cluster.borrow().clone();
-        if mine.is_empty() || mine != request.cluster {
-            let text = format!("this node is of cluster `{mine}`, not `{}`", request.cluster);
-            return Err(Status::failed_precondition(text));
-        }
+        shared.check_cluster(&request.cluster)?;
         let state = Arc::clone(&shared.states.borrow());
         if state.retired.contains(&request.from) {
             warn!(from = request.from, "a member that was replaced still sends; refused");
@@ -63,21 +56,19 @@ impl RaftService {
             let node = node.ok_or_else(|| Status::unavailable("what the sender is called is not known here yet"))?;
             security::may_speak_for(Some(&peer), node.as_str())?;
         }
-        shared.bound(&mine).await.map_err(|error| Status::internal(error.to_string()))?;
+        shared.bind(&request.cluster).await.map_err(|error| Status::internal(error.to_string()))?;
         Ok(request)
     }
 }
 
-fn body<T: DeserializeOwned>(request: &ConsensusRequest) -> Result<T, Status> {
-    serde_json::from_slice(&request.body).map_err(|error| Status::invalid_argument(error.to_string()))
-}
-
-/// Checks that a message for a leader or a candidate comes from that member itself.
-fn for_itself(from: RaftId, vote: &Vote) -> Result<(), Status> {
-    if vote.leader_id.node_id != from {
+/// Decodes a message of a leader or a candidate, and checks that it comes from that member itself.
+fn decode<T: DeserializeOwned>(request: &ConsensusRequest, vote_of: fn(&T) -> &Vote) -> Result<T, Status> {
+    let message: T =
+        serde_json::from_slice(&request.body).map_err(|error| Status::invalid_argument(error.to_string()))?;
+    if vote_of(&message).leader_id.node_id != request.from {
         return Err(Status::permission_denied("a member may only speak for itself"));
     }
-    Ok(())
+    Ok(message)
 }
 
 /// Returns the status for a message that Raft did not take, since it has ended.
@@ -94,16 +85,14 @@ fn respond(answer: &impl Serialize) -> Result<Response<ConsensusResponse>, Statu
 impl Consensus for RaftService {
     async fn append(&self, request: Request<ConsensusRequest>) -> Result<Response<ConsensusResponse>, Status> {
         let request = self.check(request).await?;
-        let append: AppendEntriesRequest<Types> = body(&request)?;
-        for_itself(request.from, &append.vote)?;
+        let append = decode::<AppendEntriesRequest<Types>>(&request, |append| &append.vote)?;
         self.shared.contact.note(Instant::now());
         respond(&self.shared.raft.append_entries(append).await.map_err(ended)?)
     }
 
     async fn vote(&self, request: Request<ConsensusRequest>) -> Result<Response<ConsensusResponse>, Status> {
         let request = self.check(request).await?;
-        let vote: VoteRequest<Types> = body(&request)?;
-        for_itself(request.from, &vote.vote)?;
+        let vote = decode::<VoteRequest<Types>>(&request, |asked| &asked.vote)?;
         let response = self.shared.raft.vote(vote).await.map_err(ended)?;
         // The contact is read after the vote, since from then on this member confirms no earlier leader.
         let silence = self.shared.contact.last().elapsed();
@@ -112,8 +101,7 @@ impl Consensus for RaftService {
 
     async fn pre_vote(&self, request: Request<ConsensusRequest>) -> Result<Response<ConsensusResponse>, Status> {
         let request = self.check(request).await?;
-        let vote: VoteRequest<Types> = body(&request)?;
-        for_itself(request.from, &vote.vote)?;
+        let vote = decode::<VoteRequest<Types>>(&request, |asked| &asked.vote)?;
         respond(&self.shared.raft.pre_vote(vote).await.map_err(ended)?)
     }
 
@@ -122,8 +110,7 @@ impl Consensus for RaftService {
         request: Request<ConsensusRequest>,
     ) -> Result<Response<ConsensusResponse>, Status> {
         let request = self.check(request).await?;
-        let SnapshotHead { vote, meta } = body(&request)?;
-        for_itself(request.from, &vote)?;
+        let SnapshotHead { vote, meta } = decode::<SnapshotHead>(&request, |head| &head.vote)?;
         self.shared.contact.note(Instant::now());
         let snapshot = Snapshot { meta, snapshot: request.snapshot };
         respond(&self.shared.raft.install_full_snapshot(vote, snapshot).await.map_err(ended)?)
@@ -131,8 +118,7 @@ impl Consensus for RaftService {
 
     async fn transfer_leader(&self, request: Request<ConsensusRequest>) -> Result<Response<ConsensusResponse>, Status> {
         let request = self.check(request).await?;
-        let transfer: TransferLeaderRequest<Types> = body(&request)?;
-        for_itself(request.from, transfer.from_leader())?;
+        let transfer = decode::<TransferLeaderRequest<Types>>(&request, TransferLeaderRequest::from_leader)?;
         respond(&self.shared.raft.handle_transfer_leader(transfer).await.map_err(ended)?)
     }
 }

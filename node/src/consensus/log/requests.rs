@@ -16,6 +16,7 @@ use tonic::Code;
 use tracing::debug;
 
 use super::{
+    peers::answer_within,
     shared::Shared,
     types::{Answer, Peer, Request},
 };
@@ -94,6 +95,7 @@ impl Shared {
             {
                 WriteOutcome::Unknown("no majority answers the leader".to_owned())
             }
+            // A transfer of the lead is never taken back, so its refusal does count as the end of the term.
             Ok(Err(RaftError::APIError(ClientWriteError::ForwardToLeader(forward)))) => {
                 let node = forward.leader_node.as_ref().and_then(Peer::node);
                 WriteOutcome::NotLeader(forward.leader_id.zip(node))
@@ -163,11 +165,7 @@ impl Shared {
         let mut request = tonic::Request::new(wire::ProposeRequest { cluster, proposal });
         request.set_timeout(limit);
         let mut client = self.peers.placement(member.address, Some(&node));
-        let answered = match timeout(limit, client.propose(request)).await {
-            Ok(answered) => answered,
-            Err(_) => return WriteOutcome::Unknown("the leader did not answer".to_owned()),
-        };
-        match answered.map(|response| response.into_inner().result) {
+        match answer_within(limit, client.propose(request)).await.map(|response| response.result) {
             Ok(Some(wire::propose_response::Result::Applied(applied))) => {
                 match serde_json::from_slice(&applied.outcome) {
                     Ok(outcome) => WriteOutcome::Applied(applied.index, outcome),
@@ -205,9 +203,8 @@ impl Shared {
         });
         request.set_timeout(limit);
         let mut client = self.peers.placement(member.address, Some(&found));
-        let answered = timeout(limit, client.renew(request)).await;
-        let answered = answered.map_err(|_| unreachable("it took too long".to_owned()))?;
-        let answer = answered.map_err(|status| unreachable(status.message().to_owned()))?.into_inner();
+        let answered = answer_within(limit, client.renew(request)).await;
+        let answer = answered.map_err(|status| unreachable(status.message().to_owned()))?;
         use wire::renew_response::Result as Reply;
         match answer.result {
             Some(Reply::Granted(must_apply)) => {

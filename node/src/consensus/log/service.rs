@@ -39,14 +39,6 @@ pub(crate) struct Service {
 }
 
 impl Service {
-    fn of_this_cluster(&self, cluster: &str) -> Result<(), Status> {
-        let mine = self.shared.cluster.borrow();
-        if mine.is_empty() || *mine != cluster {
-            return Err(Status::failed_precondition(format!("this node is of cluster `{}`, not `{cluster}`", *mine)));
-        }
-        Ok(())
-    }
-
     fn of_this_name(&self, name: &str) -> Result<(), Status> {
         if self.shared.cluster_name != name {
             let mine = &self.shared.cluster_name;
@@ -117,7 +109,7 @@ impl Placement for Service {
     async fn propose(&self, request: Request<ProposeRequest>) -> Result<Response<ProposeResponse>, Status> {
         let peer = request.extensions().get::<Peer>().cloned();
         let request = request.into_inner();
-        self.of_this_cluster(&request.cluster)?;
+        self.shared.check_cluster(&request.cluster)?;
         let shared = &self.shared;
         if request.proposal.len() > MAX_PROPOSAL {
             return Err(Status::invalid_argument(format!("a proposal has {MAX_PROPOSAL} bytes at the most")));
@@ -151,7 +143,7 @@ impl Placement for Service {
 
     async fn watch(&self, request: Request<WatchRequest>) -> Result<Response<BoxStream<WatchResponse>>, Status> {
         let WatchRequest { cluster, after } = request.into_inner();
-        self.of_this_cluster(&cluster)?;
+        self.shared.check_cluster(&cluster)?;
         let shared = self.shared.clone();
         let mut tick = interval(shared.timing.ask);
         tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -170,7 +162,7 @@ impl Placement for Service {
     async fn renew(&self, request: Request<RenewRequest>) -> Result<Response<RenewResponse>, Status> {
         security::speaks_for(&request, &request.get_ref().node)?;
         let RenewRequest { cluster, node, generation, applied } = request.into_inner();
-        self.of_this_cluster(&cluster)?;
+        self.shared.check_cluster(&cluster)?;
         let node = NodeId::parse(&node).map_err(|error| Status::invalid_argument(error.to_string()))?;
         let result = match self.shared.grant(&Incarnation { node, generation }, applied).await {
             Some(Renewal::Granted { must_apply }) => renew_response::Result::Granted(must_apply),
@@ -224,8 +216,8 @@ impl ChangeStream {
                 _ = self.tick.tick() => {}
                 () = self.shared.stop.cancelled() => return None,
             }
-            let leadership = self.leadership.borrow().to_wire(&self.shared.peers);
-            self.queue.push_back(Change::Leader(leadership));
+            let leader = self.leadership.borrow().to_wire(&self.shared.peers);
+            self.queue.push_back(Change::Leader(leader));
         }
     }
 

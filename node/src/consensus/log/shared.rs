@@ -9,13 +9,14 @@ use std::{
 };
 
 use openraft::{Raft, RaftMetrics, async_runtime::WatchReceiver as _};
-use outpost_placement::State;
+use outpost_placement::{Command, Proposal, State};
 use outpost_proto::id::{NodeId, RaftId};
 use tokio::{
     sync::{Mutex as AsyncMutex, watch},
     time::Instant,
 };
 use tokio_util::sync::CancellationToken;
+use tonic::Status;
 
 use super::{
     contact::LeaderContact,
@@ -95,8 +96,23 @@ impl Shared {
         self.identity.raft_id
     }
 
-    pub(crate) fn node(&self) -> &NodeId {
-        &self.node
+    /// Returns the addresses of the seeds that are known now.
+    pub(super) fn seed_addresses(&self) -> Vec<SocketAddr> {
+        self.seeds.as_ref().map(|seeds| seeds.borrow().clone()).unwrap_or_default()
+    }
+
+    /// Returns a command as this node's proposal.
+    pub(super) fn proposal(&self, command: Command) -> Proposal {
+        Proposal::new(self.clock.now(), self.node.to_string(), command)
+    }
+
+    /// Refuses a message that is meant for another cluster, and each message before this node has found its cluster.
+    pub(super) fn check_cluster(&self, cluster: &str) -> Result<(), Status> {
+        let mine = self.cluster.borrow();
+        if mine.is_empty() || *mine != cluster {
+            return Err(Status::failed_precondition(format!("this node is of cluster `{}`, not `{cluster}`", *mine)));
+        }
+        Ok(())
     }
 
     /// Returns what Raft has last reported of itself.
@@ -109,7 +125,7 @@ impl Shared {
     }
 
     /// Binds the store to a cluster before the first message of its members is accepted.
-    pub(crate) async fn bound(&self, cluster: &str) -> Result<(), StoreError> {
+    pub(crate) async fn bind(&self, cluster: &str) -> Result<(), StoreError> {
         let mut bound = self.bound.lock().await;
         if bound.as_deref() != Some(cluster) {
             self.store.bind(cluster).await?;

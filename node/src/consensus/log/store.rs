@@ -202,10 +202,7 @@ impl Store {
     /// Closes the file, once current reads and writes are done. After that, nothing can be read or written.
     pub(crate) async fn close(&self) {
         let file = self.file.clone();
-        let closing = disk::blocking(move || {
-            let database = file.database.write().unwrap_or_else(PoisonError::into_inner).take();
-            drop(database);
-        });
+        let closing = disk::blocking(move || *file.database.write().unwrap_or_else(PoisonError::into_inner) = None);
         // An error means that the runtime is ending, and the file with it.
         let _ = closing.await;
     }
@@ -229,10 +226,9 @@ impl Store {
         work: impl FnOnce(&File) -> Result<T, StoreError> + Send + 'static,
     ) -> Result<T, StoreError> {
         let file = self.file.clone();
-        let place = self.file.place.clone();
         disk::blocking(move || work(&file))
             .await
-            .unwrap_or_else(|error| Err(StoreError::Io { place, problem: error.to_string() }))
+            .unwrap_or_else(|error| Err(StoreError::Io { place: self.file.place.clone(), problem: error.to_string() }))
     }
 }
 

@@ -680,20 +680,16 @@ async fn a_take_over_is_fenced_against_a_late_renewal() {
     wait("the lease ends", &[&a], || a.log.leases().expired(Instant::now(), &silent)).await;
     let term = a.log.leases().hold(Instant::now(), &silent).unwrap();
     assert_eq!(w.log.renew(0).await, Ok(Renewal::Held));
-    let proposal = |command| Proposal::new(Timestamp(1), "a".to_owned(), command);
     let change = AssignmentChange::Assign(Incarnation { node: a.node.clone(), generation: 1 });
     let module = ModuleName::parse("cart").unwrap();
     let command = Command::Assignment { module, expect: 0, change, why: String::new() };
-    let stale = a.log.propose_in_term(term + 1, proposal(command.clone())).await;
+    let stale = a.log.propose_in_term(term + 1, command.clone()).await;
     assert_eq!(stale, Err(ProposeError::LostLead));
-    let index = a.log.propose_in_term(term, proposal(command)).await.unwrap().unwrap();
+    let index = a.log.propose_in_term(term, command).await.unwrap().unwrap();
     a.log.leases().release(&silent);
     let Ok(Renewal::Granted { must_apply }) = w.log.renew(0).await else { panic!("no grant") };
     assert!(must_apply >= index, "it has to hear of the take-over first");
-    assert!(matches!(
-        w.log.propose_in_term(term, proposal(Command::Forget(a.node.clone()))).await,
-        Err(ProposeError::LostLead)
-    ));
+    assert!(matches!(w.log.propose_in_term(term, Command::Forget(a.node.clone())).await, Err(ProposeError::LostLead)));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

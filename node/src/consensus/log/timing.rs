@@ -19,7 +19,7 @@ pub(crate) struct Timing {
     pub(crate) election_max: Duration,
     /// The time after a node's last request to the leader in which nobody takes over its modules.
     pub(crate) lease: Duration,
-    /// The time for which [`Log::propose`] tries.
+    /// The time for which [`Log::propose`](super::Log::propose) tries.
     pub(crate) propose: Duration,
     /// The interval at which the leader checks the voters.
     pub(crate) autopilot: Duration,

@@ -11,7 +11,7 @@ use std::{
 
 use futures_util::FutureExt as _;
 use outpost_placement::{
-    Command, CommandRejected, Declared, Interface, Limits, Node as Record, Proposal, Registration, Versions,
+    Command, CommandRejected, Declared, Interface, Limits, Node as Record, Registration, Versions,
 };
 use outpost_proto::{
     cluster::v1::handoff_server::HandoffServer,
@@ -97,8 +97,7 @@ impl Applicant<'_> {
         let address = self.advertised(listen).await?;
         let membership = self.start_gossip(&identity, listen, address, &remembered).await?;
         let me = Incarnation { node: self.settings.node.name.clone(), generation: identity.generation };
-        let newcomer = self.newcomer(&me, &identity);
-        let start = newcomer.record.start.clone();
+        let registration = self.registration(&identity);
         let log = self.open_log(identity, &membership).await?;
         let offers = Arc::new(Offers::default());
         let (front, server) = self.serve_nodes(listener, &log, &offers);
@@ -111,13 +110,13 @@ impl Applicant<'_> {
         if let Err(error) = membership.set_cluster(&joined(&log).await?) {
             tracing::warn!(%error, "can't publish this node's cluster by gossip");
         }
-        let joined_at = newcomer.register(&log, &view.versions).await?;
+        let joined_at = self.register(&registration, &log, &view.versions).await?;
         reporting.abort();
         if let Some(dir) = self.settings.node.data_dir.clone() {
             let known =
                 known_addresses::keep(dir.clone(), me.node.clone(), remembered, log.state(), membership.members());
             tasks.spawn(known.boxed());
-            note_start(dir, start).await;
+            note_start(dir, registration.record.start).await;
         }
 
         let lease = self.keep_lease(&log, &mut tasks);
@@ -256,10 +255,9 @@ impl Applicant<'_> {
     /// nothing left to place.
     fn spawn_leader(&self, view: &View, tasks: &mut JoinSet<()>) -> watch::Receiver<Option<u64>> {
         let cluster = &self.settings.cluster;
-        let View { me, log, members, limits, versions } = view.clone();
+        let View { log, members, limits, versions, .. } = view.clone();
         let (settled, receiver) = watch::channel(None);
         let leader = Leader {
-            me,
             log,
             members,
             limits,
@@ -273,7 +271,8 @@ impl Applicant<'_> {
         receiver
     }
 
-    fn newcomer<'a>(&self, me: &'a Incarnation, identity: &Identity) -> Newcomer<'a> {
+    /// Returns the parts of this node's registration that are the same in each attempt.
+    fn registration(&self, identity: &Identity) -> Registration {
         let Settings { node, cluster, checkpoints, .. } = self.settings;
         let record = Record {
             generation: identity.generation,
@@ -300,8 +299,66 @@ impl Applicant<'_> {
         };
         let mut before = identity.starts.clone();
         before.pop();
-        let interfaces = self.declaration.interfaces.clone();
-        Newcomer { me, record, interfaces, incompatible: cluster.incompatible_versions, before }
+        Registration { node: node.name.clone(), record, brings: BTreeMap::new(), compared: 0, before }
+    }
+
+    /// Registers the node. Tries again until the cluster accepts it or refuses it for good. Returns the index of the
+    /// log entry.
+    async fn register(&self, registration: &Registration, log: &Log, versions: &Versions) -> Result<u64, StartError> {
+        let interfaces = &self.declaration.interfaces;
+        let mut pause = Duration::from_millis(50);
+        let mut told = None;
+        // The state that this node knew when it stopped may be long outdated. So the node refuses nothing before the
+        // log has reported its current index.
+        let mut current = 0;
+        loop {
+            let mut states = log.state();
+            let known = timeout(REPORT_INTERVAL, states.wait_for(|state| state.index >= current)).await;
+            let known = known.ok().and_then(Result::ok).map(|state| Arc::clone(&state));
+            let Some(state) = known else {
+                tracing::warn!(index = current, "still waiting for this entry of the placement log");
+                continue;
+            };
+            let problem = versions.misfit(&state, &registration.node, &registration.record, interfaces);
+            let mut compared = state.index;
+            match (&problem, self.settings.cluster.incompatible_versions) {
+                (Some(problem), IncompatibleVersions::Refuse) if current > 0 => {
+                    return Err(StartError::Incompatible(problem.clone()));
+                }
+                // The log refuses index 0, and reports its current index.
+                (Some(_), IncompatibleVersions::Refuse) => compared = 0,
+                (Some(problem), IncompatibleVersions::Join) if told.as_ref() != Some(problem) => {
+                    tracing::warn!(problem, "this version of the program is incompatible with other nodes");
+                }
+                _ => {}
+            }
+            told = problem;
+            let new = interfaces.iter().filter(|(digest, _)| !state.interfaces.contains_key(*digest));
+            let brings = new.map(|(digest, interface)| (digest.clone(), interface.clone())).collect();
+            let command = Command::Register(Registration { brings, compared, ..registration.clone() });
+            let mut lost = log.lost();
+            let proposed = tokio::select! {
+                proposed = log.propose_own(command) => proposed,
+                Ok(lost) = lost.wait_for(Option::is_some) => {
+                    let Some(LogLoss { reason, restart_helps }) = lost.clone() else { continue };
+                    let epoch = highest_epoch(&log.state().borrow()).max(registration.record.epochs_above.0);
+                    return Err(if restart_helps { StartError::LogLost { reason, epoch } } else { StartError::Cluster(reason) });
+                }
+            };
+            match proposed {
+                Ok(Ok(index)) => return Ok(index),
+                Ok(Err(CommandRejected::Uncompared { index, .. })) => {
+                    current = index;
+                    continue;
+                }
+                Ok(Err(refused)) => return Err(cluster_error(refused)),
+                // `report_wait` has the reason.
+                Err(ProposeError::NoLeader { .. }) => {}
+                Err(error) => tracing::warn!(%error, "the cluster did not take this node yet"),
+            }
+            sleep(pause).await;
+            pause = (pause * 2).min(Duration::from_secs(2));
+        }
     }
 
     /// Starts the tasks that renew the lease, and that end it in time.
@@ -314,8 +371,6 @@ impl Applicant<'_> {
         let renewal = lease_renewal::keep(log.clone(), length, held, Arc::clone(&end), Arc::clone(&self.obeyed));
         tasks.spawn(async move {
             successor.send_replace(Some(renewal.await));
-            // Callers who wait for the generation must get it, and not the end of this task.
-            std::future::pending::<()>().await;
         });
         Lease { term, end, superseded }
     }
@@ -377,80 +432,5 @@ async fn report_wait(view: View, operators: oneshot::Sender<View>) {
             tracing::error!(problem, "this node may be unable to join");
         }
         sleep(REPORT_INTERVAL).await;
-    }
-}
-
-/// A node that is about to register.
-struct Newcomer<'a> {
-    me: &'a Incarnation,
-    record: Record,
-    /// The interfaces of its modules, by digest.
-    interfaces: BTreeMap<String, Interface>,
-    incompatible: IncompatibleVersions,
-    /// Earlier starts on the same data directory.
-    before: Vec<String>,
-}
-
-impl Newcomer<'_> {
-    /// Registers the node. Tries again until the cluster accepts it or refuses it for good. Returns the index of the
-    /// log entry.
-    async fn register(self, log: &Log, versions: &Versions) -> Result<u64, StartError> {
-        let mut pause = Duration::from_millis(50);
-        let mut told = None;
-        // The state that this node knew when it stopped may be long outdated. So the node refuses nothing before the
-        // log has reported its current index.
-        let mut current = 0;
-        loop {
-            let mut states = log.state();
-            let known = timeout(REPORT_INTERVAL, states.wait_for(|state| state.index >= current)).await;
-            let known = known.ok().and_then(Result::ok).map(|state| Arc::clone(&state));
-            let Some(state) = known else {
-                tracing::warn!(index = current, "still waiting for this entry of the placement log");
-                continue;
-            };
-            let problem = versions.misfit(&state, &self.me.node, &self.record, &self.interfaces);
-            let mut compared = state.index;
-            match (&problem, self.incompatible) {
-                (Some(problem), IncompatibleVersions::Refuse) if current > 0 => {
-                    return Err(StartError::Incompatible(problem.clone()));
-                }
-                // The log refuses index 0, and reports its current index.
-                (Some(_), IncompatibleVersions::Refuse) => compared = 0,
-                (Some(problem), IncompatibleVersions::Join) if told.as_ref() != Some(problem) => {
-                    tracing::warn!(problem, "this version of the program is incompatible with other nodes");
-                }
-                _ => {}
-            }
-            told = problem;
-            let new = self.interfaces.iter().filter(|(digest, _)| !state.interfaces.contains_key(*digest));
-            let brings = new.map(|(digest, interface)| (digest.clone(), interface.clone())).collect();
-            let node = self.me.node.clone();
-            let record = self.record.clone();
-            let before = self.before.clone();
-            let command = Command::Register(Registration { node, record, brings, compared, before });
-            let proposal = Proposal::new(log.clock().now(), self.me.node.to_string(), command);
-            let mut lost = log.lost();
-            let proposed = tokio::select! {
-                proposed = log.propose(proposal) => proposed,
-                Ok(lost) = lost.wait_for(Option::is_some) => {
-                    let Some(LogLoss { reason, restart_helps }) = lost.clone() else { continue };
-                    let epoch = highest_epoch(&log.state().borrow()).max(self.record.epochs_above.0);
-                    return Err(if restart_helps { StartError::LogLost { reason, epoch } } else { StartError::Cluster(reason) });
-                }
-            };
-            match proposed {
-                Ok(Ok(index)) => return Ok(index),
-                Ok(Err(CommandRejected::Uncompared { index, .. })) => {
-                    current = index;
-                    continue;
-                }
-                Ok(Err(refused)) => return Err(cluster_error(refused)),
-                // `report_wait` has the reason.
-                Err(ProposeError::NoLeader { .. }) => {}
-                Err(error) => tracing::warn!(%error, "the cluster did not take this node yet"),
-            }
-            sleep(pause).await;
-            pause = (pause * 2).min(Duration::from_secs(2));
-        }
     }
 }

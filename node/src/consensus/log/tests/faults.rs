@@ -15,10 +15,9 @@ async fn isolated_leader_grants_no_lease_and_commits_nothing() {
     assert!(alone.log.renew(0).await.is_err(), "a majority has to confirm it");
     let term = alone.leadership().term;
     let command = Command::Cordon { node: alone.node.clone(), cordoned: true };
-    let proposal = Proposal::new(Timestamp(1), "test".to_owned(), command);
     let mut writes = JoinSet::new();
     let log = alone.log.clone();
-    writes.spawn(async move { log.propose_in_term(term, proposal).await });
+    writes.spawn(async move { log.propose_in_term(term, command).await });
     wait("it knows that it leads no more", &all, || !alone.leadership().is_me).await;
     wait("the others have a leader", &rest, || leader_of(&rest).is_some()).await;
     rest[0].cordon(true).await;
