@@ -22,7 +22,7 @@ use outpost_proto::{
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use crate::{
-    config::{Listen, Loaded, Settings, Sources, default_file},
+    config::{Configuration, Listen, Settings, Sources, default_file},
     module::{Program, StartError},
     node::{Node, app::App, cluster::Failure},
     observe::export::Variables,
@@ -257,7 +257,7 @@ impl App {
         })
     }
 
-    fn run(self, program: Program, mut loaded: Loaded) -> Result<ExitCode, StartError> {
+    fn run(self, program: Program, mut loaded: Configuration) -> Result<ExitCode, StartError> {
         let name = self.name.clone();
         log::to_stderr(&loaded.settings.log, Variables(&loaded.otel).export());
         data_dir::choose(&self, &mut loaded.settings);
@@ -279,7 +279,7 @@ impl App {
     }
 }
 
-async fn run(app: App, program: Program, loaded: Loaded) -> Result<ExitCode, StartError> {
+async fn run(app: App, program: Program, loaded: Configuration) -> Result<ExitCode, StartError> {
     for cycle in program.cycles() {
         tracing::warn!(modules = chain(&cycle), "modules call each other in a circle");
     }
@@ -410,7 +410,7 @@ async fn warn_of_plaintext(settings: &Settings) {
     }
 }
 
-fn with_origins(loaded: &Loaded) -> String {
+fn with_origins(loaded: &Configuration) -> String {
     let width = loaded.entries().iter().map(|entry| entry.to_string().chars().count()).max().unwrap_or(0).min(60);
     let lines = loaded.entries().iter().map(|entry| format!("{:width$}  # {}\n", entry.to_string(), entry.origin));
     lines.collect()

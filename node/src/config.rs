@@ -636,7 +636,7 @@ impl ModuleConfig {
 
 /// The settings and every module's configuration, read and checked.
 #[derive(Debug)]
-pub(crate) struct Loaded {
+pub(crate) struct Configuration {
     pub(crate) settings: Settings,
     pub(crate) modules: ModuleValues,
     entries: Vec<Setting>,
@@ -665,7 +665,7 @@ pub struct Setting {
     pub origin: String,
 }
 
-impl Loaded {
+impl Configuration {
     /// Reads all sources. `modules` has the name of each module, and the reader of its configuration if it has one.
     ///
     /// # Errors

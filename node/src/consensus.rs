@@ -23,4 +23,4 @@ pub(crate) use log::{
     requests::ProposeError,
     shared::LogLoss,
 };
-pub(crate) use view::{Foreseen, LeaseView};
+pub(crate) use view::{Forecast, LeaseView};

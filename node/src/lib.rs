@@ -78,7 +78,7 @@ pub use module::{
 };
 #[doc(hidden)]
 pub use node::testing;
-pub use node::{App, Failure, NoService, Node, Stopped};
+pub use node::{App, Failure, NoService, Node, StopReport};
 pub use observe::interceptor::{CallInfo, Interceptor};
 pub use outpost_proto::{
     id::{BadModuleName, BadNodeId, ModuleName, NodeId},

@@ -25,7 +25,7 @@ mod threads;
 pub(crate) mod watchdog;
 pub(crate) mod write_coalescing;
 
-pub(crate) use clock::Coarse;
+pub(crate) use clock::CoarseInstant;
 pub(crate) use cluster_clock::{ClockVerdict, ClusterClock};
 pub(crate) use connection_task::{ConnectionTask, PollLoop, StreamExecutor, YieldOnce};
 pub(crate) use lag::{Lag, requeue};

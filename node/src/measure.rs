@@ -26,7 +26,7 @@ use crate::{
     },
     host::gate::Gate,
     link::frame::{self, EncodedCall},
-    machine::{clock::Coarse, lease_end::LeaseEnd},
+    machine::{clock::CoarseInstant, lease_end::LeaseEnd},
     module::BuiltService,
     security::{
         TrustError,
@@ -68,7 +68,7 @@ impl LeasedGate {
     #[must_use]
     pub fn open() -> Self {
         let lease = Arc::new(LeaseEnd::default());
-        let term = lease.grant(Coarse::now() + Duration::from_secs(3600), lease.revocations());
+        let term = lease.grant(CoarseInstant::now() + Duration::from_secs(3600), lease.revocations());
         let gate = Gate::closed(lease, Arc::new(SealingModules::default()));
         gate.open(Epoch(1), term.expect("a new lease is granted"));
         Self(gate)

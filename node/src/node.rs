@@ -25,7 +25,7 @@ use tonic_health::server::HealthReporter;
 
 use crate::{
     call::{channel::Channel, handle::Handle, route::Route, table::Table},
-    config::{Loaded, Settings},
+    config::{Configuration, Settings},
     machine::{Runtimes, Threads, latch::first_value},
     migration::Order,
     module::{Program, StartError},
@@ -68,7 +68,7 @@ const LAST_GRACE: Duration = Duration::from_secs(5);
 
 /// The work that the stop of a node has cut off, and the state that it has lost. The default is a clean stop.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Stopped {
+pub struct StopReport {
     /// Calls in flight at the deadline.
     pub calls_cut: usize,
     /// Modules' tasks that still ran at the deadline.
@@ -88,13 +88,13 @@ impl Node {
     pub(crate) fn start(
         app: App,
         program: Program,
-        loaded: Loaded,
+        configuration: Configuration,
     ) -> LocalBoxFuture<'static, Result<Self, StartError>> {
         Box::pin(async move {
             let control = Threads::for_control()
                 .map_err(|error| StartError::Cluster(format!("can't start the control threads: {error}")))?;
             let runtimes = Runtimes { control: control.clone(), workers: Threads::current() };
-            control.around(Box::pin(start::wire(app, program, loaded, runtimes))).await
+            control.around(Box::pin(start::wire(app, program, configuration, runtimes))).await
         })
     }
 
@@ -185,7 +185,7 @@ impl Node {
     ///
     /// # Cancel safety
     /// Dropping the future ends everything at once, as dropping the node does.
-    pub async fn stop(mut self) -> Stopped {
+    pub async fn stop(mut self) -> StopReport {
         let deadline = Instant::now() + self.settings.node.stop_timeout.get();
         let lost_before = self.facts.losses();
         self.facts.stopping.set(()).ok();
@@ -224,6 +224,6 @@ impl Node {
         if let Some(traces) = self.traces {
             traces.finish().await;
         }
-        Stopped { calls_cut, tasks_cut, states_lost: self.facts.losses() - lost_before }
+        StopReport { calls_cut, tasks_cut, states_lost: self.facts.losses() - lost_before }
     }
 }

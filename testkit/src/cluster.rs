@@ -2,7 +2,7 @@
 
 use std::{cmp::Reverse, collections::BTreeMap, fmt, path::Path};
 
-use outpost::{App, Handle, Node, Stopped};
+use outpost::{App, Handle, Node, StopReport};
 use outpost_proto::external::TARGET;
 use tempfile::TempDir;
 use tokio::time::{Instant, timeout_at};
@@ -97,7 +97,7 @@ impl TestCluster {
     }
 
     /// Stops a node as SIGTERM does: the node hands its modules over, and lets calls finish.
-    pub async fn stop(&mut self, node: &str) -> Stopped {
+    pub async fn stop(&mut self, node: &str) -> StopReport {
         self.take(node).stop().await
     }
 

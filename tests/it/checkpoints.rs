@@ -3,7 +3,7 @@
 use std::{fs, ops::RangeInclusive, path::PathBuf, time::Duration};
 
 use futures_util::future::join_all;
-use outpost::{App, BoxError, Module, SerdeState, State, StateClass, Stopped};
+use outpost::{App, BoxError, Module, SerdeState, State, StateClass, StopReport};
 use outpost_proto::admin::v1::{ClusterModule, DrainRequest};
 use outpost_testkit::{until, within};
 use outpost_tests::{
@@ -71,7 +71,7 @@ async fn stop_all_and_start_without_the_owner() -> TestCluster {
     cluster.move_module("reviews", "n2").await;
     call(&cluster, "n1", "4.5").await;
     let stopped = join_all(["n1", "n2"].map(|node| cluster.take(node).stop())).await;
-    assert_eq!(stopped, [Stopped::default(); 2]);
+    assert_eq!(stopped, [StopReport::default(); 2]);
     cluster.restart("n1").await;
     // While the lease of n2 may last, that is the first reason.
     shown(&cluster, |it| {

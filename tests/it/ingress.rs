@@ -18,7 +18,7 @@ use futures_util::FutureExt as _;
 use http::{HeaderMap, Method, StatusCode, header, uri::PathAndQuery};
 use http_body_util::{BodyExt as _, Full};
 use hyper_util::rt::{TokioExecutor, TokioIo};
-use outpost::{App, BoxError, Module, Node, Sources, StartError, Stopped};
+use outpost::{App, BoxError, Module, Node, Sources, StartError, StopReport};
 use outpost_testkit::{until, within};
 use outpost_tests::{
     CallCounters, Obedient, app,
@@ -583,7 +583,7 @@ async fn health_covers_every_service_and_reports_the_stop() {
     drop(tx);
     // The watches are still open: they do not hold up the stop.
     let stopped = within("the stop", stopping.join_next()).await.unwrap().unwrap();
-    assert_eq!(stopped, Stopped::default());
+    assert_eq!(stopped, StopReport::default());
 }
 
 #[tokio::test]

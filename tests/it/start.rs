@@ -15,7 +15,7 @@ use std::{
 
 use outpost::{
     App, BoxError, Config, Context, Module, ModuleName, Node, ProgramError, Secret, SerdeState, Sources, StartError,
-    State, Stopped,
+    State, StopReport,
     config::{ConfigError, Span},
     services,
 };
@@ -612,7 +612,7 @@ async fn a_stop_ends_the_tasks_of_modules() {
         let node = with_task(task, &ended).start(&sources).await.unwrap();
         assert_eq!(ended.load(Ordering::SeqCst), 0);
         let stopped = within("the stop", node.stop()).await;
-        assert_eq!(stopped, Stopped { tasks_cut, ..Stopped::default() }, "{task:?}");
+        assert_eq!(stopped, StopReport { tasks_cut, ..StopReport::default() }, "{task:?}");
         assert_eq!(ended.load(Ordering::SeqCst), 1, "{task:?}");
     }
 }
@@ -675,7 +675,7 @@ async fn a_task_that_panics_ends_nothing_else() {
     .await;
     let relay: RelayHandle = node.handle().unwrap();
     relay.unary(Ask::default()).await.expect("the module serves on");
-    assert_eq!(within("the stop", node.stop()).await, Stopped::default());
+    assert_eq!(within("the stop", node.stop()).await, StopReport::default());
 }
 
 #[tokio::test]
@@ -730,5 +730,5 @@ async fn health_probes_tell_liveness_and_readiness() {
         drop((asks, open));
     };
     let (stopped, ()) = within("the stop", async { tokio::join!(node.stop(), ask) }).await;
-    assert_eq!(stopped, Stopped::default());
+    assert_eq!(stopped, StopReport::default());
 }

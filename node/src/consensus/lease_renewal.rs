@@ -19,7 +19,7 @@ use tokio::{
 };
 
 use super::log::{Log, leadership::Leadership, requests::Renewal};
-use crate::machine::{Coarse, LeaseEnd};
+use crate::machine::{CoarseInstant, LeaseEnd};
 
 /// How often a node without a lease logs what it waits for.
 const REPORT_INTERVAL: Duration = Duration::from_secs(10);
@@ -66,7 +66,7 @@ pub(crate) async fn keep(
         // A new leader is asked at once, whatever became of the last request.
         leadership.mark_unchanged();
         let asked = Instant::now();
-        let asked_at = Coarse::now();
+        let asked_at = CoarseInstant::now();
         let revocations = end.revocations();
         // The previous lease may end during this renewal.
         let answer = {

@@ -78,9 +78,9 @@ use machine::Machine;
 use network::Network;
 use peers::Peers;
 use raft_service::RaftService;
-use recent::Recent;
+use recent::RecentEntries;
 use requests::{ProposeError, RenewError, Renewal, WriteOutcome};
-use shared::{LogLoss, Shared};
+use shared::{LogLoss, SharedState};
 use store::{Owner, Store, StoreError};
 use timing::Timing;
 use types::Request;
@@ -127,7 +127,7 @@ pub(crate) struct Log {
 
 #[derive(Debug)]
 struct Inner {
-    shared: Arc<Shared>,
+    shared: Arc<SharedState>,
     tasks: AsyncMutex<JoinSet<()>>,
     /// The number of changes that this node has proposed and that were made, for each of [`AssignmentChange::KINDS`].
     changed: [AtomicU64; AssignmentChange::KINDS.len()],
@@ -180,7 +180,7 @@ impl Log {
 
         let owner = Owner { raft_id: identity.raft_id, marker: identity.marker.clone() };
         let states = watch::Sender::new(Arc::new(State::default()));
-        let recent = Arc::new(Recent::default());
+        let recent = Arc::new(RecentEntries::default());
         let opening = {
             let states = states.clone();
             let recent = recent.clone();
@@ -208,7 +208,7 @@ impl Log {
         let raft = Raft::new(me, config, network, store.clone(), machine).await;
         let raft = raft.map_err(|error| LogError::Raft(error.to_string()))?;
 
-        let shared = Arc::new(Shared {
+        let shared = Arc::new(SharedState {
             leases: Mutex::new(Leases::new(timing.lease)),
             bound: AsyncMutex::new(bound),
             leadership: watch::Sender::new(Leadership::nobody()),

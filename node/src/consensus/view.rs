@@ -166,7 +166,7 @@ fn standing(incarnation: &Incarnation, member: Option<&Member>, heard: &LeaseVie
 
 /// The present and the future places of a module: nodes, or an address.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Foreseen {
+pub(crate) struct Forecast {
     pub(crate) module: ModuleName,
     pub(crate) from: Vec<String>,
     pub(crate) to: Vec<String>,
@@ -182,7 +182,7 @@ pub(crate) fn foresee(
     versions: &Versions,
     now: Timestamp,
     limits: Limits,
-) -> (Vec<Foreseen>, scheduler::Plan) {
+) -> (Vec<Forecast>, scheduler::Plan) {
     let mut future = state.clone();
     let command = Command::SetSpec { expect: state.spec().0, spec: spec.clone(), why: String::new() };
     // The state refuses only a spec of another version.
@@ -216,7 +216,7 @@ pub(crate) fn foresee(
         let to = places(&future);
         if from != to {
             let reason = reasons.remove(module).unwrap_or_default();
-            foreseen.push(Foreseen { module: module.clone(), from, to, reason });
+            foreseen.push(Forecast { module: module.clone(), from, to, reason });
         }
     }
     (foreseen, rest)

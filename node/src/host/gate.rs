@@ -493,7 +493,7 @@ mod tests {
     use std::{sync::atomic::AtomicBool, thread, time::Duration};
 
     use super::*;
-    use crate::machine::Coarse;
+    use crate::machine::CoarseInstant;
 
     #[test]
     fn closed_gate_refuses_calls_until_reopened() {
@@ -514,14 +514,18 @@ mod tests {
         let gate = Arc::new(Gate::closed(Arc::clone(&lease), Arc::default()));
         gate.open(Epoch(1), 1);
         assert!(gate.pass(CallPath::default(), Origin::Here).is_none(), "there is no lease yet");
-        assert_eq!(lease.grant(Coarse::now() + Duration::from_secs(60), 0), Some(1));
+        assert_eq!(lease.grant(CoarseInstant::now() + Duration::from_secs(60), 0), Some(1));
         let pass = gate.pass(CallPath::default(), Origin::Here).expect("it holds");
         assert_eq!(pass.may_answer(), Ok(()));
         lease.revoke();
         assert!(gate.pass(CallPath::default(), Origin::Here).is_none(), "it has ended");
         assert_eq!(pass.may_answer(), Err(Refusal::LeaseLost));
-        assert_eq!(lease.grant(Coarse::now() + Duration::from_secs(60), 0), None, "it was asked for before that");
-        assert_eq!(lease.grant(Coarse::now() + Duration::from_secs(60), 1), Some(2));
+        assert_eq!(
+            lease.grant(CoarseInstant::now() + Duration::from_secs(60), 0),
+            None,
+            "it was asked for before that"
+        );
+        assert_eq!(lease.grant(CoarseInstant::now() + Duration::from_secs(60), 1), Some(2));
         assert!(gate.pass(CallPath::default(), Origin::Here).is_none(), "others may have taken over in between");
         assert_eq!(pass.may_answer(), Err(Refusal::LeaseLost));
         gate.open(Epoch(1), 2);

@@ -61,12 +61,12 @@ pub(crate) fn boottime() -> Duration {
 /// On Linux, reading a clock costs a few nanoseconds, and the time is up to some milliseconds old. The kernel updates
 /// the clocks, so they are right at once in a process that was stopped for a while.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Coarse {
+pub(crate) struct CoarseInstant {
     pub(crate) monotonic: u64,
     pub(crate) wall: u64,
 }
 
-impl Coarse {
+impl CoarseInstant {
     #[cfg(not(feature = "simulation"))]
     #[inline]
     pub(crate) fn now() -> Self {
@@ -91,7 +91,7 @@ impl Coarse {
     }
 }
 
-impl Add<Duration> for Coarse {
+impl Add<Duration> for CoarseInstant {
     type Output = Self;
 
     fn add(self, time: Duration) -> Self {

@@ -49,10 +49,10 @@ pub(crate) struct PollLoop {
 
 /// A turn of other tasks, for which a future inside a [`PollLoop`] can wait. Cheap to clone.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct YieldOnce(Arc<Awaited>);
+pub(crate) struct YieldOnce(Arc<YieldState>);
 
 #[derive(Debug, Default)]
-struct Awaited {
+struct YieldState {
     none: AtomicBool,
     awaited: AtomicBool,
     waiter: AtomicWaker,
@@ -347,16 +347,16 @@ pub(crate) mod tests {
 
     /// Counts how often a task is woken.
     #[derive(Default)]
-    pub(crate) struct Woken(pub(crate) AtomicUsize);
+    pub(crate) struct WakeCount(pub(crate) AtomicUsize);
 
-    impl Wake for Woken {
+    impl Wake for WakeCount {
         fn wake(self: Arc<Self>) {
             self.0.fetch_add(1, Ordering::Relaxed);
         }
     }
 
-    pub(crate) fn task() -> (Arc<Woken>, Waker) {
-        let woken = Arc::new(Woken::default());
+    pub(crate) fn task() -> (Arc<WakeCount>, Waker) {
+        let woken = Arc::new(WakeCount::default());
         (Arc::clone(&woken), Waker::from(woken))
     }
 

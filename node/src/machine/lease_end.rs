@@ -8,12 +8,12 @@ use std::sync::{
 use tokio::sync::Notify;
 
 use super::{
-    clock::Coarse,
+    clock::CoarseInstant,
     probes::{self, Rule},
 };
 
-/// The end of this node's lease, by [`Coarse`], and its term. The term grows each time that the lease was lost and
-/// granted again. At first, there is no lease.
+/// The end of this node's lease, by [`CoarseInstant`], and its term. The term grows each time that the lease was lost
+/// and granted again. At first, there is no lease.
 ///
 /// The lease ends when either clock reaches its end, because only the wall clock continues while the machine is
 /// suspended. If the wall clock was set back just before, by less than the watchdog notices, the lease is too long by
@@ -36,7 +36,7 @@ impl LeaseEnd {
 
     /// Grants the lease until `end`, unless it was revoked since it was asked for: then nobody knows how long ago that
     /// was. Returns its term, which is a new one if the lease did not hold.
-    pub(crate) fn grant(&self, end: Coarse, revocations: u64) -> Option<u64> {
+    pub(crate) fn grant(&self, end: CoarseInstant, revocations: u64) -> Option<u64> {
         let known = self.revocations.lock().unwrap_or_else(PoisonError::into_inner);
         if *known != revocations {
             return None;
@@ -68,7 +68,7 @@ impl LeaseEnd {
     pub(crate) fn holds_now(&self) -> bool {
         let end = self.end.load(Ordering::SeqCst);
         let wall_end = self.wall_end.load(Ordering::SeqCst);
-        let now = Coarse::now();
+        let now = CoarseInstant::now();
         now.monotonic < end && now.wall < wall_end
     }
 

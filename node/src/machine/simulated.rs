@@ -201,13 +201,13 @@ impl Waits {
 
     /// Adds a waiting call until the returned guard is dropped.
     pub(crate) fn note(&self, since: Instant, starts: bool) -> impl Drop + Send + use<'_> {
-        struct Noted<'a>(&'a Waits, usize);
-        impl Drop for Noted<'_> {
+        struct WaitGuard<'a>(&'a Waits, usize);
+        impl Drop for WaitGuard<'_> {
             fn drop(&mut self) {
                 self.0.lock().remove(self.1);
             }
         }
-        Noted(self, self.lock().insert((since, starts)))
+        WaitGuard(self, self.lock().insert((since, starts)))
     }
 }
 

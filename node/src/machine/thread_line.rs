@@ -33,9 +33,9 @@ fn first() -> usize {
 }
 
 /// The lines that no thread has.
-static FREE: Mutex<Free> = Mutex::new(Free { back: Vec::new(), next: 0 });
+static FREE: Mutex<FreeLines> = Mutex::new(FreeLines { back: Vec::new(), next: 0 });
 
-struct Free {
+struct FreeLines {
     back: Vec<usize>,
     next: usize,
 }

@@ -81,7 +81,7 @@ mod tests {
     #[test]
     fn revoked_lease_is_granted_again_under_a_new_term() {
         let lease = LeaseEnd::default();
-        let end = clock::Coarse::now() + Duration::from_secs(60);
+        let end = clock::CoarseInstant::now() + Duration::from_secs(60);
         assert_eq!(lease.grant(end, 0), Some(1));
         assert_eq!(lease.grant(end, 0), Some(1));
         lease.revoke();

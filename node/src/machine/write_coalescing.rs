@@ -169,12 +169,12 @@ mod tests {
     use crate::machine::connection_task::PollLoop;
 
     /// Records its writes, and takes `most` bytes with each at the most.
-    struct Slow {
+    struct SlowStream {
         wrote: Vec<Vec<u8>>,
         most: usize,
     }
 
-    impl AsyncWrite for Slow {
+    impl AsyncWrite for SlowStream {
         fn poll_write(mut self: Pin<&mut Self>, _: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
             let taken = buf.len().min(self.most);
             self.wrote.push(buf[..taken].to_vec());
@@ -190,8 +190,8 @@ mod tests {
         }
     }
 
-    fn slow(most: usize) -> CoalescedWrites<Slow> {
-        CoalescedWrites::new(Slow { wrote: Vec::new(), most }, None)
+    fn slow(most: usize) -> CoalescedWrites<SlowStream> {
+        CoalescedWrites::new(SlowStream { wrote: Vec::new(), most }, None)
     }
 
     #[tokio::test]
@@ -238,7 +238,7 @@ mod tests {
     async fn spurious_poll_does_not_end_the_wait_of_a_flush() {
         let turn = YieldOnce::default();
         let inward = PollLoop::with(turn.clone());
-        let mut stream = CoalescedWrites::new(Slow { wrote: Vec::new(), most: usize::MAX }, Some(turn.clone()));
+        let mut stream = CoalescedWrites::new(SlowStream { wrote: Vec::new(), most: usize::MAX }, Some(turn.clone()));
         let mut cx = Context::from_waker(std::task::Waker::noop());
         stream.write_all(b"one").await.unwrap();
         assert!(inward.poll(&mut cx, |cx| Pin::new(&mut stream).poll_flush(cx)).is_pending());

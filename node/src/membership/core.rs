@@ -28,7 +28,7 @@ const ERRORS_MAX: usize = 4 << 10;
 
 /// A description of this node that is larger than gossip can carry.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum TooLarge {
+pub(crate) enum SizeError {
     #[error("this node can't gossip {what}: it has {bytes} bytes, and the limit is {VALUE_MAX}; shorten it")]
     Value { what: String, bytes: usize },
     #[error(
@@ -62,7 +62,7 @@ impl MalformedValue {
 type Words = Vec<(String, String)>;
 
 /// Encodes a member. The lifecycle is last, so its arrival means that all other values have arrived: see [`decode`].
-pub(crate) fn encode(member: &Member) -> Result<Words, TooLarge> {
+pub(crate) fn encode(member: &Member) -> Result<Words, SizeError> {
     let mut words: Words = [
         (keys::APPLICATION, member.application.clone()),
         (keys::VERSION, member.version.clone()),
@@ -86,14 +86,14 @@ pub(crate) fn encode(member: &Member) -> Result<Words, TooLarge> {
     words.extend(object(keys::POOLS, member.pools.iter())?);
     for (key, value) in &words {
         if value.len() > VALUE_MAX {
-            return Err(TooLarge::Value { what: format!("`{key}`"), bytes: value.len() });
+            return Err(SizeError::Value { what: format!("`{key}`"), bytes: value.len() });
         }
     }
     let size = |(key, value): &(String, String)| key.len() + value.len();
     let bytes = words.iter().map(size).sum::<usize>() + RESERVED;
     if bytes > TOTAL_MAX {
         let largest = words.iter().max_by_key(|word| size(word)).map(|(key, _)| format!("`{key}`"));
-        return Err(TooLarge::Total { what: largest.unwrap_or_default(), bytes });
+        return Err(SizeError::Total { what: largest.unwrap_or_default(), bytes });
     }
     words.extend(troubles(member, (TOTAL_MAX - bytes) / 2)?);
     words.extend(shard_loads(member, (TOTAL_MAX - bytes) / 3)?);
@@ -109,8 +109,8 @@ fn shortened(hosted: &Hosted) -> Hosted {
 /// Keeps as many instances as gossip can carry. Failures come first, since the leader must hear of them.
 ///
 /// # Errors
-/// [`TooLarge::Hosting`] if an instance that has failed or serves was left out. All other states pass.
-pub(crate) fn fit(hosting: &mut BTreeMap<ModuleName, Hosted>) -> Result<(), TooLarge> {
+/// [`SizeError::Hosting`] if an instance that has failed or serves was left out. All other states pass.
+pub(crate) fn fit(hosting: &mut BTreeMap<ModuleName, Hosted>) -> Result<(), SizeError> {
     let mut all: Vec<_> = std::mem::take(hosting).into_iter().collect();
     all.sort_by_key(|(_, hosted)| (hosted.error.is_none(), hosted.state != Stage::Serving));
     let share = ERRORS_MAX / all.iter().filter(|(_, hosted)| hosted.error.is_some()).count().max(1);
@@ -127,11 +127,11 @@ pub(crate) fn fit(hosting: &mut BTreeMap<ModuleName, Hosted>) -> Result<(), TooL
             omitted += usize::from(hosted.error.is_some() || hosted.state == Stage::Serving);
         }
     }
-    if omitted == 0 { Ok(()) } else { Err(TooLarge::Hosting { omitted }) }
+    if omitted == 0 { Ok(()) } else { Err(SizeError::Hosting { omitted }) }
 }
 
 /// Encodes as much of a member's troubles as fits into `room` bytes. Troubles never keep other values from being sent.
-fn troubles(member: &Member, room: usize) -> Result<Words, TooLarge> {
+fn troubles(member: &Member, room: usize) -> Result<Words, SizeError> {
     let share = (room / member.troubles.len().max(1)).min(VALUE_MAX / 2);
     let fitting = member.troubles.iter().filter_map(|(module, trouble)| {
         let mut trouble: Trouble = trouble.clone();
@@ -144,7 +144,7 @@ fn troubles(member: &Member, room: usize) -> Result<Words, TooLarge> {
 }
 
 /// Encodes the loads of as many shards as fit into `room` bytes, the busiest first.
-fn shard_loads(member: &Member, mut room: usize) -> Result<Words, TooLarge> {
+fn shard_loads(member: &Member, mut room: usize) -> Result<Words, SizeError> {
     let mut loads: Vec<_> = member.shard_loads.iter().collect();
     if loads.is_empty() {
         return Ok(Words::new());
@@ -182,7 +182,7 @@ fn json(value: &impl Serialize) -> String {
 fn object<K: Serialize + ToString, V: Serialize>(
     key: &str,
     entries: impl Iterator<Item = (K, V)>,
-) -> Result<Words, TooLarge> {
+) -> Result<Words, SizeError> {
     let name = |part: usize| if part == 0 { key.to_owned() } else { format!("{key}.{part}") };
     let mut words = Words::new();
     let mut text = String::new();
@@ -190,7 +190,7 @@ fn object<K: Serialize + ToString, V: Serialize>(
         let what = entry.to_string();
         let pair = format!("{}:{}", json(&what), json(&value));
         if pair.len() + 2 > VALUE_MAX {
-            return Err(TooLarge::Value { what: format!("`{what}` of `{key}`"), bytes: pair.len() + 2 });
+            return Err(SizeError::Value { what: format!("`{what}` of `{key}`"), bytes: pair.len() + 2 });
         }
         if text.len() + pair.len() + 2 > VALUE_MAX {
             words.push((name(words.len()), format!("{text}}}")));
@@ -407,7 +407,7 @@ mod tests {
                     prop_assert!(words.iter().all(|(_, value)| value.len() <= VALUE_MAX));
                     prop_assert_eq!(decoded(&words), Ok(Some(member)));
                 }
-                Err(error) => prop_assert!(matches!(error, TooLarge::Total { .. }), "{}", error),
+                Err(error) => prop_assert!(matches!(error, SizeError::Total { .. }), "{}", error),
             }
         }
 
@@ -487,7 +487,7 @@ mod tests {
         let text = encode(&Member { labels, ..full() }).unwrap_err().to_string();
         assert!(text.contains("`zone` of `labels`"), "{text}");
         let labels = (0..20).map(|i| (format!("l{i}"), long(2000))).collect();
-        assert!(matches!(encode(&Member { labels, ..full() }), Err(TooLarge::Total { .. })));
+        assert!(matches!(encode(&Member { labels, ..full() }), Err(SizeError::Total { .. })));
         let mut failed = full();
         for hosted in failed.hosting.values_mut() {
             hosted.error = Some("ä".repeat(10_000));

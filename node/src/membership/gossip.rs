@@ -41,7 +41,7 @@ use tracing::{debug, error, info, warn};
 
 use super::{
     Hosted, Lifecycle, Load, Member, Members,
-    core::{self, MalformedValue, TooLarge},
+    core::{self, MalformedValue, SizeError},
     discovery::Seeds,
 };
 use crate::{
@@ -105,7 +105,7 @@ pub(crate) enum GossipError {
     #[error("the cluster's name has {bytes} bytes, and 255 are the most; set a shorter `cluster.name`")]
     ClusterName { bytes: usize },
     #[error(transparent)]
-    TooLarge(#[from] TooLarge),
+    SizeError(#[from] SizeError),
 }
 
 /// A node's part in gossip. Cheap to clone. When the last clone is dropped without [`leave`](Self::leave), the node falls
@@ -310,36 +310,36 @@ impl Membership {
     }
 
     /// Reports how this node reaches external modules.
-    pub(crate) fn set_externals(&self, externals: BTreeMap<ModuleName, super::Reach>) -> Result<(), TooLarge> {
+    pub(crate) fn set_externals(&self, externals: BTreeMap<ModuleName, super::Reach>) -> Result<(), SizeError> {
         self.change(|own| own.externals = externals)
     }
 
     /// Reports the part that this node has in each pool.
-    pub(crate) fn set_pools(&self, pools: BTreeMap<ModuleName, super::PoolLoad>) -> Result<(), TooLarge> {
+    pub(crate) fn set_pools(&self, pools: BTreeMap<ModuleName, super::PoolLoad>) -> Result<(), SizeError> {
         self.change(|own| own.pools = pools)
     }
 
     /// Reports which cluster this node belongs to.
     ///
     /// # Errors
-    /// [`TooLarge`]. Other nodes keep the old value then.
-    pub(crate) fn set_cluster(&self, cluster: &str) -> Result<(), TooLarge> {
+    /// [`SizeError`]. Other nodes keep the old value then.
+    pub(crate) fn set_cluster(&self, cluster: &str) -> Result<(), SizeError> {
         self.change(|own| cluster.clone_into(&mut own.cluster))
     }
 
     /// Reports why this node does not trust its clock. An empty text says that it does.
     ///
     /// # Errors
-    /// [`TooLarge`]. Other nodes keep the old value then.
-    pub(crate) fn set_clock_problem(&self, problem: String) -> Result<(), TooLarge> {
+    /// [`SizeError`]. Other nodes keep the old value then.
+    pub(crate) fn set_clock_problem(&self, problem: String) -> Result<(), SizeError> {
         self.change(|own| own.clock_problem = problem)
     }
 
     /// Reports where clients reach this node.
     ///
     /// # Errors
-    /// [`TooLarge`]. Other nodes keep the old value then.
-    pub(crate) fn set_ingress(&self, ingress: &str, tls: bool) -> Result<(), TooLarge> {
+    /// [`SizeError`]. Other nodes keep the old value then.
+    pub(crate) fn set_ingress(&self, ingress: &str, tls: bool) -> Result<(), SizeError> {
         self.change(|own| {
             ingress.clone_into(&mut own.ingress);
             own.ingress_tls = tls;
@@ -349,29 +349,29 @@ impl Membership {
     /// Reports where operators reach this node.
     ///
     /// # Errors
-    /// [`TooLarge`]. Other nodes keep the old value then.
-    pub(crate) fn set_admin(&self, admin: &str) -> Result<(), TooLarge> {
+    /// [`SizeError`]. Other nodes keep the old value then.
+    pub(crate) fn set_admin(&self, admin: &str) -> Result<(), SizeError> {
         self.change(|own| admin.clone_into(&mut own.admin))
     }
 
     /// Reports the state of this node's certificate and gossip keys.
     ///
     /// # Errors
-    /// [`TooLarge`]. Other nodes keep the old value then.
-    pub(crate) fn set_trust(&self, trust: TrustSummary) -> Result<(), TooLarge> {
+    /// [`SizeError`]. Other nodes keep the old value then.
+    pub(crate) fn set_trust(&self, trust: TrustSummary) -> Result<(), SizeError> {
         self.change(|own| own.trust = trust)
     }
 
     /// Reports the modules that this node hosts. Errors of instances are shortened.
     ///
     /// # Errors
-    /// [`TooLarge`]. Other nodes hear of as many modules as fit then.
-    pub(crate) fn set_hosting(&self, mut hosting: BTreeMap<ModuleName, Hosted>) -> Result<(), TooLarge> {
+    /// [`SizeError`]. Other nodes hear of as many modules as fit then.
+    pub(crate) fn set_hosting(&self, mut hosting: BTreeMap<ModuleName, Hosted>) -> Result<(), SizeError> {
         let fitted = core::fit(&mut hosting);
         self.change(|own| own.hosting = hosting).and(fitted)
     }
 
-    fn change(&self, change: impl FnOnce(&mut Member)) -> Result<(), TooLarge> {
+    fn change(&self, change: impl FnOnce(&mut Member)) -> Result<(), SizeError> {
         let mut outcome = Ok(());
         self.inner.own.send_if_modified(|own| {
             let mut changed = own.clone();

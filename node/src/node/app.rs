@@ -4,7 +4,7 @@ use std::sync::{Arc, atomic::AtomicI64};
 
 use super::Node;
 use crate::{
-    config::{Loaded, Setting, Sources},
+    config::{Configuration, Setting, Sources},
     machine::Switch,
     module::{Factory, Module, Program, Registration, StartError},
     observe::interceptor::{Interceptor, Interceptors},
@@ -102,10 +102,10 @@ impl App {
     }
 
     /// Reads the settings, and each module's configuration.
-    pub(crate) fn load(&self, sources: &Sources) -> Result<Loaded, StartError> {
+    pub(crate) fn load(&self, sources: &Sources) -> Result<Configuration, StartError> {
         let modules: Vec<_> =
             self.modules.iter().map(|module| (module.name.as_str(), module.factory.config().copied())).collect();
-        Loaded::load(sources, &modules).map_err(StartError::Config)
+        Configuration::load(sources, &modules).map_err(StartError::Config)
     }
 
     /// Starts a node in the current tokio runtime. [`App::main`] does so for a whole process.
@@ -116,7 +116,7 @@ impl App {
     /// Dropping the future ends what has started.
     pub async fn start(self, sources: &Sources) -> Result<Node, StartError> {
         let program = self.program()?;
-        let loaded = self.load(sources)?;
-        Node::start(self, program, loaded).await
+        let configuration = self.load(sources)?;
+        Node::start(self, program, configuration).await
     }
 }

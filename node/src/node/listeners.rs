@@ -3,7 +3,7 @@
 use std::io;
 
 use crate::{
-    config::{Listen, Loaded, Settings},
+    config::{Configuration, Listen, Settings},
     machine::{TcpListener, TcpSocket, net},
     module::StartError,
 };
@@ -18,9 +18,9 @@ pub(super) struct Listeners {
 }
 
 impl Listeners {
-    pub(super) async fn bind(loaded: &Loaded) -> Result<Self, StartError> {
-        let Settings { ingress, admin, cluster, health, metrics, .. } = &loaded.settings;
-        let setting = |address, key| AddressSetting { address, key, origin: loaded.origin(key) };
+    pub(super) async fn bind(configuration: &Configuration) -> Result<Self, StartError> {
+        let Settings { ingress, admin, cluster, health, metrics, .. } = &configuration.settings;
+        let setting = |address, key| AddressSetting { address, key, origin: configuration.origin(key) };
         let listen = |address: Option<Listen>, key| address.map(|it| setting(it, key).reserve()?.listen()).transpose();
         Ok(Self {
             ingress: setting(ingress.listen, "ingress.listen").reserve()?,

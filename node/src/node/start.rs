@@ -31,7 +31,7 @@ use super::{
 };
 use crate::{
     call::table::Table,
-    config::{IncompatibleVersions, Loaded, Settings},
+    config::{Configuration, IncompatibleVersions, Settings},
     consensus::LogLoss,
     host::{dedupe::book::Bounds, local::Tonic},
     machine::{ClusterClock, Runtimes, TcpListener},
@@ -50,15 +50,20 @@ use crate::{
 const VOTERS_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Starts the parts of a node. Each task and socket belongs to the control threads, unless it names the workers.
-pub(super) async fn wire(app: App, program: Program, loaded: Loaded, runtimes: Runtimes) -> Result<Node, StartError> {
+pub(super) async fn wire(
+    app: App,
+    program: Program,
+    configuration: Configuration,
+    runtimes: Runtimes,
+) -> Result<Node, StartError> {
     // Certificates and addresses come first: they are cheap to check, and most often wrong.
     let services = modules::services(&app, &program);
-    let name = cluster_name(&app, &loaded.settings);
-    let mut credentials = Credentials::load(&loaded.settings, name, services, app.switch.clone())?;
-    let export = Some(Variables(&loaded.otel)).filter(|variables| variables.export()).map(Export::new);
+    let name = cluster_name(&app, &configuration.settings);
+    let mut credentials = Credentials::load(&configuration.settings, name, services, app.switch.clone())?;
+    let export = Some(Variables(&configuration.otel)).filter(|variables| variables.export()).map(Export::new);
     let export = export.transpose().map_err(StartError::Traces)?;
-    let listeners = Listeners::bind(&loaded).await?;
-    let Loaded { settings, modules: configs, .. } = loaded;
+    let listeners = Listeners::bind(&configuration).await?;
+    let Configuration { settings, modules: configs, .. } = configuration;
     let (modules, workload) =
         modules::assemble(&app, &program, configs, &settings, &credentials.callers, &runtimes.workers)?;
     credentials.followed.extend(modules.followed.iter().cloned());

@@ -23,7 +23,7 @@ async fn a_stop_waits_for_calls_and_admits_no_connection() {
     drop(tx);
     assert_eq!(answers.message().await.expect("the call ends well"), None);
     let stopped = within("the stop", stopping.join_next()).await.unwrap().unwrap();
-    assert_eq!(stopped, Stopped::default());
+    assert_eq!(stopped, StopReport::default());
 }
 
 /// The client's call may be on its way. After a plain close, the client could not know whether the call has run.
@@ -51,7 +51,7 @@ async fn client_connected_before_stop_is_served_then_sent_goaway() {
     assert_eq!(answers.message().await.expect("the call ends well"), None);
     drop((told, late));
     let stopped = within("the stop", stopping.join_next()).await.unwrap().unwrap();
-    assert_eq!(stopped, Stopped::default());
+    assert_eq!(stopped, StopReport::default());
 }
 
 /// Clients that hear of a stop connect anew at once, while the port closes. What is reset then might have been executed.
@@ -67,7 +67,7 @@ async fn call_during_a_stop_is_served_or_known_to_be_unread() {
         });
         within("all to have called", connected.wait()).await;
         let stopped = within("the stop", fixture.node.stop()).await;
-        assert_eq!(stopped, Stopped::default());
+        assert_eq!(stopped, StopReport::default());
         for status in within("the clients", clients).await.unwrap() {
             assert!(was_not_read(&status), "round {round}: {status:?}");
         }
@@ -107,7 +107,7 @@ async fn stopping_node_sends_whole_answer_to_a_slow_reader() {
     };
     let (answer, stopped) = within("the answer", async { tokio::join!(client.unary(sized(3 << 20)), stop) }).await;
     assert_eq!(answer.map(|answer| answer.into_inner().payload.len()).unwrap(), 3 << 20);
-    assert_eq!(stopped, Stopped::default());
+    assert_eq!(stopped, StopReport::default());
 }
 
 #[tokio::test]
@@ -122,7 +122,7 @@ async fn a_stop_lets_a_call_end_at_its_own_deadline() {
     });
     fixture.seen.running(1).await;
     let stopped = within("the stop", fixture.node.stop()).await;
-    assert_eq!(stopped, Stopped::default());
+    assert_eq!(stopped, StopReport::default());
     let status = calls.join_next().await.unwrap().unwrap().unwrap_err();
     assert!(matches!(status.code(), Code::DeadlineExceeded | Code::Cancelled), "{status:?}");
 }
@@ -141,7 +141,7 @@ async fn calls_open_at_the_stop_timeout_are_cut_and_counted() {
     let (tx, mut answers) = open_call(&mut client).await;
     fixture.seen.running(3).await;
     let stopped = within("the stop", fixture.node.stop()).await;
-    assert_eq!(stopped, Stopped { calls_cut: 3, ..Stopped::default() });
+    assert_eq!(stopped, StopReport { calls_cut: 3, ..StopReport::default() });
     let assert_told = |status: &Status| {
         assert_eq!(status.code(), Code::Unavailable, "{status:?}");
         assert_eq!(status.metadata().get("outpost-outcome").unwrap(), "unknown");
@@ -171,7 +171,7 @@ async fn silent_clients_do_not_hold_up_a_stop() {
     })
     .await;
     let stopped = within("the stop", fixture.node.stop()).await;
-    assert_eq!(stopped, Stopped::default());
+    assert_eq!(stopped, StopReport::default());
     drop(admin);
 }
 
@@ -199,5 +199,5 @@ async fn stop_waits_for_calls_of_a_module_named_outpost() {
     let _open = open_call(&mut client).await;
     assert_eq!(node.describe().node.unwrap().calls_in_flight, 1);
     let stopped = within("the stop", node.stop()).await;
-    assert_eq!(stopped, Stopped { calls_cut: 1, ..Stopped::default() });
+    assert_eq!(stopped, StopReport { calls_cut: 1, ..StopReport::default() });
 }

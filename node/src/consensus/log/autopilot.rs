@@ -42,18 +42,18 @@ use outpost_proto::id::{Incarnation, NodeId, RaftId};
 use tokio::time::{Instant, sleep, timeout};
 use tracing::{info, warn};
 
-use super::{shared::Shared, types::Peer};
+use super::{shared::SharedState, types::Peer};
 use crate::membership::Lifecycle;
 
 /// The most entries that a learner may lack when it begins to vote.
 const MAX_LAG: u64 = 16;
 /// The time for which a node that goes keeps its vote and the lead, so that its modules go first. While a module is moving,
-/// the node keeps them for longer. A majority that is about to end does not wait: see [`Facts::hurry`].
+/// the node keeps them for longer. A majority that is about to end does not wait: see [`VoterFacts::hurry`].
 const HANDOVER_TIME: Duration = Duration::from_secs(2);
 
 /// The facts that the leader decides upon.
 #[derive(Debug, Clone, Default)]
-struct Facts {
+struct VoterFacts {
     me: RaftId,
     /// The number of voters that an operator wants; 0 leaves it to the rules.
     set: u32,
@@ -66,7 +66,7 @@ struct Facts {
     nodes: BTreeMap<RaftId, NodeFacts>,
 }
 
-impl Facts {
+impl VoterFacts {
     /// Lets all nodes that end go now, if the other voters are no majority. Moves can outlast those nodes' time to stop.
     fn hurry(&mut self) {
         let stays = |raft_id: &&RaftId| self.nodes.get(raft_id).is_some_and(|facet| facet.alive && !facet.ends);
@@ -139,7 +139,7 @@ pub(crate) fn odd(count: usize) -> usize {
 }
 
 /// Returns the next step towards the voters that the rules want; `None` if these vote already.
-fn next(facts: &Facts) -> Option<Step> {
+fn next(facts: &VoterFacts) -> Option<Step> {
     let none = NodeFacts::default();
     let facet = |raft_id: &RaftId| facts.nodes.get(raft_id).unwrap_or(&none);
     let current = match facts.configs.as_slice() {
@@ -241,7 +241,7 @@ fn next(facts: &Facts) -> Option<Step> {
 }
 
 /// Returns the voters, with a spare in place of one if the spare's zone has at least two voters less.
-fn spread(facts: &Facts, current: &BTreeSet<RaftId>) -> BTreeSet<RaftId> {
+fn spread(facts: &VoterFacts, current: &BTreeSet<RaftId>) -> BTreeSet<RaftId> {
     let zone = |raft_id: &RaftId| facts.nodes.get(raft_id).and_then(|facet| facet.zone.as_deref());
     let voters_in = |of: &str| current.iter().filter(|raft_id| zone(raft_id) == Some(of)).count();
     let spares = facts.nodes.iter().filter(|(id, facet)| facet.spare && !current.contains(id));
@@ -275,7 +275,7 @@ fn held(since: &mut BTreeMap<RaftId, Instant>, raft_id: RaftId, holds: bool, now
     Some(now.saturating_duration_since(*since.entry(raft_id).or_insert(now)))
 }
 
-fn look(shared: &Shared, since: &mut FactAges, now: Instant) -> Facts {
+fn look(shared: &SharedState, since: &mut FactAges, now: Instant) -> VoterFacts {
     let state = shared.states.borrow().clone();
     let members = shared.peers.members();
     let cluster = shared.cluster.borrow().clone();
@@ -344,7 +344,7 @@ fn look(shared: &Shared, since: &mut FactAges, now: Instant) -> Facts {
     since.ready.retain(|raft_id, _| nodes.contains_key(raft_id));
     since.gone.retain(|raft_id, _| nodes.contains_key(raft_id));
     since.going.retain(|raft_id, _| nodes.contains_key(raft_id));
-    Facts {
+    VoterFacts {
         me: shared.me(),
         set: state.voters_set,
         max: shared.max_voters,
@@ -355,7 +355,7 @@ fn look(shared: &Shared, since: &mut FactAges, now: Instant) -> Facts {
 }
 
 /// Looks after the voters whenever this node leads.
-pub(crate) async fn run(shared: Arc<Shared>) {
+pub(crate) async fn run(shared: Arc<SharedState>) {
     let mut leadership = shared.leadership.subscribe();
     loop {
         shared.autopilot.send_replace(String::new());
@@ -400,7 +400,7 @@ pub(crate) async fn run(shared: Arc<Shared>) {
     }
 }
 
-async fn perform(shared: &Shared, facts: &Facts, step: &Step) -> Result<(), String> {
+async fn perform(shared: &SharedState, facts: &VoterFacts, step: &Step) -> Result<(), String> {
     let name = |raft_id: &RaftId| facts.nodes.get(raft_id).map_or("?", |facet| facet.name.as_str());
     let names = |set: &BTreeSet<RaftId>| set.iter().map(name).collect::<Vec<_>>().join(", ");
     let limit = shared.timing.propose * 3;
@@ -437,7 +437,7 @@ async fn perform(shared: &Shared, facts: &Facts, step: &Step) -> Result<(), Stri
 }
 
 /// Transfers the lead, and waits until the term has ended.
-async fn hand_over(shared: &Shared, heir: RaftId) -> Result<(), String> {
+async fn hand_over(shared: &SharedState, heir: RaftId) -> Result<(), String> {
     let term = shared.metrics().current_term;
     shared.raft.trigger().transfer_leader(heir).await.map_err(|error| error.to_string())?;
     let wait = shared.raft.wait(Some(shared.timing.election_max * 3));

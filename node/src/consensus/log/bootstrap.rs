@@ -31,7 +31,7 @@ use tracing::{error, info, warn};
 
 use super::{
     peers::answer_within,
-    shared::Shared,
+    shared::SharedState,
     store::{Promise, StoreError},
     types::Peer,
 };
@@ -51,7 +51,7 @@ pub(crate) fn digest(voters: &BTreeMap<NodeId, RaftId>) -> String {
     data_encoding::HEXLOWER.encode(&digest.finalize())
 }
 
-impl Shared {
+impl SharedState {
     /// Returns the cluster that this node belongs to, and that others may join; empty while that is not certain.
     pub(crate) fn founded(&self) -> String {
         if self.doubtful.load(Ordering::Relaxed) {
@@ -88,7 +88,7 @@ impl Shared {
 }
 
 /// Looks for a cluster until there is one.
-pub(crate) async fn run(shared: Arc<Shared>) {
+pub(crate) async fn run(shared: Arc<SharedState>) {
     let mut told = Instant::now();
     let mut last = String::new();
     // Nodes that start together find each other within moments.
@@ -106,7 +106,7 @@ pub(crate) async fn run(shared: Arc<Shared>) {
 }
 
 /// Makes one attempt. The error says what this node still waits for.
-async fn attempt(shared: &Shared) -> Result<(), String> {
+async fn attempt(shared: &SharedState) -> Result<(), String> {
     let begun = shared.raft.is_initialized().await.map_err(|error| error.to_string())?;
     if begun {
         shared.tell("waiting for a leader".to_owned());
@@ -175,7 +175,7 @@ async fn attempt(shared: &Shared) -> Result<(), String> {
 
 /// Begins a cluster with these members, after each has given its promise.
 async fn begin(
-    shared: &Shared,
+    shared: &SharedState,
     voters: BTreeMap<NodeId, RaftId>,
     addresses: &BTreeMap<NodeId, SocketAddr>,
 ) -> Result<(), String> {
@@ -214,7 +214,7 @@ async fn begin(
     Ok(())
 }
 
-async fn join(shared: &Shared, cluster: &str, node: &str) -> Result<(), String> {
+async fn join(shared: &SharedState, cluster: &str, node: &str) -> Result<(), String> {
     // The lock is held throughout: see `elect`.
     let bound = shared.bound.lock().await;
     if let Some(bound) = bound.as_deref()
@@ -262,7 +262,7 @@ fn addressees<'a>(
 }
 
 /// Says hello to other nodes, and returns their answers.
-async fn ask_around(shared: &Shared) -> Vec<(SocketAddr, HelloResponse)> {
+async fn ask_around(shared: &SharedState) -> Vec<(SocketAddr, HelloResponse)> {
     let members = shared.peers.members();
     let me = &shared.node;
     let others = members.iter().filter(|(node, _)| *node != me);
@@ -285,7 +285,7 @@ async fn ask_around(shared: &Shared) -> Vec<(SocketAddr, HelloResponse)> {
 
 /// Asks the node at an address who it is. Fails if nobody answers in time, or if the node's cluster has another name.
 pub(crate) async fn hello(
-    shared: &Shared,
+    shared: &SharedState,
     address: SocketAddr,
     node: Option<&NodeId>,
 ) -> Result<HelloResponse, Status> {

@@ -11,7 +11,7 @@ use futures_util::future::join_all;
 use outpost_proto::id::{NodeId, Timestamp};
 use tokio::time::{Instant, sleep, timeout};
 
-use super::{bootstrap::hello, shared::Shared};
+use super::{bootstrap::hello, shared::SharedState};
 use crate::machine::cluster_clock::origin_of;
 use majority::{Finding, Reading};
 
@@ -27,7 +27,7 @@ const TIMEOUT: Duration = Duration::from_secs(1);
 const PATIENCE: Duration = Duration::from_secs(3);
 
 /// Compares the clocks for as long as the node runs.
-pub(super) async fn run(shared: Arc<Shared>) {
+pub(super) async fn run(shared: Arc<SharedState>) {
     let mut states = shared.states.subscribe();
     let mut leadership = shared.leadership.subscribe();
     // The log names the jury. Both channels end with the log.
@@ -52,7 +52,7 @@ pub(super) async fn run(shared: Arc<Shared>) {
 }
 
 /// Makes one comparison. Returns `None` if too few nodes have answered.
-async fn compare(shared: &Shared, has_waited: bool) -> Option<Finding> {
+async fn compare(shared: &SharedState, has_waited: bool) -> Option<Finding> {
     let voters: BTreeSet<NodeId> = shared.leadership.borrow().voters.values().cloned().collect();
     let jury = jury(shared, &voters);
     let others: Vec<Reading> =
@@ -70,7 +70,7 @@ async fn compare(shared: &Shared, has_waited: bool) -> Option<Finding> {
 }
 
 /// Returns the other nodes to ask: the voters first, then those that are alive. So all nodes ask nearly the same ones.
-fn jury(shared: &Shared, voters: &BTreeSet<NodeId>) -> Vec<NodeId> {
+fn jury(shared: &SharedState, voters: &BTreeSet<NodeId>) -> Vec<NodeId> {
     let state = Arc::clone(&shared.states.borrow());
     let members = shared.peers.members();
     let joined = state.nodes.iter().filter(|(_, record)| !record.left).map(|(node, _)| node);
@@ -80,7 +80,7 @@ fn jury(shared: &Shared, voters: &BTreeSet<NodeId>) -> Vec<NodeId> {
     nodes.into_iter().take(JURY.max(voters.len())).cloned().collect()
 }
 
-async fn read(shared: &Shared, node: &NodeId) -> Option<Reading> {
+async fn read(shared: &SharedState, node: &NodeId) -> Option<Reading> {
     let address = shared.peers.members().get(node)?.address;
     let asked = Instant::now();
     let answer = timeout(TIMEOUT, hello(shared, address, Some(node))).await.ok()?.ok()?;
@@ -91,7 +91,7 @@ async fn read(shared: &Shared, node: &NodeId) -> Option<Reading> {
     is_meant.then(|| Reading { node: node.clone(), origin: origin_of(time), is_trusted: answer.trusts_clock })
 }
 
-fn report(shared: &Shared, problem: Option<String>) {
+fn report(shared: &SharedState, problem: Option<String>) {
     shared.clock_problem.send_if_modified(|known| {
         match (&*known, &problem) {
             (None, Some(problem)) => tracing::error!("{problem}"),

@@ -15,12 +15,12 @@ use tracing::{error, info};
 use super::{
     leadership::{Leadership, Role},
     lease_table::Predecessor,
-    shared::Shared,
+    shared::SharedState,
     types::{Answer, Peer, Request, Types},
 };
 
 /// Publishes the leadership for as long as the log runs.
-pub(super) async fn run(shared: Arc<Shared>) {
+pub(super) async fn run(shared: Arc<SharedState>) {
     let mut reports = shared.raft.metrics();
     let mut heard = shared.heard.subscribe();
     let mut vote = None;
@@ -83,7 +83,7 @@ pub(super) async fn run(shared: Arc<Shared>) {
     }
 }
 
-fn publish(shared: &Shared, seen: Leadership) {
+fn publish(shared: &SharedState, seen: Leadership) {
     if shared.leadership.borrow().leader != seen.leader {
         let leader = seen.leader.as_ref().map(|(_, node)| node.as_str());
         info!(term = seen.term, leader, role = ?seen.role, "who leads the placement log has changed");
@@ -93,7 +93,7 @@ fn publish(shared: &Shared, seen: Leadership) {
 
 /// Returns the leader and the voters, by this node's own membership or by another node's report. `vote_age` is the time
 /// since this node's vote has changed.
-fn observe(shared: &Shared, metrics: &RaftMetrics<Types>, vote_age: Duration, proven: Option<u64>) -> Leadership {
+fn observe(shared: &SharedState, metrics: &RaftMetrics<Types>, vote_age: Duration, proven: Option<u64>) -> Leadership {
     let me = shared.me();
     let term = metrics.current_term;
     let membership = metrics.membership_config.membership();
@@ -145,7 +145,7 @@ fn observe(shared: &Shared, metrics: &RaftMetrics<Types>, vote_age: Duration, pr
 
 /// Writes an entry as the leader of a term. Once this entry is applied, so is everything that was proposed before. The
 /// first such entry founds the cluster.
-async fn prove(shared: &Shared, term: u64) -> bool {
+async fn prove(shared: &SharedState, term: u64) -> bool {
     let is_founded = !shared.states.borrow().cluster.is_empty();
     let found = || shared.proposal(Command::Found { cluster: shared.cluster.borrow().clone() });
     let request = Request { proposal: (!is_founded).then(found), term: Some(term) };

@@ -22,7 +22,7 @@ use super::{
     leadership::{LeaderReport, Leadership},
     machine,
     peers::answer_within,
-    shared::Shared,
+    shared::SharedState,
 };
 use crate::BoxError;
 
@@ -30,7 +30,7 @@ use crate::BoxError;
 const AT_ONCE: usize = 64;
 
 /// Watches another node whenever this one can't know the state by itself.
-pub(crate) async fn run(shared: Arc<Shared>) {
+pub(crate) async fn run(shared: Arc<SharedState>) {
     let mut leadership = shared.leadership.subscribe();
     let mut cluster = shared.cluster.subscribe();
     let mut decided = shared.decided.subscribe();
@@ -63,7 +63,7 @@ pub(crate) async fn run(shared: Arc<Shared>) {
 
 /// Waits until the leader reports that more was decided than this node knows. A lease counts only once this node knows
 /// that, so it can't wait for a pause to end.
-async fn falls_behind(shared: &Shared, decided: &mut watch::Receiver<u64>) {
+async fn falls_behind(shared: &SharedState, decided: &mut watch::Receiver<u64>) {
     while decided.changed().await.is_ok() {
         if *decided.borrow_and_update() > shared.states.borrow().index {
             return;
@@ -74,7 +74,7 @@ async fn falls_behind(shared: &Shared, decided: &mut watch::Receiver<u64>) {
 
 /// Returns a node to watch: a voter if one is known, and preferably not the leader, which has enough to do. A node that is
 /// `behind` watches the leader, which has just answered and knows everything.
-fn someone(shared: &Shared, behind: bool) -> Option<(Option<NodeId>, SocketAddr)> {
+fn someone(shared: &SharedState, behind: bool) -> Option<(Option<NodeId>, SocketAddr)> {
     let Leadership { voters, leader, .. } = shared.leadership.borrow().clone();
     let leader = leader.map(|(raft_id, _)| raft_id);
     let mut known: Vec<(bool, u32, NodeId, SocketAddr)> = voters
@@ -102,7 +102,7 @@ fn someone(shared: &Shared, behind: bool) -> Option<(Option<NodeId>, SocketAddr)
 }
 
 /// Watches one node until the stream ends. Returns whether the node sent any change.
-async fn watch(shared: &Shared, node: Option<&NodeId>, address: SocketAddr) -> bool {
+async fn watch(shared: &SharedState, node: Option<&NodeId>, address: SocketAddr) -> bool {
     let silence = shared.timing.ask * 3 + Duration::from_millis(500);
     let after = shared.states.borrow().index;
     let request = WatchRequest { cluster: shared.cluster.borrow().clone(), after };
@@ -137,7 +137,7 @@ async fn watch(shared: &Shared, node: Option<&NodeId>, address: SocketAddr) -> b
 }
 
 /// Applies a change to a state. After an error, the node has to ask again.
-fn learn(shared: &Shared, state: &mut Arc<State>, change: Option<Change>) -> Result<(), BoxError> {
+fn learn(shared: &SharedState, state: &mut Arc<State>, change: Option<Change>) -> Result<(), BoxError> {
     match change {
         Some(Change::State(packed)) => {
             let packed: PackedState = serde_json::from_slice(&packed)?;
@@ -168,7 +168,7 @@ fn learn(shared: &Shared, state: &mut Arc<State>, change: Option<Change>) -> Res
 
 /// Notes who leads. A report of a node that lags behind does not replace a newer one. A node that knows no leader may only
 /// be cut off, and counts terms in which nobody led.
-fn hear(shared: &Shared, heard: LeaderReport) {
+fn hear(shared: &SharedState, heard: LeaderReport) {
     let known = shared.heard.borrow().as_ref().map_or(0, |known| known.term);
     if heard.leader.is_some() && heard.term >= known.max(shared.own_term.load(Ordering::Relaxed)) {
         shared.heard.send_if_modified(|known| known.replace(heard) != *known);

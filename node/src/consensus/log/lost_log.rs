@@ -19,12 +19,12 @@ use tracing::error;
 
 use super::{
     bootstrap::hello,
-    shared::{LogLoss, Shared},
+    shared::{LogLoss, SharedState},
 };
 
 /// Checks the log for as long as the node runs. The log counts as lost only after the time that it takes to call a voter
 /// dead: until then, this node may only be late to hear of a new leader.
-pub(crate) async fn run(shared: Arc<Shared>) {
+pub(crate) async fn run(shared: Arc<SharedState>) {
     let mut since = None;
     loop {
         sleep(shared.timing.ask * 2).await;
@@ -47,7 +47,7 @@ pub(crate) async fn run(shared: Arc<Shared>) {
     }
 }
 
-fn is_led(shared: &Shared) -> bool {
+fn is_led(shared: &SharedState) -> bool {
     // The lock is released before members are read, since two locks at a time could deadlock: see `Operators::watch`.
     let leadership = shared.leadership.borrow().clone();
     let leader = leadership.leader.as_ref();
@@ -55,7 +55,7 @@ fn is_led(shared: &Shared) -> bool {
         || leader.and_then(|(id, node)| shared.peers.find(*id, Some(node))).is_some_and(|(_, member)| member.alive)
 }
 
-async fn look(shared: &Shared) -> Option<Vec<NodeId>> {
+async fn look(shared: &SharedState) -> Option<Vec<NodeId>> {
     let voters = shared.leadership.borrow().voters.clone();
     let asked = shared.seed_addresses().into_iter().map(|seed| hello(shared, seed, None));
     let mut answers: Vec<HelloResponse> = join_all(asked).await.into_iter().filter_map(Result::ok).collect();
@@ -64,7 +64,7 @@ async fn look(shared: &Shared) -> Option<Vec<NodeId>> {
     gone(&voters, &answers, &shared.cluster.borrow())
 }
 
-async fn tell(shared: &Shared, gone: &[NodeId]) -> LogLoss {
+async fn tell(shared: &SharedState, gone: &[NodeId]) -> LogLoss {
     let in_log = shared.bound.lock().await.is_some() || shared.raft.is_initialized().await.unwrap_or(true);
     let restart_helps = !(shared.identity.persistent && in_log);
     let who = gone.iter().map(NodeId::as_str).collect::<Vec<_>>().join(", ");

@@ -15,7 +15,7 @@ use sha2::{Digest, Sha256};
 use tokio::sync::watch;
 
 use super::{
-    recent::{Recent, WatchEntry},
+    recent::{RecentEntries, WatchEntry},
     store::{FORMAT, Store, StoreError},
     types::{Answer, Entry, LogId, Request, Snapshot, SnapshotMeta, Types},
 };
@@ -38,7 +38,7 @@ pub(crate) struct Machine {
     store: Store,
     applied: Image,
     states: watch::Sender<Arc<State>>,
-    recent: Arc<Recent>,
+    recent: Arc<RecentEntries>,
 }
 
 /// All that the entries up to one have made: the content of a snapshot.
@@ -97,7 +97,7 @@ impl Machine {
     pub(crate) fn load(
         store: Store,
         states: watch::Sender<Arc<State>>,
-        recent: Arc<Recent>,
+        recent: Arc<RecentEntries>,
     ) -> Result<Self, StoreError> {
         let applied = match store.snapshot()? {
             None => Image::default(),

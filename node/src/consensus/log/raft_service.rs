@@ -11,7 +11,7 @@ use tracing::warn;
 
 use super::{
     network::{Ballot, SnapshotHead},
-    shared::Shared,
+    shared::SharedState,
     types::{Snapshot, Types, Vote},
 };
 use crate::security;
@@ -19,7 +19,7 @@ use crate::security;
 /// The service that receives Raft's messages.
 #[derive(Debug)]
 pub(crate) struct RaftService {
-    pub(crate) shared: Arc<Shared>,
+    pub(crate) shared: Arc<SharedState>,
 }
 
 impl RaftService {

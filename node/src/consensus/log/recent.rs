@@ -34,7 +34,7 @@ impl WatchEntry {
 
 /// The entries that were applied last.
 #[derive(Debug, Default)]
-pub(crate) struct Recent(Mutex<Ring>);
+pub(crate) struct RecentEntries(Mutex<Ring>);
 
 #[derive(Debug, Default)]
 struct Ring {
@@ -43,7 +43,7 @@ struct Ring {
     bytes: usize,
 }
 
-impl Recent {
+impl RecentEntries {
     fn ring(&self) -> MutexGuard<'_, Ring> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -80,7 +80,7 @@ mod tests {
 
     #[test]
     fn recent_entries_are_given_without_holes() {
-        let recent = Recent::default();
+        let recent = RecentEntries::default();
         let last = 14 + MAX_ENTRIES as u64;
         let count_after = |index| recent.after(index).map(|entries| entries.len());
         assert_eq!(count_after(0), None);

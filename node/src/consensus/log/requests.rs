@@ -17,7 +17,7 @@ use tracing::debug;
 
 use super::{
     peers::answer_within,
-    shared::Shared,
+    shared::SharedState,
     types::{Answer, Peer, Request},
 };
 
@@ -73,7 +73,7 @@ pub(crate) enum WriteOutcome {
     Ended(String),
 }
 
-impl Shared {
+impl SharedState {
     /// Adds an entry, if this node leads.
     pub(crate) async fn write(&self, request: Request, limit: Duration) -> WriteOutcome {
         if let Some(Proposal { command: Command::Register(Registration { node, record, .. }), .. }) = &request.proposal

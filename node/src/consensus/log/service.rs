@@ -26,7 +26,7 @@ use super::{
     leadership::Leadership,
     recent::WatchEntry,
     requests::{MAX_PROPOSAL, Renewal, WriteOutcome},
-    shared::Shared,
+    shared::SharedState,
     store::Promise,
     types,
 };
@@ -35,7 +35,7 @@ use crate::security::{self, Peer};
 /// The service `outpost.cluster.v1.Placement`.
 #[derive(Debug)]
 pub(crate) struct Service {
-    pub(crate) shared: Arc<Shared>,
+    pub(crate) shared: Arc<SharedState>,
 }
 
 impl Service {
@@ -177,7 +177,7 @@ impl Placement for Service {
 
 /// The stream of changes to one watcher.
 struct ChangeStream {
-    shared: Arc<Shared>,
+    shared: Arc<SharedState>,
     /// The index that the watcher knows once it has read the queue.
     after: u64,
     queue: VecDeque<Change>,

@@ -24,7 +24,7 @@ use super::{
     lease_table::Leases,
     machine::Machine,
     peers::Peers,
-    recent::Recent,
+    recent::RecentEntries,
     store::{Store, StoreError},
     timing::Timing,
     types::Types,
@@ -45,7 +45,7 @@ pub(crate) struct LogLoss {
 }
 
 /// The state that the log's tasks and services share.
-pub(crate) struct Shared {
+pub(crate) struct SharedState {
     pub(super) identity: Identity,
     pub(super) node: NodeId,
     pub(super) cluster_name: String,
@@ -64,7 +64,7 @@ pub(crate) struct Shared {
     pub(super) raft: Opaque<Raft<Types, Machine>>,
     /// The id of the cluster, as messages name it; empty before it is known.
     pub(super) cluster: watch::Sender<String>,
-    pub(super) recent: Arc<Recent>,
+    pub(super) recent: Arc<RecentEntries>,
     pub(super) states: watch::Sender<Arc<State>>,
     pub(super) leadership: watch::Sender<Leadership>,
     /// The leader and the voters, as a watched node has reported them; `None` while this node knows by itself.
@@ -89,9 +89,9 @@ pub(crate) struct Shared {
     pub(super) ended: watch::Sender<Option<String>>,
 }
 
-debug_fields!(Shared { node });
+debug_fields!(SharedState { node });
 
-impl Shared {
+impl SharedState {
     pub(crate) fn me(&self) -> RaftId {
         self.identity.raft_id
     }

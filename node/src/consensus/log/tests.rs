@@ -102,7 +102,7 @@ impl Views {
 }
 
 /// A node with its log, and the services of the log.
-struct Running {
+struct TestNode {
     log: Log,
     node: NodeId,
     gossip: Gossip,
@@ -136,7 +136,7 @@ impl<'a> Setup<'a> {
         }
     }
 
-    async fn start(self, gossip: &Gossip) -> Running {
+    async fn start(self, gossip: &Gossip) -> TestNode {
         let node = name(self.node);
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
@@ -187,11 +187,11 @@ impl<'a> Setup<'a> {
                 }
             }
         }));
-        Running { log, node, gossip: gossip.clone(), stop, tasks }
+        TestNode { log, node, gossip: gossip.clone(), stop, tasks }
     }
 }
 
-impl Running {
+impl TestNode {
     /// Ends the node as a crash would, as far as the others can see.
     async fn kill(mut self) {
         self.stop.cancel();
@@ -217,7 +217,7 @@ impl Running {
         self.propose(command).await
     }
 
-    async fn cordon_other(&self, other: &Running) -> u64 {
+    async fn cordon_other(&self, other: &TestNode) -> u64 {
         self.propose(Command::Cordon { node: other.node.clone(), cordoned: true }).await
     }
 
@@ -267,7 +267,7 @@ impl Running {
 }
 
 /// Waits until a fact is true. Panics with what was there instead, if that takes too long.
-async fn wait(what: &str, nodes: &[&Running], fact: impl Fn() -> bool) {
+async fn wait(what: &str, nodes: &[&TestNode], fact: impl Fn() -> bool) {
     let deadline = Instant::now() + PATIENCE;
     while !fact() {
         if Instant::now() > deadline {
@@ -281,7 +281,7 @@ async fn wait(what: &str, nodes: &[&Running], fact: impl Fn() -> bool) {
     }
 }
 
-fn voters(node: &Running) -> Vec<String> {
+fn voters(node: &TestNode) -> Vec<String> {
     node.leadership()
         .voters
         .values()
@@ -291,7 +291,7 @@ fn voters(node: &Running) -> Vec<String> {
         .collect()
 }
 
-fn leader_of<'a>(nodes: &[&'a Running]) -> Option<&'a Running> {
+fn leader_of<'a>(nodes: &[&'a TestNode]) -> Option<&'a TestNode> {
     nodes.iter().find(|node| node.leadership().is_me).copied()
 }
 
@@ -352,7 +352,7 @@ async fn three_initial_voters_form_one_cluster() {
     rest[0].cordon(true).await;
     rest[1].cordon(true).await;
     assert!(begun.elapsed() < Duration::from_secs(8), "it took {:?}", begun.elapsed());
-    let nodes: Vec<&Running> = rest.iter().collect();
+    let nodes: Vec<&TestNode> = rest.iter().collect();
     wait("one state", &nodes, || {
         nodes.iter().all(|node| node.state().nodes.values().filter(|record| record.cordoned).count() == 2)
     })
@@ -509,11 +509,11 @@ async fn growing_from_one_to_five_voters_loses_no_entries() {
         let setup = Setup { dir: Some(dirs[at + 1].path()), seeds: true, ..Setup::new(node, 12 + at as u64) };
         nodes.push(setup.start(&gossip).await);
         if at == 1 {
-            let all: Vec<&Running> = nodes.iter().collect();
+            let all: Vec<&TestNode> = nodes.iter().collect();
             wait("three voters", &all, || voters(all[0]).len() == 3).await;
         }
     }
-    let all: Vec<&Running> = nodes.iter().collect();
+    let all: Vec<&TestNode> = nodes.iter().collect();
     wait("five voters", &all, || voters(all[0]).len() == 5).await;
     let enough = applied.lock().unwrap().len() + 60;
     wait("more entries", &all, || applied.lock().unwrap().len() >= enough).await;
@@ -541,7 +541,7 @@ async fn growing_from_one_to_five_voters_loses_no_entries() {
 }
 
 /// Three voters with data directories, and watchers with some, all registered.
-async fn cluster(gossip: &Gossip, dirs: &[TempDir]) -> Vec<Running> {
+async fn cluster(gossip: &Gossip, dirs: &[TempDir]) -> Vec<TestNode> {
     let initial_voters = &["a", "b", "c"];
     let mut nodes = Vec::new();
     for (at, dir) in dirs.iter().enumerate() {
@@ -549,7 +549,7 @@ async fn cluster(gossip: &Gossip, dirs: &[TempDir]) -> Vec<Running> {
         let setup = Setup { dir: Some(dir.path()), initial_voters, seeds: true, ..Setup::new(node, 11 + at as u64) };
         nodes.push(setup.start(gossip).await);
     }
-    let all: Vec<&Running> = nodes.iter().collect();
+    let all: Vec<&TestNode> = nodes.iter().collect();
     wait("a leader", &all, || leader_of(&all).is_some()).await;
     for node in &nodes {
         node.register(1).await;
@@ -568,7 +568,7 @@ async fn replaced_dead_voter_returns_as_watcher() {
     let node = gone.node.clone();
     let raft_id = gone.log.inner.shared.me();
     gone.kill().await;
-    let rest: Vec<&Running> = nodes.iter().collect();
+    let rest: Vec<&TestNode> = nodes.iter().collect();
     wait("the spare votes instead", &rest, || {
         rest.iter().all(|running| {
             let voters = voters(running);
@@ -606,7 +606,7 @@ async fn wiped_voter_returns_under_a_new_raft_id() {
     let back = setup.start(&gossip).await;
     back.register(2).await;
     assert!(back.state().retired.contains(&old));
-    let mut all: Vec<&Running> = nodes.iter().collect();
+    let mut all: Vec<&TestNode> = nodes.iter().collect();
     all.push(&back);
     wait("the new id votes, the old one does not", &all, || {
         all.iter().all(|node| {
@@ -623,7 +623,7 @@ async fn draining_leader_hands_over_and_is_replaced() {
     let gossip = Gossip::default();
     let dirs = dirs::<4>().await;
     let nodes = cluster(&gossip, &dirs).await;
-    let all: Vec<&Running> = nodes.iter().collect();
+    let all: Vec<&TestNode> = nodes.iter().collect();
     let leads = leader_of(&all).unwrap();
     gossip.change(|members| Arc::make_mut(members.get_mut(&leads.node).unwrap()).lifecycle = Lifecycle::Draining);
     wait("another leads, and it votes no more", &all, || {
@@ -662,8 +662,8 @@ async fn only_voter_that_gives_its_vote_to_three_others_stops_leading() {
     for ((node, raft_id), dir) in [("b", 12), ("c", 13), ("d", 14)].into_iter().zip(&dirs) {
         others.push(Setup { dir: Some(dir.path()), seeds: true, ..Setup::new(node, raft_id) }.start(&gossip).await);
     }
-    let all: Vec<&Running> = others.iter().chain([&a]).collect();
-    let leads = |node: &Running| node.leadership().is_me && voters(node) == ["b", "c", "d"];
+    let all: Vec<&TestNode> = others.iter().chain([&a]).collect();
+    let leads = |node: &TestNode| node.leadership().is_me && voters(node) == ["b", "c", "d"];
     wait("one of the three leads", &all, || others.iter().any(leads)).await;
     a.cordon(true).await;
 }
@@ -725,7 +725,7 @@ async fn watcher_fails_over_and_operator_shrinks_voter_set() {
     let gone = nodes.remove(0);
     gone.kill().await;
     w.cordon(true).await;
-    let rest: Vec<&Running> = nodes.iter().chain([&w]).collect();
+    let rest: Vec<&TestNode> = nodes.iter().chain([&w]).collect();
     wait("one state", &rest, || rest.iter().all(|node| node.state() == w.state())).await;
     w.log.propose(set_voters(1)).await.unwrap().unwrap();
     wait("one voter", &rest, || rest.iter().all(|node| node.leadership().voters.len() == 1)).await;

@@ -13,7 +13,7 @@ use outpost_proto::{
 
 use super::{external, summary};
 use crate::{
-    consensus::{Foreseen, Leadership, view},
+    consensus::{Forecast, Leadership, view},
     membership::{Inside, Lifecycle, Member, Members, Stage, protocol_problems},
     server::view::View,
 };
@@ -461,7 +461,7 @@ pub(crate) fn version(known: &SpecVersion) -> proto::PlacementVersion {
     }
 }
 
-pub(crate) fn foreseen(foreseen: Foreseen) -> proto::PlannedChange {
+pub(crate) fn foreseen(foreseen: Forecast) -> proto::PlannedChange {
     proto::PlannedChange {
         count: 1,
         module: foreseen.module.to_string(),

@@ -10,16 +10,16 @@ fn good(raft_id: RaftId) -> NodeFacts {
     NodeFacts { name: format!("n{raft_id}"), persistent: true, alive: true, spare: true, ..NodeFacts::default() }
 }
 
-fn facts(voters: &[RaftId], nodes: impl IntoIterator<Item = RaftId>) -> Facts {
+fn facts(voters: &[RaftId], nodes: impl IntoIterator<Item = RaftId>) -> VoterFacts {
     let nodes = nodes.into_iter().map(|raft_id| {
         let votes = voters.contains(&raft_id);
         (raft_id, NodeFacts { close: votes, told: votes, ..good(raft_id) })
     });
-    Facts { me: voters[0], set: 0, max: 5, configs: vec![set(voters)], learners: set(&[]), nodes: nodes.collect() }
+    VoterFacts { me: voters[0], set: 0, max: 5, configs: vec![set(voters)], learners: set(&[]), nodes: nodes.collect() }
 }
 
 /// Carries out a step, as Raft would.
-fn carry_out(facts: &mut Facts, step: Step) {
+fn carry_out(facts: &mut VoterFacts, step: Step) {
     match step {
         Step::Finish(voters) => facts.configs = vec![voters],
         Step::Learn(raft_id) => {
@@ -45,7 +45,7 @@ fn carry_out(facts: &mut Facts, step: Step) {
 }
 
 /// Takes steps until there is nothing to do.
-fn settle(facts: &mut Facts) -> Vec<Step> {
+fn settle(facts: &mut VoterFacts) -> Vec<Step> {
     let mut steps = Vec::new();
     for _ in 0..40 {
         match next(facts) {
@@ -82,7 +82,7 @@ fn seven_nodes_have_five_voters_unless_there_is_a_limit() {
     let mut many = facts(&[1, 2, 3], 1..=7);
     settle(&mut many);
     assert_eq!(many.configs, [set(&[1, 2, 3, 4, 5])]);
-    let mut few = Facts { max: 3, ..facts(&[1, 2, 3], 1..=7) };
+    let mut few = VoterFacts { max: 3, ..facts(&[1, 2, 3], 1..=7) };
     assert_eq!(settle(&mut few), []);
 }
 
@@ -99,7 +99,7 @@ fn voter_set_does_not_shrink_by_itself() {
 
 #[test]
 fn operator_may_shrink_the_voter_set() {
-    let mut facts = Facts { set: 1, ..facts(&[1, 2, 3], 1..=3) };
+    let mut facts = VoterFacts { set: 1, ..facts(&[1, 2, 3], 1..=3) };
     facts.me = 2;
     settle(&mut facts);
     assert_eq!((facts.configs, facts.learners), (vec![set(&[2])], set(&[])), "the leader stays");
@@ -149,7 +149,7 @@ fn begun_membership_change_is_finished_first() {
 }
 
 /// Makes a node one that is about to end, or is drained.
-fn goes(facts: &mut Facts, raft_id: RaftId, ends: bool) {
+fn goes(facts: &mut VoterFacts, raft_id: RaftId, ends: bool) {
     let facet = facts.nodes.get_mut(&raft_id).unwrap();
     facet.going = true;
     facet.ends = ends;
@@ -322,7 +322,7 @@ prop_compose! {
     fn any_facts()(size in prop::sample::select(vec![1usize, 3, 5]),
         facets in prop::collection::vec(any_facet(), 5..12),
         learners in prop::collection::btree_set(5u64..12, 0..3), set in prop::sample::select(vec![0u32, 0, 0, 1, 3, 5]),
-        max in prop::sample::select(vec![1u32, 3, 5])) -> Facts
+        max in prop::sample::select(vec![1u32, 3, 5])) -> VoterFacts
     {
         let mut nodes: BTreeMap<RaftId, NodeFacts> = (0..).zip(facets).collect();
         // The leader is alive, and knows its own log.
@@ -334,7 +334,7 @@ prop_compose! {
         for (raft_id, facet) in &mut nodes {
             facet.name = format!("n{raft_id}");
         }
-        Facts { me: 0, set, max, configs: vec![(0..size as u64).collect()], learners, nodes }
+        VoterFacts { me: 0, set, max, configs: vec![(0..size as u64).collect()], learners, nodes }
     }
 }
 
@@ -374,7 +374,7 @@ proptest! {
 }
 
 /// Asks a node to end whose modules have yet to move.
-fn ask_to_end(facts: &mut Facts, raft_id: RaftId) {
+fn ask_to_end(facts: &mut VoterFacts, raft_id: RaftId) {
     let facet = facts.nodes.get_mut(&raft_id).unwrap();
     facet.ends = true;
     facet.spare = false;

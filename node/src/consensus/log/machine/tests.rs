@@ -16,9 +16,9 @@ fn machine(store: &Store) -> Machine {
     Machine::load(store.clone(), watch::Sender::default(), Arc::default()).unwrap()
 }
 
-struct OnDisk;
+struct DiskStoreBuilder;
 
-impl StoreBuilder<Types, Store, Machine, TempDir> for OnDisk {
+impl StoreBuilder<Types, Store, Machine, TempDir> for DiskStoreBuilder {
     async fn build(&self) -> Result<(TempDir, Store, Machine), StorageError<Types>> {
         let dir = tempfile::tempdir().unwrap();
         let store = Store::open(Some(dir.path()), &owner()).unwrap();
@@ -27,9 +27,9 @@ impl StoreBuilder<Types, Store, Machine, TempDir> for OnDisk {
     }
 }
 
-struct InMemory;
+struct MemoryStoreBuilder;
 
-impl StoreBuilder<Types, Store, Machine, ()> for InMemory {
+impl StoreBuilder<Types, Store, Machine, ()> for MemoryStoreBuilder {
     async fn build(&self) -> Result<((), Store, Machine), StorageError<Types>> {
         let store = Store::open(None, &owner()).unwrap();
         let machine = machine(&store);
@@ -40,13 +40,13 @@ impl StoreBuilder<Types, Store, Machine, ()> for InMemory {
 #[tokio::test]
 #[ignore = "slow"]
 async fn disk_store_passes_openraft_suite() {
-    Suite::test_all(OnDisk).await.unwrap();
+    Suite::test_all(DiskStoreBuilder).await.unwrap();
 }
 
 #[tokio::test]
 #[ignore = "slow"]
 async fn memory_store_passes_openraft_suite() {
-    Suite::test_all(InMemory).await.unwrap();
+    Suite::test_all(MemoryStoreBuilder).await.unwrap();
 }
 
 #[tokio::test]

@@ -7,9 +7,9 @@ async fn isolated_leader_grants_no_lease_and_commits_nothing() {
     let gossip = Gossip::default();
     let dirs = dirs::<3>().await;
     let nodes = cluster(&gossip, &dirs).await;
-    let all: Vec<&Running> = nodes.iter().collect();
+    let all: Vec<&TestNode> = nodes.iter().collect();
     let alone = leader_of(&all).unwrap();
-    let rest: Vec<&Running> = all.iter().copied().filter(|node| node.node != alone.node).collect();
+    let rest: Vec<&TestNode> = all.iter().copied().filter(|node| node.node != alone.node).collect();
     assert!(matches!(alone.log.renew(0).await, Ok(Renewal::Granted { .. })));
     gossip.cut(&[&alone.node]);
     assert!(alone.log.renew(0).await.is_err(), "a majority has to confirm it");
@@ -49,7 +49,7 @@ async fn transfer_of_the_lead_to_a_dead_voter_ends_in_an_election() {
     let heir = nodes.remove(nodes.iter().position(|node| node.leadership().role == Role::Voter).unwrap());
     let heir_id = heir.log.inner.shared.me();
     heir.kill().await;
-    let rest: Vec<&Running> = nodes.iter().collect();
+    let rest: Vec<&TestNode> = nodes.iter().collect();
     wait("one leads", &rest, || leader_of(&rest).is_some()).await;
     let leader = leader_of(&rest).unwrap();
     let term = leader.leadership().term;
@@ -68,7 +68,7 @@ async fn lease_of_a_crashed_leader_counts_from_its_silence() {
     let asked = Instant::now();
     assert!(matches!(leader.log.renew(0).await, Ok(Renewal::Granted { .. })));
     leader.kill().await;
-    let rest: Vec<&Running> = nodes.iter().collect();
+    let rest: Vec<&TestNode> = nodes.iter().collect();
     wait("the others have a leader", &rest, || leader_of(&rest).is_some()).await;
 
     let leases = leader_of(&rest).unwrap().log.leases();
@@ -99,7 +99,7 @@ async fn acknowledged_writes_survive_crashes_and_partitions() {
     let mut dice = Dice(seed);
     let gossip = Gossip::default();
     let dirs = dirs::<5>().await;
-    let mut nodes: Vec<Option<Running>> = cluster(&gossip, &dirs).await.into_iter().map(Some).collect();
+    let mut nodes: Vec<Option<TestNode>> = cluster(&gossip, &dirs).await.into_iter().map(Some).collect();
 
     let acknowledged: Arc<Mutex<Vec<ModuleName>>> = Arc::default();
     let logs: Arc<Mutex<Vec<Option<Log>>>> =
@@ -153,7 +153,7 @@ async fn acknowledged_writes_survive_crashes_and_partitions() {
         }
     }
     writers.shutdown().await;
-    let all: Vec<&Running> = nodes.iter().flatten().collect();
+    let all: Vec<&TestNode> = nodes.iter().flatten().collect();
     wait("a leader", &all, || leader_of(&all).is_some()).await;
     leader_of(&all).unwrap().cordon(true).await;
     wait("one state", &all, || all.iter().all(|node| node.state() == all[0].state())).await;
