@@ -220,12 +220,11 @@ impl AssignmentChange {
 impl Assignment {
     /// Returns the assignment of a module that nobody has ever hosted.
     pub fn unplaced() -> Self {
-        let hosting = Hosting::Replicated { hosts: BTreeSet::new() };
         Self {
             version: 0,
             epoch: Epoch::default(),
             fence: Epoch::default(),
-            hosting,
+            hosting: Hosting::Replicated { hosts: BTreeSet::new() },
             chosen: false,
             lost: None,
             taken_from: None,

@@ -67,14 +67,8 @@ impl Document {
 
     /// Returns the line of a rule, or else of the table that holds the rule; 0 if there is none.
     fn line(&self, rule: &str) -> usize {
-        let mut rule = rule;
-        loop {
-            if let Some(line) = self.lines.get(rule) {
-                return *line;
-            }
-            let Some((up, _)) = rule.rsplit_once('.') else { return 0 };
-            rule = up;
-        }
+        let mut outwards = std::iter::successors(Some(rule), |rule| rule.rsplit_once('.').map(|(table, _)| table));
+        outwards.find_map(|rule| self.lines.get(rule).copied()).unwrap_or(0)
     }
 }
 

@@ -180,6 +180,11 @@ impl Instance {
 }
 
 impl Content {
+    /// Returns a whole state that no transfer has brought: it was given back, or comes from a split.
+    fn kept(epoch: Epoch, move_id: u64) -> Self {
+        Self::Whole { move_id, epoch, bytes: 0, release: Release::default(), at: None }
+    }
+
     /// Returns the move that the state came by.
     fn of(&self) -> Option<u64> {
         match self {
@@ -519,9 +524,7 @@ impl Core {
             return;
         }
         let lease = self.lease;
-        let restores = self.restores(module);
-        let sealed_for = self.sealed_for;
-        let travels = self.classes.get(module.module()).is_some_and(|class| class.travels());
+        let class = self.classes.get(module.module()).copied().unwrap_or_default();
         let mut propose = |commands: &mut Vec<Command>, change, why: String| {
             let known = self.asked.insert(module.clone(), version);
             if known != Some(version) {
@@ -536,13 +539,9 @@ impl Core {
                     propose(commands, AssignmentChange::TakeBack, format!("it has ended on {}", self.me.node))
                 }
                 Want::Prepare { .. } | Want::Serve { .. } | Want::Hold { .. } => {
-                    let id = self.next;
-                    let phase = Phase::Starting;
-                    let content = Content::Own;
+                    self.instances.insert(module.clone(), Instance::new(self.next, Phase::Starting, Content::Own));
+                    commands.push(Command::Start { module: module.clone(), id: self.next });
                     self.next += 1;
-                    let instance = Instance::new(id, phase, content);
-                    self.instances.insert(module.clone(), instance);
-                    commands.push(Command::Start { module: module.clone(), id });
                 }
             }
             return;
@@ -610,7 +609,7 @@ impl Core {
                 propose(commands, moved, cut);
             }
             (Phase::Ready, Want::Serve { epoch, exclusive, active, .. }) => {
-                let restore = restores && instance.content == Content::Own;
+                let restore = class == StateClass::Checkpointed && instance.content == Content::Own;
                 instance.own = epoch;
                 instance.again |= restore;
                 if instance.hooks || restore {
@@ -681,20 +680,20 @@ impl Core {
             }
             (Phase::Serving { .. } | Phase::Held { .. }, Want::Give { epoch, move_id, .. }) if lease.is_some() => {
                 // If no state travels, no call has to leave before others enter at the target. So the gate closes at once.
-                instance.phase = Phase::Sealed { epoch, move_id, closed: (!travels).then_some(now) };
+                instance.phase = Phase::Sealed { epoch, move_id, closed: (!class.travels()).then_some(now) };
                 commands.push(Command::Seal { module, id, move_id, term: lease });
             }
-            (Phase::Sealed { closed: Some(closed), .. }, Want::Give { move_id, .. }) if now - *closed >= sealed_for => {
-                let within = humantime::format_duration(sealed_for);
+            (Phase::Sealed { closed: Some(closed), .. }, Want::Give { move_id, .. })
+                if now - *closed >= self.sealed_for =>
+            {
+                let within = humantime::format_duration(self.sealed_for);
                 let why = format!("its target did not take the state within {within} (cluster.handover_timeout)");
                 instance.keeps = Some((move_id, why));
                 self.look_at(now, &module, state, commands);
             }
             // The new owner can't serve, or is gone.
             (Phase::Given { epoch, move_id }, Want::Serve { .. }) => {
-                let epoch = *epoch;
-                let move_id = *move_id;
-                instance.content = Content::Whole { move_id, epoch, bytes: 0, release: Release::default(), at: None };
+                instance.content = Content::kept(*epoch, *move_id);
                 instance.phase = Phase::Ready;
                 self.look_at(now, &module, state, commands);
             }
@@ -715,11 +714,6 @@ impl Core {
             | (_, Want::Nothing)
             | (Phase::Serving { .. } | Phase::Held { .. } | Phase::Sealed { .. }, Want::Prepare { .. }) => {}
         }
-    }
-
-    /// Returns whether the module reads its last checkpoint if no node has handed over its state.
-    fn restores(&self, module: &ModuleName) -> bool {
-        self.classes.get(module.module()) == Some(&StateClass::Checkpointed)
     }
 }
 

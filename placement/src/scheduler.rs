@@ -162,6 +162,22 @@ pub enum Standing {
     Left,
 }
 
+impl Standing {
+    fn is_up(self) -> bool {
+        matches!(self, Self::Ready | Self::Draining)
+    }
+
+    /// Returns why a node in this condition gets no module.
+    pub(crate) fn obstacle(self) -> Option<Obstacle<'static>> {
+        match self {
+            Self::Ready => None,
+            Self::Draining => Some(Obstacle::Draining),
+            Self::Silent => Some(Obstacle::Silent),
+            Self::Left => Some(Obstacle::Left),
+        }
+    }
+}
+
 /// The facts about a node that are not in the log. They come from gossip, and from the node's lease.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NodeReport {
@@ -223,11 +239,10 @@ impl<'a> Facts<'a> {
         spec: &'a Spec,
         now: Timestamp,
         observed: &BTreeMap<NodeId, NodeReport>,
-        ended: BTreeSet<Incarnation>,
+        mut ended: BTreeSet<Incarnation>,
         applied_by_all: u64,
-        limits: Limits,
+        mut limits: Limits,
     ) -> Self {
-        let mut ended = ended;
         let mut nodes = BTreeMap::new();
         for (node, record) in &*state.nodes {
             let seen = observed.get(node);
@@ -257,29 +272,24 @@ impl<'a> Facts<'a> {
             };
             nodes.insert(node.clone(), facts);
         }
-        let running = |facts: &NodeFacts| matches!(facts.standing, Standing::Ready | Standing::Draining);
-        let versions = nodes.iter().filter(|(_, facts)| running(facts)).map(|(node, _)| &state.nodes[node]);
+        let versions = nodes.iter().filter(|(_, facts)| facts.standing.is_up()).map(|(node, _)| &state.nodes[node]);
         let newest = versions.max_by_key(|record| record.version_since).map(|record| &record.version);
-        let mut limits = limits;
         for (node, facts) in &mut nodes {
             facts.newest = newest.is_none_or(|newest| state.nodes[node].version == *newest);
-            if running(facts) && !facts.newest {
+            if facts.standing.is_up() && !facts.newest {
                 limits.max_rebalancing = 0;
             }
         }
         let declared =
             state.declared().into_iter().map(|(module, declared)| (module.clone(), declared.clone())).collect();
-        let assignments = &state.assignments;
-        let shards = &state.shards;
-        let loads = BTreeMap::new();
         Self {
             spec,
             now,
             nodes,
             declared,
-            assignments,
-            shards,
-            loads,
+            assignments: &state.assignments,
+            shards: &state.shards,
+            loads: BTreeMap::new(),
             ended,
             applied_by_all,
             limits,
@@ -294,9 +304,25 @@ impl<'a> Facts<'a> {
 
     /// Returns whether an incarnation is the one in force, and runs.
     fn runs(&self, incarnation: &Incarnation) -> bool {
-        self.nodes.get(&incarnation.node).is_some_and(|node| {
-            node.generation == incarnation.generation && matches!(node.standing, Standing::Ready | Standing::Draining)
-        })
+        self.nodes
+            .get(&incarnation.node)
+            .is_some_and(|node| node.generation == incarnation.generation && node.standing.is_up())
+    }
+
+    /// Returns whether another node may take over from an incarnation: it does not run, and its lease has ended.
+    fn is_gone(&self, incarnation: &Incarnation) -> bool {
+        self.has_ended(incarnation) && !self.runs(incarnation)
+    }
+
+    /// Returns the number of moves that are under way.
+    fn moves(&self) -> usize {
+        self.assignments.values().filter_map(Assignment::movement).count()
+    }
+
+    /// Returns a change for the present version of a module's assignment.
+    fn step(&self, module: &ModuleName, change: AssignmentChange, reason: String) -> PlanStep {
+        let expect = self.assignments.get(module).map_or(0, |assignment| assignment.version);
+        PlanStep { module: module.clone(), expect, change, reason }
     }
 
     fn incarnation(&self, node: &NodeId) -> Option<Incarnation> {
@@ -327,8 +353,7 @@ pub fn plan(facts: &Facts<'_>) -> Plan {
     plan.changes.sort_by_cached_key(|planned| {
         (planned.module.is_shard(), facts.shards.range(&planned.module), planned.module.clone())
     });
-    let under_way = facts.assignments.values().filter(|assignment| assignment.movement().is_some()).count();
-    let mut left = facts.limits.max_moves.saturating_sub(under_way);
+    let mut left = facts.limits.max_moves.saturating_sub(facts.moves());
     plan.changes.retain(|planned| match planned.change {
         AssignmentChange::BeginMove { .. } => {
             let begins = left > 0;

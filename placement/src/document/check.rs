@@ -54,10 +54,13 @@ struct Check<'a> {
 
 impl Check<'_> {
     fn fault(&mut self, rule: &str, problem: impl Into<String>) {
-        let Document { name, .. } = self.document;
-        let name = name.clone();
         let line = self.document.line(rule);
-        self.faults.push(Fault { name, line, rule: rule.to_owned(), problem: problem.into() });
+        self.faults.push(Fault {
+            name: self.document.name.clone(),
+            line,
+            rule: rule.to_owned(),
+            problem: problem.into(),
+        });
     }
 
     /// Adds a fault of a module's rule, at the place where the rule was given.
@@ -93,8 +96,9 @@ impl Check<'_> {
         in_order(self.faults, &self.document.name)
     }
 
-    fn module_names(&self) -> Vec<&str> {
-        self.facts.declared.keys().map(ModuleName::as_str).collect()
+    fn unknown_module(&mut self, rule: &str, name: &ModuleName) {
+        let remedy = meant(name.as_str(), self.facts.declared.keys().map(ModuleName::as_str));
+        self.fault(rule, format!("no program in the cluster has a module `{name}`; {remedy}"));
     }
 
     /// Checks the rules of a section, without those that it gets from elsewhere.
@@ -102,8 +106,7 @@ impl Check<'_> {
         if let Some(name) = module
             && !self.facts.declared.contains_key(name)
         {
-            let remedy = meant(name.as_str(), self.module_names());
-            self.fault(section, format!("no program in the cluster has a module `{name}`; {remedy}"));
+            self.unknown_module(section, name);
         }
         for (rule, others) in [("with", &rules.with), ("apart", &rules.apart)] {
             let path = format!("{section}.{rule}");
@@ -111,8 +114,7 @@ impl Check<'_> {
                 if Some(other) == module {
                     self.fault(&path, "it names the module itself; delete it there");
                 } else if !self.facts.declared.contains_key(other) {
-                    let remedy = meant(other.as_str(), self.module_names());
-                    self.fault(&path, format!("no program in the cluster has a module `{other}`; {remedy}"));
+                    self.unknown_module(&path, other);
                 } else if self.facts.shards.is_split(other.as_str())
                     && (rule == "with" || module.is_some_and(|module| self.facts.shards.is_split(module.as_str())))
                 {
@@ -159,10 +161,7 @@ impl Check<'_> {
             self.fault(&format!("{section}.kind"), problem);
         }
         let asked = rules.kind.or(self.document.spec.default.kind);
-        let exclusive = match asked {
-            Some(kind) => kind == KindName::Exclusive || declared.state.is_some(),
-            None => declared.kind == Kind::Exclusive || declared.state.is_some(),
-        };
+        let exclusive = asked.unwrap_or(declared.kind.name()) == KindName::Exclusive || declared.state.is_some();
         // A section that itself says that the module is exclusive was refused when it was read.
         if exclusive && rules.replicas.is_some() && rules.kind.is_none() {
             let from = if asked.is_some() { "the default says so" } else { "its registration says so" };
@@ -223,8 +222,7 @@ impl Check<'_> {
                 }
             }
             None => {
-                let nodes: Vec<&str> = self.facts.nodes.keys().map(NodeId::as_str).collect();
-                let remedy = meant(pin.node.as_str(), nodes);
+                let remedy = meant(pin.node.as_str(), self.facts.nodes.keys().map(NodeId::as_str));
                 self.fault(rule, format!("there is no node `{}`; {remedy}", pin.node));
             }
         }
@@ -370,9 +368,8 @@ impl Check<'_> {
         };
         for other in &rules.with {
             let Some(others) = all.get(other).filter(|others| others.external.is_none()) else { continue };
-            let own = hosts(rules.kind);
-            let theirs = hosts(others.kind);
-            if let (Some(own), Some(theirs)) = (own, theirs)
+            if let Some(own) = hosts(rules.kind)
+                && let Some(theirs) = hosts(others.kind)
                 && own > theirs
             {
                 let problem = format!(
@@ -400,14 +397,8 @@ impl Check<'_> {
 
 /// Returns the obstacle that the rules of a module see in a node. A cordon is none, since it is temporary.
 fn obstacle<'r>(module: &ModuleName, rules: &'r EffectiveRules, node: &'r NodeFacts) -> Option<Obstacle<'r>> {
-    let standing = match node.standing {
-        Standing::Ready => None,
-        Standing::Draining => Some(Obstacle::Draining),
-        Standing::Silent => Some(Obstacle::Silent),
-        Standing::Left => Some(Obstacle::Left),
-    };
     let program = (!node.modules.contains_key(module)).then_some(Obstacle::NoSuchModule);
-    standing.or(program).or_else(|| missing_label(&rules.require, &node.labels))
+    node.standing.obstacle().or(program).or_else(|| missing_label(&rules.require, &node.labels))
 }
 
 fn nodes(count: usize) -> String {

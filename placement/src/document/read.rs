@@ -2,6 +2,7 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
+    fmt::Display,
     time::Duration,
 };
 
@@ -59,6 +60,17 @@ impl Reader<'_> {
         self.faults.push(Fault { name: self.name.to_owned(), line, rule: rule.to_owned(), problem: problem.into() });
     }
 
+    /// Adds a fault of a value, which then counts as missing.
+    fn refuse<T>(&mut self, item: &Item, rule: &str, problem: impl Into<String>) -> Option<T> {
+        self.fault(item.line, rule, problem);
+        None
+    }
+
+    /// Adds a fault of a rule in a table that has been read.
+    fn fault_in(&mut self, table: &Item, rule: &str, problem: impl Into<String>) {
+        self.fault(self.lines.get(rule).copied().unwrap_or(table.line), rule, problem);
+    }
+
     /// Returns the entries of an item that must be a table.
     fn entries<'t>(&mut self, item: &'t Item, rule: &str) -> Vec<(String, &'t str, &'t Item)> {
         let Value::Table(table) = &item.value else {
@@ -89,8 +101,7 @@ impl Reader<'_> {
 
     fn text<'t>(&mut self, item: &'t Item, rule: &str) -> Option<&'t str> {
         let Value::Text(text) = &item.value else {
-            self.fault(item.line, rule, format!("{} where text belongs; write it in quotes", item.value.what()));
-            return None;
+            return self.refuse(item, rule, format!("{} where text belongs; write it in quotes", item.value.what()));
         };
         let problem = match text {
             text if text.trim().is_empty() => "an empty text; write something, or delete it",
@@ -98,8 +109,13 @@ impl Reader<'_> {
             text if text.contains(char::is_control) => "the text has line breaks or control characters; delete them",
             text => return Some(text),
         };
-        self.fault(item.line, rule, problem);
-        None
+        self.refuse(item, rule, problem)
+    }
+
+    /// Reads the name of a module or a node.
+    fn name<T, E: Display>(&mut self, item: &Item, path: &str, parse: fn(&str) -> Result<T, E>) -> Option<T> {
+        let name = self.text(item, path)?;
+        parse(&clip(name)).map_err(|error| self.fault(item.line, path, error.to_string())).ok()
     }
 
     fn spec(&mut self, tree: &Item) -> Spec {
@@ -109,8 +125,8 @@ impl Reader<'_> {
                 "default" => {
                     spec.default = self.rules(item, &path);
                     if spec.default.pin.is_some() {
-                        let line = self.lines.get("default.pin").copied().unwrap_or(item.line);
-                        self.fault(line, "default.pin", "a default can't bind modules to a node; pin each by its name");
+                        let problem = "a default can't bind modules to a node; pin each by its name";
+                        self.fault_in(item, "default.pin", problem);
                     }
                 }
                 "module" => spec.modules = self.modules(item, &path),
@@ -141,14 +157,10 @@ impl Reader<'_> {
 
     fn rules(&mut self, item: &Item, path: &str) -> Rules {
         let mut rules = Rules::default();
-        let mut replicas_at = item.line;
         for (path, key, item) in self.entries(item, path) {
             match key {
                 "kind" => rules.kind = self.kind(item, &path),
-                "replicas" => {
-                    rules.replicas = self.replicas(item, &path);
-                    replicas_at = item.line;
-                }
+                "replicas" => rules.replicas = self.replicas(item, &path),
                 "require" => rules.require = self.require(item, &path),
                 "spread" => rules.spread = self.text(item, &path).map(str::to_owned),
                 "with" => rules.with = self.names(item, &path),
@@ -173,12 +185,11 @@ impl Reader<'_> {
             }
         }
         for (key, problem) in rules.budget.faults() {
-            let rule = format!("{path}.{key}");
-            self.fault(self.lines.get(&rule).copied().unwrap_or(item.line), &rule, problem);
+            self.fault_in(item, &format!("{path}.{key}"), problem);
         }
         if rules.kind == Some(KindName::Exclusive) && rules.replicas.is_some() {
             let problem = "an exclusive module has one host; delete `replicas`, or let `kind` be \"replicated\"";
-            self.fault(replicas_at, &format!("{path}.replicas"), problem);
+            self.fault_in(item, &format!("{path}.replicas"), problem);
         }
         rules
     }
@@ -196,44 +207,35 @@ impl Reader<'_> {
             (_, Some(meant)) => format!("unknown kind `{}`; did you mean \"{meant}\"?", clip(kind)),
             _ => format!("unknown kind `{}`; use \"exclusive\", \"replicated\", \"external\" or \"pool\"", clip(kind)),
         };
-        self.fault(item.line, path, problem);
-        None
+        self.refuse(item, path, problem)
     }
 
     fn replicas(&mut self, item: &Item, path: &str) -> Option<Count> {
-        let count = match &item.value {
+        let found = match &item.value {
             Value::Text(text) if text == "every" => return Some(Count::Every),
-            Value::Number(number) => u16::try_from(*number).ok().filter(|count| (1..=MAX_REPLICAS).contains(count)),
-            _ => None,
+            Value::Text(text) => format!("\"{}\"", clip(text).escape_debug()),
+            Value::Number(number) => match u16::try_from(*number) {
+                Ok(count @ 1..=MAX_REPLICAS) => return Some(Count::Exactly(count)),
+                _ => number.to_string(),
+            },
+            other => other.what().to_owned(),
         };
-        if count.is_none() {
-            let found = match &item.value {
-                Value::Number(number) => number.to_string(),
-                Value::Text(text) => format!("\"{}\"", clip(text).escape_debug()),
-                other => other.what().to_owned(),
-            };
-            self.fault(
-                item.line,
-                path,
-                format!("{found} is not a count; use a number from 1 to {MAX_REPLICAS}, or \"every\" for each node"),
-            );
-        }
-        count.map(Count::Exactly)
+        let problem =
+            format!("{found} is not a count; use a number from 1 to {MAX_REPLICAS}, or \"every\" for each node");
+        self.refuse(item, path, problem)
     }
 
     fn hosts(&mut self, item: &Item, path: &str) -> Option<u16> {
         let number = self.number(item, path)?;
-        let hosts = u16::try_from(number).ok().filter(|hosts| *hosts <= MAX_REPLICAS);
-        if hosts.is_none() {
-            self.fault(item.line, path, format!("{number} hosts are too many; {MAX_REPLICAS} are the most"));
+        match u16::try_from(number) {
+            Ok(hosts @ 0..=MAX_REPLICAS) => Some(hosts),
+            _ => self.refuse(item, path, format!("{number} hosts are too many; {MAX_REPLICAS} are the most")),
         }
-        hosts
     }
 
     fn require(&mut self, item: &Item, path: &str) -> Option<BTreeMap<String, String>> {
-        let entries = self.entries(item, path);
         let mut labels = BTreeMap::new();
-        for (path, label, item) in entries {
+        for (path, label, item) in self.entries(item, path) {
             let value = self.text(item, &path);
             if label.is_empty() || label.len() > MAX_TEXT || label.contains(char::is_control) {
                 self.fault(
@@ -253,25 +255,15 @@ impl Reader<'_> {
     fn names(&mut self, item: &Item, path: &str) -> Option<BTreeSet<ModuleName>> {
         let Value::List(items) = &item.value else {
             let problem = format!("{} where a list of modules belongs; write [\"cart\"]", item.value.what());
-            self.fault(item.line, path, problem);
-            return None;
+            return self.refuse(item, path, problem);
         };
-        let mut names = BTreeSet::new();
-        for item in items {
-            match self.text(item, path).map(|name| ModuleName::parse(&clip(name))) {
-                Some(Ok(name)) => _ = names.insert(name),
-                Some(Err(error)) => self.fault(item.line, path, error.to_string()),
-                None => {}
-            }
-        }
-        Some(names)
+        Some(items.iter().filter_map(|item| self.name(item, path, ModuleName::parse)).collect())
     }
 
     fn pin(&mut self, item: &Item, path: &str) -> Option<Pin> {
         if !matches!(item.value, Value::Table(_)) {
             let problem = "a pin is a table; write { node = \"node-2\", reason = \"local GPU\" }";
-            self.fault(item.line, path, problem);
-            return None;
+            return self.refuse(item, path, problem);
         }
         let mut node = None;
         let mut reason = None;
@@ -279,14 +271,10 @@ impl Reader<'_> {
         let mut wrong = false;
         for (path, key, item) in self.entries(item, path) {
             match key {
-                "node" => match self.text(item, &path).map(|name| NodeId::parse(&clip(name))) {
-                    Some(Ok(name)) => node = Some(name),
-                    Some(Err(error)) => {
-                        wrong = true;
-                        self.fault(item.line, &path, error.to_string());
-                    }
-                    None => wrong = true,
-                },
+                "node" => {
+                    node = self.name(item, &path, NodeId::parse);
+                    wrong |= node.is_none();
+                }
                 "reason" => {
                     reason = self.text(item, &path);
                     wrong |= reason.is_none();
@@ -313,8 +301,7 @@ impl Reader<'_> {
             Value::Number(number) => number.to_string(),
             other => other.what().to_owned(),
         };
-        self.fault(item.line, path, format!("{found} where a count belongs; write a whole number, such as 4"));
-        None
+        self.refuse(item, path, format!("{found} where a count belongs; write a whole number, such as 4"))
     }
 
     fn duration(&mut self, item: &Item, path: &str) -> Option<Duration> {
@@ -326,18 +313,15 @@ impl Reader<'_> {
     fn size(&mut self, item: &Item, path: &str) -> Option<u64> {
         let Value::Text(text) = &item.value else { return self.number(item, path) };
         // TOML's numbers have 63 bits.
-        let size =
-            text.parse::<bytesize::ByteSize>().ok().map(|size| size.0).filter(|size| i64::try_from(*size).is_ok());
-        if size.is_none() {
-            self.fault(item.line, path, format!("`{}` is not a size; write \"16 MiB\"", clip(text).escape_debug()));
+        match text.parse::<bytesize::ByteSize>() {
+            Ok(size) if i64::try_from(size.0).is_ok() => Some(size.0),
+            _ => self.refuse(item, path, format!("`{}` is not a size; write \"16 MiB\"", clip(text).escape_debug())),
         }
-        size
     }
 
     fn restart(&mut self, item: &Item, path: &str) -> Option<RestartLimit> {
         if !matches!(item.value, Value::Table(_)) {
-            self.fault(item.line, path, "a restart limit is a table; write { max = 3, within = \"5s\" }");
-            return None;
+            return self.refuse(item, path, "a restart limit is a table; write { max = 3, within = \"5s\" }");
         }
         let mut limit = RestartLimit::default();
         for (path, key, item) in self.entries(item, path) {
@@ -353,8 +337,7 @@ impl Reader<'_> {
     fn tasks(&mut self, item: &Item, path: &str) -> Option<BTreeSet<String>> {
         let Value::List(items) = &item.value else {
             let problem = format!("{} where a list of tasks belongs; write [\"expire\"]", item.value.what());
-            self.fault(item.line, path, problem);
-            return None;
+            return self.refuse(item, path, problem);
         };
         Some(items.iter().filter_map(|item| self.text(item, path).map(str::to_owned)).collect())
     }

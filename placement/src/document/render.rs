@@ -58,45 +58,39 @@ fn flatten(spec: &Spec) -> BTreeMap<String, String> {
 
 /// Returns each rule that is given, as TOML.
 fn values(rules: &Rules) -> Vec<(&'static str, String)> {
-    let mut values = Vec::new();
-    if let Some(kind) = rules.kind {
-        values.push(("kind", quoted(&kind.to_string())));
+    let values = [
+        ("kind", rules.kind.map(|kind| quoted(&kind.to_string()))),
+        ("address", rules.address.as_deref().map(quoted)),
+        ("lose_state", rules.lose_state.then(|| "true".to_owned())),
+        ("min", rules.pool.min.map(|min| min.to_string())),
+        ("max", rules.pool.max.map(|max| max.to_string())),
+        ("idle", rules.pool.idle.map(|idle| quoted(&humantime::format_duration(idle).to_string()))),
+        ("replicas", rules.replicas.map(count)),
+        ("require", rules.require.as_ref().map(labels)),
+        ("spread", rules.spread.as_deref().map(quoted)),
+        ("with", rules.with.as_ref().map(list)),
+        ("apart", rules.apart.as_ref().map(list)),
+        ("pin", rules.pin.as_ref().map(pin)),
+    ];
+    values.into_iter().filter_map(|(rule, value)| Some((rule, value?))).chain(rules.budget.values()).collect()
+}
+
+fn count(count: Count) -> String {
+    match count {
+        Count::Exactly(count) => count.to_string(),
+        Count::Every => quoted("every"),
     }
-    values.extend(rules.address.as_deref().map(|address| ("address", quoted(address))));
-    values.extend(rules.lose_state.then(|| ("lose_state", "true".to_owned())));
-    values.extend(rules.pool.min.map(|min| ("min", min.to_string())));
-    values.extend(rules.pool.max.map(|max| ("max", max.to_string())));
-    values.extend(rules.pool.idle.map(|idle| ("idle", quoted(&humantime::format_duration(idle).to_string()))));
-    match rules.replicas {
-        Some(Count::Exactly(count)) => values.push(("replicas", count.to_string())),
-        Some(Count::Every) => values.push(("replicas", quoted("every"))),
-        None => {}
-    }
-    if let Some(labels) = &rules.require {
-        let labels: Vec<String> =
-            labels.iter().map(|(label, value)| format!("{} = {}", key(label), quoted(value))).collect();
-        values.push((
-            "require",
-            if labels.is_empty() { "{}".to_owned() } else { format!("{{ {} }}", labels.join(", ")) },
-        ));
-    }
-    if let Some(label) = &rules.spread {
-        values.push(("spread", quoted(label)));
-    }
-    for (rule, modules) in [("with", &rules.with), ("apart", &rules.apart)] {
-        if let Some(modules) = modules {
-            values.push((rule, list(modules)));
-        }
-    }
-    if let Some(Pin { node, reason, expires }) = &rules.pin {
-        let mut pin = format!("{{ node = {}, reason = {}", quoted(node.as_str()), quoted(reason));
-        if let Some(expires) = expires {
-            _ = write!(pin, ", expires = {}", quoted(&expires.to_string()));
-        }
-        values.push(("pin", pin + " }"));
-    }
-    values.extend(rules.budget.values());
-    values
+}
+
+fn labels(labels: &BTreeMap<String, String>) -> String {
+    let labels: Vec<String> =
+        labels.iter().map(|(label, value)| format!("{} = {}", key(label), quoted(value))).collect();
+    if labels.is_empty() { "{}".to_owned() } else { format!("{{ {} }}", labels.join(", ")) }
+}
+
+fn pin(pin: &Pin) -> String {
+    let expires = pin.expires.map(|at| format!(", expires = {}", quoted(&at.to_string()))).unwrap_or_default();
+    format!("{{ node = {}, reason = {}{expires} }}", quoted(pin.node.as_str()), quoted(&pin.reason))
 }
 
 fn list(modules: &BTreeSet<ModuleName>) -> String {

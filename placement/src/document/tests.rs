@@ -1,4 +1,4 @@
-use outpost_proto::id::{Incarnation, ModuleName, NodeId, Timestamp};
+use outpost_proto::id::{ModuleName, NodeId, Timestamp};
 use proptest::prelude::*;
 
 use super::*;
@@ -321,9 +321,9 @@ impl Cluster {
             nodes: self.nodes.clone(),
             declared: self.declared.clone(),
             assignments: &BTreeMap::new(),
-            ended: std::collections::BTreeSet::<Incarnation>::new(),
+            ended: Default::default(),
             applied_by_all: 0,
-            shards: Box::leak(Box::default()),
+            shards: &Default::default(),
             loads: BTreeMap::new(),
             limits: Limits { max_rebalancing: 1, max_moves: 32 },
         };
@@ -514,22 +514,8 @@ fn module_that_no_node_can_host_is_refused() {
 #[test]
 fn faults_of_a_spec_without_a_text_have_no_line() {
     let document = Document::of("the placement", read("[module.carts]").spec);
-    let cluster = Cluster::new();
-    let facts = Facts {
-        reports: Default::default(),
-        spec: &Spec::default(),
-        now: Timestamp(0),
-        nodes: cluster.nodes.clone(),
-        declared: cluster.declared.clone(),
-        assignments: &BTreeMap::new(),
-        ended: std::collections::BTreeSet::new(),
-        applied_by_all: 0,
-        shards: Box::leak(Box::default()),
-        loads: BTreeMap::new(),
-        limits: Limits { max_rebalancing: 1, max_moves: 32 },
-    };
     let fault = "the placement: module.carts: no program in the cluster has a module `carts`; did you mean `cart`?";
-    assert_eq!(told(&check(&document, &facts)), [fault]);
+    assert_eq!(Cluster::new().faults(&document), [fault]);
 }
 
 prop_compose! {

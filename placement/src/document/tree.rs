@@ -208,9 +208,7 @@ impl Scan<'_> {
             })?),
             b'[' => Value::List(self.entries(b']', Self::item)?),
             b'"' => Value::Text(self.string()?),
-            b't' | b'f' => Value::Truth(self.bare() == "true"),
-            b'n' => self.word("null"),
-            _ => self.number(),
+            _ => self.literal(),
         };
         Some(Item { line, value })
     }
@@ -242,24 +240,17 @@ impl Scan<'_> {
         serde_json::from_str(quoted).ok()
     }
 
-    fn bare(&mut self) -> &str {
+    /// Reads a value that has neither quotes nor brackets.
+    fn literal(&mut self) -> Value {
         let rest = &self.text[self.at..];
         let end = rest.find(|c: char| !c.is_ascii_alphanumeric() && !"+-.".contains(c)).unwrap_or(rest.len());
         self.at += end;
-        &rest[..end]
-    }
-
-    fn word(&mut self, what: &'static str) -> Value {
-        self.bare();
-        Value::Other(what)
-    }
-
-    fn number(&mut self) -> Value {
-        let text = self.bare();
-        match text.parse() {
-            Ok(number) => Value::Number(number),
-            Err(_) if text.contains(['.', 'e', 'E']) => Value::Other("a number with a fraction"),
-            Err(_) => Value::Other("a number out of range"),
+        match &rest[..end] {
+            "true" => Value::Truth(true),
+            "false" => Value::Truth(false),
+            "null" => Value::Other("null"),
+            number if number.contains(['.', 'e', 'E']) => Value::Other("a number with a fraction"),
+            number => number.parse().map_or(Value::Other("a number out of range"), Value::Number),
         }
     }
 }

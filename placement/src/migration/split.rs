@@ -5,7 +5,7 @@
 
 use outpost_proto::id::{Epoch, ModuleName};
 
-use super::{Command, Content, Core, Instance, Phase, Release, Tick};
+use super::{Command, Content, Core, Instance, Phase, Tick};
 use crate::{Assignment, AssignmentChange, Move, State};
 
 impl Core {
@@ -63,22 +63,16 @@ impl Core {
     /// Gives the children of a module that was split to their shards. Rule 0 retires a child whose shard has been elsewhere.
     pub(super) fn hand_to_children(&mut self, module: &ModuleName, commands: &mut Vec<Command>) {
         let Some(parent) = self.instances.get_mut(module) else { return };
-        let (&Phase::Sealed { epoch, move_id, .. }, Some((by, children))) = (&parent.phase, parent.children.take())
-        else {
-            return;
-        };
+        let Some((by, children)) = parent.children.take() else { return };
+        let Phase::Sealed { epoch, move_id, .. } = parent.phase else { return };
         if by != move_id {
             return;
         }
         commands.push(Command::Adopt { parent: parent.id, first: self.next });
         for (shard, hooks) in children {
-            self.instances
-                .insert(shard, Instance { hooks, ..Instance::new(self.next, Phase::Ready, inherited(epoch, move_id)) });
+            let child = Instance::new(self.next, Phase::Ready, Content::kept(epoch, move_id));
+            self.instances.insert(shard, Instance { hooks, ..child });
             self.next += 1;
         }
     }
-}
-
-fn inherited(epoch: Epoch, move_id: u64) -> Content {
-    Content::Whole { move_id, epoch, bytes: 0, release: Release::default(), at: None }
 }

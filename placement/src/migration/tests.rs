@@ -1,16 +1,10 @@
-use outpost_proto::{
-    id::{NodeId, Timestamp},
-    protocol::ProtocolLevel,
-};
+use outpost_proto::id::{NodeId, Timestamp};
 
 use super::*;
 use crate::{
     Command as LogCommand, Declared, Keys, Kind, MoveCause, Node, Proposal, Registration, Sharding, Split, StateClass,
+    scheduler::world::{node, node_record},
 };
-
-fn node(name: &str) -> NodeId {
-    NodeId::parse(name).unwrap()
-}
 
 fn incarnation(name: &str) -> Incarnation {
     Incarnation { node: node(name), generation: 1 }
@@ -56,27 +50,9 @@ impl World {
                 sharding: Some(Sharding { count: 2, keys: Keys::default() }),
             };
             let record = Node {
-                generation: 1,
                 marker: name.to_owned(),
-                marker_since: 0,
                 raft_id: u64::from(name.as_bytes()[0]),
-                persistent: true,
-                start: String::new(),
-                epochs_above: Epoch::default(),
-                lease_ms: 0,
-                labels: BTreeMap::new(),
-                application: "shop".to_owned(),
-                version: "1".to_owned(),
-                version_since: 0,
-                modules: BTreeMap::from([(cart(), declared)]).into(),
-                cordoned: false,
-                draining: false,
-                lets_go: false,
-                left: false,
-                left_at: Timestamp(0),
-                protocol: ProtocolLevel::CURRENT,
-                keeps_checkpoints: false,
-                build: String::new(),
+                ..node_record(1, BTreeMap::from([(cart(), declared)]))
             };
             world.log(LogCommand::Register(Registration {
                 node: node(name),

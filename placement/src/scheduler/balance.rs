@@ -9,7 +9,7 @@ use std::{cmp::Reverse, collections::BTreeMap};
 use outpost_proto::id::{ModuleName, NodeId};
 
 use super::{
-    Plan, PlanStep, Standing,
+    Plan, Standing,
     survey::Survey,
     targets::{Targets, tie},
 };
@@ -30,19 +30,18 @@ pub(crate) fn balance(survey: &Survey<'_>, targets: &Targets<'_>, plan: &mut Pla
     // The targets do not know the moves that are planned here. So a plan moves only one module that keeps apart from
     // others.
     let mut apart_moved = false;
-    for _ in under_way(survey, plan)..survey.facts.limits.max_rebalancing {
+    let begun =
+        plan.changes.iter().filter(|planned| matches!(planned.change, AssignmentChange::BeginMove { .. })).count();
+    for _ in survey.facts.moves() + begun..survey.facts.limits.max_rebalancing {
         let Some((module, from, to)) = best(survey, targets, &load, &movable, apart_moved) else { break };
         let Some(incarnation) = survey.facts.incarnation(to) else { break };
         apart_moved |= survey.keeps_apart(module);
         let reason = format!("balance: {from} has {} modules, {to} has {}", load[from], load[to]);
         *load.entry(from).or_default() -= 1;
         *load.entry(to).or_default() += 1;
-        if let Some(modules) = movable.get_mut(from) {
-            modules.retain(|other| *other != module);
-        }
-        let expect = survey.assignment(module).map_or(0, |assignment| assignment.version);
+        movable.entry(from).or_default().retain(|other| *other != module);
         let change = AssignmentChange::BeginMove { to: incarnation, cause: MoveCause::Balance };
-        plan.changes.push(PlanStep { module: module.clone(), expect, change, reason });
+        plan.changes.push(survey.facts.step(module, change, reason));
     }
 }
 
@@ -55,14 +54,6 @@ fn movable_from<'a>(survey: &Survey<'a>, targets: &Targets<'_>, module: &ModuleN
     (free && settled).then_some(owner)
 }
 
-/// Returns the number of moves that have begun or are about to.
-fn under_way(survey: &Survey<'_>, plan: &Plan) -> usize {
-    let moving = survey.facts.assignments.values().filter(|assignment| assignment.movement().is_some()).count();
-    let begun =
-        plan.changes.iter().filter(|planned| matches!(planned.change, AssignmentChange::BeginMove { .. })).count();
-    moving + begun
-}
-
 /// Returns the best move: from the fullest node that has a module for another node, to the emptiest node that may take it.
 fn best<'m, 'n>(
     survey: &Survey<'_>,
@@ -72,7 +63,7 @@ fn best<'m, 'n>(
     apart_moved: bool,
 ) -> Option<(&'m ModuleName, &'n NodeId, &'n NodeId)> {
     let mut nodes: Vec<(usize, &NodeId)> = load.iter().map(|(node, load)| (*load, *node)).collect();
-    nodes.sort_unstable_by_key(|(load, node)| (*load, *node));
+    nodes.sort_unstable();
     let may = |module: &ModuleName, node: &NodeId| {
         survey.obstacle(module, node, false).is_none()
             && !(survey.keeps_apart(module)
@@ -82,8 +73,7 @@ fn best<'m, 'n>(
     let mut full = nodes.clone();
     full.sort_unstable_by_key(|(load, node)| (Reverse(*load), *node));
     for (most, from) in full {
-        for (least, to) in nodes.iter().take_while(|(least, _)| least + WORTH_IT <= most) {
-            _ = least;
+        for (_, to) in nodes.iter().take_while(|(least, _)| least + WORTH_IT <= most) {
             let modules = movable.get(from).into_iter().flatten().filter(|module| may(module, to));
             if let Some(module) = modules.min_by_key(|module| (tie(module, to), **module)) {
                 return Some((module, from, to));

@@ -132,8 +132,7 @@ impl<'a> Search<'a, '_> {
             return false;
         }
         self.attempts -= 1;
-        let before: BTreeMap<usize, Option<&'a NodeId>> =
-            self.homes.iter().copied().enumerate().filter(|(_, home)| home.is_some()).collect();
+        let before = self.homes.clone();
         for other in &others {
             self.put(*other, None);
         }
@@ -141,8 +140,7 @@ impl<'a> Search<'a, '_> {
         if others.iter().all(|other| self.settle(*other, depth - 1)) {
             return true;
         }
-        for index in 0..self.groups.len() {
-            let home = before.get(&index).copied().flatten();
+        for (index, home) in before.into_iter().enumerate() {
             if self.homes[index] != home {
                 self.put(index, home);
             }
@@ -197,19 +195,13 @@ impl<'a> Search<'a, '_> {
 
     /// Brings the members of a group to the member that can't be moved, if they may be there.
     fn gather(&mut self, group: usize, node: &'a NodeId) {
-        for index in 0..self.groups[group].members.len() {
-            let member = self.groups[group].members[index];
+        for member in &self.groups[group].members {
+            let may_come = self.survey.obstacle_now(member, node).is_none()
+                && self.targets.in_the_way(self.survey, member, node).next().is_none();
             match self.survey.place(member) {
                 Place::Fixed(there) => self.targets.decide(member, BTreeSet::from([there])),
-                Place::At(_) | Place::Among(_) | Place::Nowhere => {
-                    let obstacle = self.survey.obstacle_now(member, node);
-                    let blocked = self.targets.in_the_way(self.survey, member, node).next().is_some();
-                    if obstacle.is_none() && !blocked {
-                        self.targets.decide(member, BTreeSet::from([node]));
-                    } else {
-                        self.targets.strand(self.survey, member);
-                    }
-                }
+                _ if may_come => self.targets.decide(member, BTreeSet::from([node])),
+                _ => self.targets.strand(self.survey, member),
             }
         }
         self.homes[group] = Some(node);

@@ -93,7 +93,7 @@ fn verdict(
     node: &NodeId,
 ) -> Verdict {
     let gone = assignment.is_some_and(|assignment| match &assignment.hosting {
-        Hosting::Exclusive { owner, .. } => survey.facts.has_ended(owner) && !survey.facts.runs(owner),
+        Hosting::Exclusive { owner, .. } => survey.facts.is_gone(owner),
         _ => false,
     });
     let recorded = assignment.is_some_and(|assignment| assignment.hosts().contains(&node));

@@ -75,15 +75,10 @@ fn hosts<'a>(survey: &Survey<'a>, targets: &Targets<'a>, module: &'a ModuleName,
     let Count::Exactly(count) = count else { return candidates.into_iter().collect() };
 
     // Exclusive modules that must have this module beside them were placed before.
-    let mut wanted = BTreeSet::new();
-    for other in survey.wanted_by(module).filter(|other| survey.exclusive(other)) {
-        wanted.extend(targets.of(other));
-    }
+    let wanting = survey.wanted_by(module).filter(|other| survey.exclusive(other));
+    let wanted: BTreeSet<&NodeId> = wanting.flat_map(|other| targets.of(other)).collect();
     let spread = survey.rules.get(module).and_then(|rules| rules.spread.as_deref());
-    let value = |node: &NodeId| {
-        let labels = survey.facts.nodes.get(node).map(|facts| &facts.labels);
-        spread.and_then(|label| labels.and_then(|labels| labels.get(label))).map(String::as_str)
-    };
+    let value = |node: &NodeId| survey.facts.nodes.get(node)?.labels.get(spread?).map(String::as_str);
     let mut left: Vec<(_, &NodeId)> = candidates
         .into_iter()
         .map(|node| {

@@ -17,7 +17,7 @@ use outpost_proto::{
 };
 
 use super::{
-    Plan, PlanStep, ShardLoad,
+    Plan, ShardLoad,
     survey::{Place, Survey},
     targets::{Targets, tie},
 };
@@ -41,9 +41,8 @@ struct Weighed<'a> {
 
 /// Returns the shards of a module, in the order of their ranges.
 fn weigh<'a>(survey: &Survey<'a>, module: &ModuleName) -> Vec<Weighed<'a>> {
-    let facts = survey.facts;
     let shards = survey.facts.shards.of(module.as_str());
-    let load = |shard: &ModuleName| facts.loads.get(shard).copied().unwrap_or_default();
+    let load = |shard: &ModuleName| survey.facts.loads.get(shard).copied().unwrap_or_default();
     let total: ShardLoad = shards.iter().map(|(shard, _)| load(shard)).sum();
     let share = |part: u32, all: u32| u64::from(part) * WHOLE / u64::from(all);
     let weighed = shards.into_iter().map(|(name, range)| {
@@ -149,12 +148,8 @@ pub(super) fn balance<'a>(survey: &Survey<'a>, targets: &Targets<'a>, mut most: 
             most -= 1;
             let reason =
                 reasons.entry((from, to)).or_insert_with(|| format!("balance: {}, {}", describe(from), describe(to)));
-            plan.changes.push(PlanStep {
-                module: shard.name.clone(),
-                expect: survey.assignment(shard.name).map_or(0, |assignment| assignment.version),
-                change: AssignmentChange::BeginMove { to: target, cause: MoveCause::Balance },
-                reason: reason.clone(),
-            });
+            let change = AssignmentChange::BeginMove { to: target, cause: MoveCause::Balance };
+            plan.changes.push(survey.facts.step(shard.name, change, reason.clone()));
         }
     }
 }

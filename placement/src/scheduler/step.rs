@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use outpost_proto::id::{Incarnation, ModuleName, NodeId};
 
-use super::{NodeFacts, Obstacle, Plan, PlanStep, Shortfall, Standing, survey::Survey, targets::Targets};
+use super::{NodeFacts, Obstacle, Plan, Shortfall, Standing, survey::Survey, targets::Targets};
 use crate::{
     assignment::{Assignment, AssignmentChange, Hosting, Move, MoveCause},
     spec::{Count, Kind, StateClass},
@@ -54,8 +54,7 @@ struct Step<'a, 's> {
 
 impl Step<'_, '_> {
     fn change(&mut self, change: AssignmentChange, reason: impl Into<String>) {
-        let expect = self.survey.assignment(self.module).map_or(0, |assignment| assignment.version);
-        self.plan.changes.push(PlanStep { module: self.module.clone(), expect, change, reason: reason.into() });
+        self.plan.changes.push(self.survey.facts.step(self.module, change, reason.into()));
     }
 
     fn unplaced(&mut self, reasons: Vec<String>) {
@@ -93,6 +92,11 @@ impl Step<'_, '_> {
         reasons
     }
 
+    /// Returns a problem, followed by the reasons why no other node helps.
+    fn with_objections(&self, problem: String) -> Vec<String> {
+        std::iter::once(problem).chain(self.objections()).collect()
+    }
+
     /// Returns the node where an exclusive module belongs, if a node is right for it.
     fn target(&self) -> Option<Incarnation> {
         let node = self.targets.of(self.module).next().filter(|_| !self.targets.is_homeless(self.module))?;
@@ -105,9 +109,7 @@ impl Step<'_, '_> {
         let is_there = assignment
             .is_some_and(|it| matches!(&it.hosting, Hosting::External { address, .. } if address.as_ref() == wanted));
         if !is_there && (assignment.is_none() || !self.survey.facts.reports.unreached.contains_key(self.module)) {
-            let has_state =
-                self.survey.facts.declared.get(self.module).is_some_and(|declared| declared.state.is_some());
-            let loses = has_state && assignment.is_some_and(|it| it.served().is_some());
+            let loses = self.survey.state(self.module).is_some() && assignment.is_some_and(|it| it.served().is_some());
             let reason = if loses { "it is external now, and its state is lost" } else { "it is external now" };
             self.change(AssignmentChange::MoveOut(wanted.cloned()), reason);
         }
@@ -138,11 +140,7 @@ impl Step<'_, '_> {
         match &assignment.hosting {
             Hosting::Replicated { hosts } | Hosting::Pool { hosts } => self.narrow(assignment, hosts),
             Hosting::External { .. } => self.narrow(assignment, &BTreeSet::new()),
-            Hosting::Exclusive { owner, .. }
-                if self.survey.facts.has_ended(owner) && !self.survey.facts.runs(owner) =>
-            {
-                self.take_over(owner);
-            }
+            Hosting::Exclusive { owner, .. } if self.survey.facts.is_gone(owner) => self.take_over(owner),
             Hosting::Exclusive { owner, moving, .. } if !self.survey.facts.runs(owner) => {
                 self.wait_for(owner, moving.as_ref());
             }
@@ -154,10 +152,8 @@ impl Step<'_, '_> {
     /// Handles a module that is being handed over. Returns `false` if there is no handover, or if both of its nodes are
     /// gone.
     fn is_passed_on(&mut self, assignment: &Assignment) -> bool {
-        let (facts, Hosting::Exclusive { owner, from: Some(from), .. }) = (self.survey.facts, &assignment.hosting)
-        else {
-            return false;
-        };
+        let facts = self.survey.facts;
+        let Hosting::Exclusive { owner, from: Some(from), .. } = &assignment.hosting else { return false };
         if let Some(heir) = self.survey.heir(assignment) {
             let lost = if heir == owner { &from.who } else { owner };
             let reason = format!("{} serves no more, and {} has what there is of it", lost.node, heir.node);
@@ -170,9 +166,10 @@ impl Step<'_, '_> {
             let text =
                 "it was on its way, and nobody else gets it before the leases have ended of those that don't answer";
             self.unplaced(vec![format!("{text}: {}", silent.join(", "))]);
+            return true;
         }
         // If both nodes are gone, the module is taken over, as from any owner.
-        silent.len() < 2 || silent.iter().any(|who| !facts.has_ended(who))
+        silent.len() < 2
     }
 
     /// Assigns a new owner, since the old one no longer serves.
@@ -186,16 +183,10 @@ impl Step<'_, '_> {
             self.survey.facts.runs(keeper) && matches!(obstacle, None | Some(Obstacle::Draining | Obstacle::Avoided(_)))
         };
         let Some(to) = self.keeper().filter(may_host).or_else(|| self.target()) else {
-            let mut reasons = vec![format!("{} had it, and serves no more", owner.node)];
-            reasons.extend(self.objections());
-            return self.unplaced(reasons);
+            return self.unplaced(self.with_objections(format!("{} had it, and serves no more", owner.node)));
         };
-        let reason = if to.node == owner.node {
-            format!("{} has started again", owner.node)
-        } else {
-            format!("{} serves no more", owner.node)
-        };
-        self.change(AssignmentChange::Assign(to), reason);
+        let why = if to.node == owner.node { "has started again" } else { "serves no more" };
+        self.change(AssignmentChange::Assign(to), format!("{} {why}", owner.node));
     }
 
     /// Returns the node whose disk alone has the module's newest checkpoint, as its process in force.
@@ -228,8 +219,7 @@ impl Step<'_, '_> {
         if let Some(moving) = moving
             && !self.survey.target_is_good(self.module, &moving.to)
         {
-            let reason = self.no_good(moving);
-            self.change(AssignmentChange::AbortMove, reason);
+            self.abort(moving);
         }
         let generation = self.survey.facts.nodes.get(&owner.node).map(|node| node.generation);
         let why = if generation == Some(owner.generation) { "does not answer" } else { "has started again" };
@@ -240,24 +230,24 @@ impl Step<'_, '_> {
         self.unplaced(reasons);
     }
 
-    fn no_good(&self, moving: &Move) -> String {
+    /// Gives a move up, and says why.
+    fn abort(&mut self, moving: &Move) {
         let to = &moving.to;
-        if self.survey.facts.incarnation(&to.node).as_ref() != Some(to) {
-            return format!("{} has started again", to.node);
-        }
-        match (self.objection(&to.node), self.targets.of(self.module).next()) {
+        let has_restarted = self.survey.facts.incarnation(&to.node).as_ref() != Some(to);
+        let reason = match (self.objection(&to.node), self.targets.of(self.module).next()) {
+            _ if has_restarted => format!("{} has started again", to.node),
             (Some(objection), _) => format!("not to {}: {objection}", to.node),
             (None, Some(node)) => format!("it belongs on {node} now"),
             (None, None) => format!("not to {}", to.node),
-        }
+        };
+        self.change(AssignmentChange::AbortMove, reason);
     }
 
     /// Checks a move that is under way, while the owner serves.
     fn moving(&mut self, moving: &Move) {
         let good = self.survey.target_is_good(self.module, &moving.to);
         if !good || !self.targets.has(self.module, &moving.to.node) {
-            let reason = self.no_good(moving);
-            return self.change(AssignmentChange::AbortMove, reason);
+            return self.abort(moving);
         }
         if let Some(objection) = self.objection(&moving.to.node) {
             self.misplaced(vec![format!("it is on its way to {}, but {objection}", moving.to.node)]);
@@ -269,9 +259,7 @@ impl Step<'_, '_> {
         let objection = self.objection(&owner.node);
         let Some(to) = self.target() else {
             let objection = objection.unwrap_or_else(|| "its rules are not met".to_owned());
-            let mut reasons = vec![format!("it is on {}, but {objection}", owner.node)];
-            reasons.extend(self.objections());
-            return self.misplaced(reasons);
+            return self.misplaced(self.with_objections(format!("it is on {}, but {objection}", owner.node)));
         };
         let failed = self.survey.failed(self.module, &owner.node);
         let objection = match objection {
@@ -308,9 +296,8 @@ impl Step<'_, '_> {
     /// Makes a module of another kind exclusive. It first gets a single host, and an owner once every node knows that host.
     fn narrow(&mut self, assignment: &Assignment, hosts: &BTreeSet<NodeId>) {
         let Some(to) = self.target() else {
-            let mut reasons = vec!["it should be exclusive, and no node is right for it".to_owned()];
-            reasons.extend(self.objections());
-            return self.misplaced(reasons);
+            let problem = "it should be exclusive, and no node is right for it".to_owned();
+            return self.misplaced(self.with_objections(problem));
         };
         let facts = self.survey.facts;
         if hosts.is_empty() {
@@ -321,7 +308,7 @@ impl Step<'_, '_> {
         } else if hosts.len() != 1 || !hosts.contains(&to.node) {
             let reason = "it is exclusive now; the other hosts end first";
             self.change(AssignmentChange::Replicate([to.node].into()), reason);
-        } else if self.survey.facts.applied_by_all >= assignment.version {
+        } else if facts.applied_by_all >= assignment.version {
             self.change(AssignmentChange::Assign(to), "it is exclusive now");
         } else {
             self.misplaced(vec!["it becomes exclusive as soon as every node knows its only host".to_owned()]);
@@ -341,13 +328,12 @@ impl Step<'_, '_> {
             Some(Hosting::Exclusive { owner, moving: Some(moving), .. }) if facts.runs(owner) => {
                 // A move that may continue ends first.
                 if !self.survey.target_is_good(self.module, &moving.to) {
-                    let reason = self.no_good(moving);
-                    self.change(AssignmentChange::AbortMove, reason);
+                    self.abort(moving);
                 }
             }
             Some(Hosting::Exclusive { owner, .. }) => {
                 let mut hosts = wanted.clone();
-                if !facts.has_ended(owner) || facts.runs(owner) {
+                if !facts.is_gone(owner) {
                     hosts.insert(owner.node.clone());
                 }
                 self.set_hosts(kind, hosts, new_kind(kind));
@@ -378,10 +364,7 @@ impl Step<'_, '_> {
     }
 
     fn is_gone(&self, node: &NodeId) -> bool {
-        let facts = self.survey.facts;
-        facts.incarnation(node).zip(facts.nodes.get(node)).is_none_or(|(incarnation, node)| {
-            matches!(node.standing, Standing::Silent | Standing::Left) && facts.has_ended(&incarnation)
-        })
+        self.survey.facts.incarnation(node).is_none_or(|host| self.survey.facts.is_gone(&host))
     }
 
     /// Changes the hosts of a module that keeps its kind. New hosts are added first. Others are removed once the new ones
@@ -415,40 +398,27 @@ impl Step<'_, '_> {
 
     /// Returns whether all hosts that can serve the module do so.
     fn all_serve(&self, hosts: &BTreeSet<NodeId>) -> bool {
-        let facts = hosts.iter().filter_map(|node| self.survey.facts.nodes.get(node));
-        let mut some = false;
-        let mut all = true;
-        for node in facts {
-            let serves = node.serves.contains(self.module);
-            some |= serves;
-            all &= serves || node.standing != Standing::Ready || node.failed.contains_key(self.module);
-        }
-        some && all
+        let mut nodes = hosts.iter().filter_map(|node| self.survey.facts.nodes.get(node));
+        let serves = |node: &NodeFacts| node.serves.contains(self.module);
+        let can_serve = |node: &NodeFacts| node.standing == Standing::Ready && !node.failed.contains_key(self.module);
+        nodes.clone().any(serves) && nodes.all(|node| serves(node) || !can_serve(node))
     }
 
     fn tell_shortage(&mut self, count: Count, wanted: &BTreeSet<NodeId>) {
-        let well: Vec<&NodeId> = wanted.iter().filter(|node| self.objection(node).is_none()).collect();
-        let enough = match count {
-            Count::Every => !well.is_empty(),
-            Count::Exactly(count) => well.len() >= usize::from(count),
-        };
         let unwell: Vec<String> = wanted
             .iter()
             .filter_map(|node| self.objection(node).map(|objection| format!("{node}: {objection}")))
             .collect();
-        if enough {
-            if !unwell.is_empty() {
-                self.misplaced(unwell);
-            }
-            return;
+        let well = wanted.len() - unwell.len();
+        let shortage = match count {
+            Count::Every => (well == 0).then(|| "no node can host it".to_owned()),
+            Count::Exactly(count) => (well < usize::from(count)).then(|| format!("{well} of {count} hosts")),
+        };
+        if let Some(shortage) = shortage {
+            self.unplaced([vec![shortage], unwell, self.objections()].concat());
+        } else if !unwell.is_empty() {
+            self.misplaced(unwell);
         }
-        let mut reasons = vec![match count {
-            Count::Every => "no node can host it".to_owned(),
-            Count::Exactly(count) => format!("{} of {count} hosts", well.len()),
-        }];
-        reasons.extend(unwell);
-        reasons.extend(self.objections());
-        self.unplaced(reasons);
     }
 }
 

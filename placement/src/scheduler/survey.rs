@@ -220,12 +220,6 @@ impl<'a> Survey<'a> {
     /// Returns an obstacle that holds even if the module can be nowhere else.
     fn firm_obstacle(&self, module: &ModuleName, node: &NodeId, present: bool) -> Option<Obstacle<'_>> {
         let Some(facts) = self.facts.nodes.get(node) else { return Some(Obstacle::Unknown) };
-        let standing = match facts.standing {
-            Standing::Ready => None,
-            Standing::Draining => Some(Obstacle::Draining),
-            Standing::Silent => Some(Obstacle::Silent),
-            Standing::Left => Some(Obstacle::Left),
-        };
         let failed = facts.failed.get(module).map(|error| Obstacle::Failed(error));
         let cordoned = (facts.cordoned && !present).then_some(Obstacle::Cordoned);
         let unfit = facts
@@ -233,7 +227,7 @@ impl<'a> Survey<'a> {
             .get(module.module())
             .filter(|_| !(present && self.keeps(module, node)))
             .map(|problem| Obstacle::Unfit(problem));
-        self.rule_against(module, node, facts).or(standing).or(failed).or(unfit).or(cordoned)
+        self.rule_against(module, node, facts).or(facts.standing.obstacle()).or(failed).or(unfit).or(cordoned)
     }
 
     /// Returns whether the node's present process is the one that has the module. A process that has replaced it starts
@@ -297,8 +291,7 @@ impl<'a> Survey<'a> {
     /// that it has. Obstacles do not count, since the node has to give the state away before it leaves.
     pub(crate) fn heir(&self, assignment: &'a Assignment) -> Option<&'a Incarnation> {
         let Hosting::Exclusive { owner, from: Some(from), .. } = &assignment.hosting else { return None };
-        let gone = |who: &Incarnation| !self.facts.runs(who) && self.facts.has_ended(who);
-        match (gone(&from.who), gone(owner)) {
+        match (self.facts.is_gone(&from.who), self.facts.is_gone(owner)) {
             (false, true) => self.facts.runs(&from.who).then_some(&from.who),
             (true, false) => self.facts.runs(owner).then_some(owner),
             _ => None,

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use outpost_proto::{
-    id::{Incarnation, ModuleName, NodeId, Timestamp},
+    id::{Epoch, Incarnation, ModuleName, NodeId, Timestamp},
     protocol::ProtocolLevel,
 };
 
@@ -27,6 +27,33 @@ pub fn node(name: &str) -> NodeId {
 pub fn declared(kind: Kind, stateful: bool) -> Declared {
     let state = if stateful { StateClass::Fixed } else { StateClass::None };
     Declared { kind, state, services: Vec::new(), interface: None, sharding: None }
+}
+
+/// Returns the record of a node that has nothing special.
+pub fn node_record(generation: u64, modules: BTreeMap<ModuleName, Declared>) -> Node {
+    Node {
+        generation,
+        marker: String::new(),
+        marker_since: 0,
+        raft_id: generation,
+        persistent: true,
+        start: String::new(),
+        epochs_above: Epoch::default(),
+        lease_ms: 0,
+        labels: BTreeMap::new(),
+        application: "shop".to_owned(),
+        version: "1".to_owned(),
+        version_since: 0,
+        modules: modules.into(),
+        cordoned: false,
+        draining: false,
+        lets_go: false,
+        left: false,
+        left_at: Timestamp(0),
+        protocol: ProtocolLevel::CURRENT,
+        keeps_checkpoints: false,
+        build: String::new(),
+    }
 }
 
 #[derive(Debug, Clone)]
@@ -77,27 +104,10 @@ impl World {
         let name = node(name);
         let generation = self.state.nodes.get(&name).map_or(1, |node| node.generation + 1);
         let record = Node {
-            generation,
-            marker: String::new(),
-            marker_since: 0,
             raft_id: self.state.nodes.get(&name).map_or(self.state.index + 1, |node| node.raft_id),
-            persistent: true,
-            start: String::new(),
-            epochs_above: outpost_proto::id::Epoch::default(),
-            lease_ms: 0,
             labels: labels.iter().map(|(label, value)| ((*label).to_owned(), (*value).to_owned())).collect(),
-            application: "shop".into(),
             version: self.version.clone(),
-            version_since: 0,
-            modules: self.program.clone().into(),
-            cordoned: false,
-            draining: false,
-            lets_go: false,
-            left: false,
-            left_at: Timestamp(0),
-            protocol: ProtocolLevel::CURRENT,
-            keeps_checkpoints: false,
-            build: String::new(),
+            ..node_record(generation, self.program.clone())
         };
         self.command(Command::Register(Registration {
             node: name.clone(),
@@ -212,8 +222,7 @@ impl World {
     }
 
     fn runs(&self, incarnation: &Incarnation) -> bool {
-        let facts = self.facts();
-        facts.runs(incarnation)
+        self.facts().runs(incarnation)
     }
 
     /// Lets the nodes do their work: targets get ready, owners hand over, hosts serve. Returns whether the nodes did
@@ -244,7 +253,7 @@ impl World {
             }
             let hosts: BTreeSet<NodeId> = self.state.assignments[&name].hosts().into_iter().cloned().collect();
             for (node, observed) in &mut self.observed {
-                let up = matches!(observed.standing, Standing::Ready | Standing::Draining);
+                let up = observed.standing.is_up();
                 let should = up && hosts.contains(node) && !observed.failed.contains_key(&name);
                 let changed = if should { observed.serves.insert(name.clone()) } else { observed.serves.remove(&name) };
                 acted |= changed;

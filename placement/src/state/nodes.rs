@@ -57,10 +57,8 @@ impl State {
             record.cordoned = known.cordoned;
             record.draining = known.draining;
             record.lets_go = known.lets_go;
-            text = format!("{node} has started again");
-            if known.raft_id != record.raft_id {
-                text = format!("{node} has started again with another data directory");
-            }
+            let with = if known.raft_id == record.raft_id { "" } else { " with another data directory" };
+            text = format!("{node} has started again{with}");
         }
         self.admit_protocol(node, &record)?;
         self.admit_keys(&record)?;

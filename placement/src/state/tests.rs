@@ -1,13 +1,8 @@
 use super::*;
-use crate::shards::{KeyField, Keys};
-
-fn module(name: &str) -> ModuleName {
-    ModuleName::parse(name).unwrap()
-}
-
-fn node(name: &str) -> NodeId {
-    NodeId::parse(name).unwrap()
-}
+use crate::{
+    scheduler::world::{module, node, node_record},
+    shards::{KeyField, Keys},
+};
 
 /// A state, with the number of its entries.
 #[derive(Default)]
@@ -39,27 +34,11 @@ impl World {
             (module(name), declared)
         };
         let record = Node {
-            generation: self.1 + 1,
             marker: name.to_owned(),
-            marker_since: 0,
             raft_id: name.bytes().map(u64::from).sum(),
             start: start.to_owned(),
-            persistent: true,
             epochs_above: Epoch(above),
-            lease_ms: 0,
-            labels: BTreeMap::new(),
-            application: "shop".to_owned(),
-            version: "1".to_owned(),
-            version_since: 0,
-            modules: Arc::new(modules.iter().map(declared).collect()),
-            cordoned: false,
-            draining: false,
-            lets_go: false,
-            left: false,
-            left_at: Timestamp(0),
-            protocol: ProtocolLevel::CURRENT,
-            keeps_checkpoints: false,
-            build: String::new(),
+            ..node_record(self.1 + 1, modules.iter().map(declared).collect())
         };
         let before = before.iter().map(ToString::to_string).collect();
         self.apply(Command::Register(Registration {

@@ -1,9 +1,6 @@
 use std::collections::BTreeSet;
 
-use outpost_proto::{
-    id::{RaftId, Timestamp},
-    protocol::ProtocolLevel,
-};
+use outpost_proto::id::Timestamp;
 use prost_reflect::{
     prost::Message as _,
     prost_types::{
@@ -16,6 +13,7 @@ use prost_reflect::{
 use super::*;
 use crate::{
     assignment::AssignmentChange,
+    scheduler::world::node_record,
     spec::{Kind, StateClass},
     state::{Command, CommandRejected, Declared, Outcome, Proposal, Registration},
 };
@@ -70,29 +68,8 @@ fn record(generation: u64, version: &str, descriptors: &[u8]) -> (Node, BTreeMap
         services: vec!["a.S".to_owned()],
         interface: Some(digest.clone()),
     };
-    let record = Node {
-        generation,
-        marker: String::new(),
-        marker_since: 0,
-        raft_id: RaftId::from(generation),
-        persistent: true,
-        start: String::new(),
-        epochs_above: outpost_proto::id::Epoch::default(),
-        lease_ms: 1,
-        labels: BTreeMap::new(),
-        application: "a".to_owned(),
-        version: version.to_owned(),
-        version_since: 0,
-        modules: BTreeMap::from([(named("m"), declared)]).into(),
-        cordoned: false,
-        draining: false,
-        lets_go: false,
-        left: false,
-        left_at: Timestamp(0),
-        protocol: ProtocolLevel::CURRENT,
-        keeps_checkpoints: false,
-        build: String::new(),
-    };
+    let record =
+        Node { version: version.to_owned(), ..node_record(generation, BTreeMap::from([(named("m"), declared)])) };
     (record, BTreeMap::from([(digest, interface)]))
 }
 

@@ -9,7 +9,8 @@
 //! term, and does not confirm the older leader. Changes of the voters and lost data may break this.
 //!
 //! **Invariants.** No majority confirms a leader that was replaced before a host asked it for a lease. Each later
-//! leader has all committed entries. No leader counts leases from a time before a request that was granted. From each state, the cluster can reach a state in which a member leads.
+//! leader has all committed entries. No leader counts leases from a time before a request that was granted. From
+//! each state, the cluster can reach a state in which a member leads.
 //!
 //! The model trusts openraft, and has only the rules of Raft that it needs. A vote, a heartbeat or an entry takes
 //! effect as soon as it is sent. A message that is still under way is a step that has not happened yet. An election is
