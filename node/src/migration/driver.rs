@@ -21,8 +21,9 @@ use std::{
 
 use futures_util::FutureExt as _;
 use outpost_placement::{
+    Claim, Command as LogCommand, Hosting, State, StateClass,
     destination::{Own, Preference},
-    migration::{Command, Core, Event, InstanceId, Release, Tick},
+    migration::{Command, Core, Event, InstanceId, Release},
 };
 use outpost_proto::{
     id::{Incarnation, ModuleName, Timestamp},
@@ -39,7 +40,7 @@ use super::{
     checkpoint::Checkpoints,
     transfer::{Offers, ReleaseRequest},
 };
-pub(crate) use crate::{
+use crate::{
     call::{
         channel::{Channel, DeclaredCalls},
         slot::Slot,
@@ -69,7 +70,6 @@ pub(crate) use crate::{
     supervision::Supervisor,
 };
 use instance::{Instance, Opening, Running, finish_calls};
-pub(crate) use outpost_placement::{Claim, Command as LogCommand, Hosting, State, StateClass};
 use program::LocalProgram;
 
 /// The interval at which the core looks at the time.
@@ -314,11 +314,8 @@ impl Driver {
             starting.push(Some((module, id, tasks)));
         }
         self.set_slots();
-        let deps = &self.deps;
-        let waits = Arc::clone(&deps.waits);
-        let limits = deps.limits;
-        let limit = deps.start_timeout;
-        start(&waits, batch, limits, limit, |position, built| {
+        let waits = Arc::clone(&self.deps.waits);
+        start(&waits, batch, self.deps.limits, self.deps.start_timeout, |position, built| {
             let Some((module, id, tasks)) = starting[position].take() else { return };
             let started = self.install(module.clone(), id, tasks, built);
             self.handle(started);
@@ -419,10 +416,6 @@ impl Driver {
         self.asked.clear();
     }
 
-    fn now(&self) -> Tick {
-        self.began.elapsed()
-    }
-
     fn decide(&mut self, event: Event) -> Vec<Command> {
         let state = Arc::clone(&self.state.borrow_and_update());
         if std::mem::replace(&mut self.decided, state.index) != state.index {
@@ -435,7 +428,7 @@ impl Driver {
         {
             runnable.supervisor.start_failed(module, error);
         }
-        self.core.on_event(self.now(), event, &state)
+        self.core.on_event(self.began.elapsed(), event, &state)
     }
 
     /// Puts the budgets in force. They depend on the spec, and on which modules are pools.
@@ -533,8 +526,7 @@ impl Driver {
                 );
             }
         }
-        let deps = &self.deps;
-        let kept = Dedupe::new(module.clone(), deps.dedupe, deps.limits.max_message_bytes);
+        let kept = Dedupe::new(module.clone(), self.deps.dedupe, self.deps.limits.max_message_bytes);
         if let Some(runnable) = self.modules.get(&module) {
             runnable.supervisor.facts.host.instances.watch(&tasks.gate);
         }
@@ -593,14 +585,11 @@ impl Driver {
         let running = Running::new(module, &runnable.supervisor, state, gate, ownership);
         let channel = Channel::of_module(Arc::clone(&runnable.declared), Arc::clone(&self.deps.table));
         let context = Context::new(module.clone(), range, channel, running.tasks.clone(), running.ownership.clone());
-        let table = Arc::clone(&self.deps.table);
-        let config = runnable.config.clone();
-        let state = running.state.clone();
         let supply = Supply {
             context,
-            table,
-            config,
-            state,
+            table: Arc::clone(&self.deps.table),
+            config: runnable.config.clone(),
+            state: running.state.clone(),
             class: runnable.class,
             throttles: Arc::clone(&runnable.throttles),
             clock: self.deps.log.clock().clone(),
@@ -613,10 +602,9 @@ impl Driver {
         &self,
         prepared: FactoryCall,
     ) -> impl Future<Output = Result<(Running, Vec<BuiltService>), StartError>> + use<> {
-        let deps = &self.deps;
-        let waits = Arc::clone(&deps.waits);
-        let limits = deps.limits;
-        let limit = deps.start_timeout;
+        let waits = Arc::clone(&self.deps.waits);
+        let limits = self.deps.limits;
+        let limit = self.deps.start_timeout;
         async move {
             let (index, factory, supply, running) = prepared?;
             let mut services = Vec::new();
@@ -632,8 +620,7 @@ impl Driver {
     }
 
     /// Runs a job for an instance, until the instance ends or something else is decided.
-    fn work(&mut self, module: &ModuleName, id: InstanceId, work: impl Future<Output = Event> + Send + 'static) {
-        let module = module.clone();
+    fn work(&mut self, module: ModuleName, id: InstanceId, work: impl Future<Output = Event> + Send + 'static) {
         let work = self.jobs.spawn(async move {
             let panicked = |panic: Box<dyn Any + Send>| {
                 let error = format!("it panicked: {}", panic_text(&*panic));
@@ -675,12 +662,11 @@ impl Driver {
             hosted.bytes = self.filled.get(module).copied().unwrap_or_default();
             hosted.inside = self.inside.get(module).copied().filter(|_| hosted.state == Stage::Draining);
         }
-        let changed = self.hosting.send_if_modified(|known| {
-            let changed = *known != hosting;
-            known.clone_from(&hosting);
-            changed
-        });
-        if changed && let Err(error) = self.deps.membership.set_hosting(self.gossiped(hosting)) {
+        if *self.hosting.borrow() == hosting {
+            return;
+        }
+        self.hosting.send_replace(hosting.clone());
+        if let Err(error) = self.deps.membership.set_hosting(self.gossiped(hosting)) {
             tracing::warn!(%error, "can't publish by gossip which modules this node hosts");
         }
     }
@@ -758,7 +744,7 @@ impl Drop for Driver {
     fn drop(&mut self) {
         // Services hold handles on each other, and a target that stays in a slot would keep them alive.
         for runnable in self.modules.values() {
-            for slot in runnable.slots.iter() {
+            for slot in &runnable.slots {
                 slot.set(Target::Stopped);
             }
             runnable.shard.usage().served_by(None, None);

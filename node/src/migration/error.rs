@@ -1,4 +1,4 @@
-//! The errors of a node that gives state which the node that asks has to tell from others.
+//! Defines the errors of a source that the asking node must tell apart from failures.
 
 use tonic::{Code, Status};
 

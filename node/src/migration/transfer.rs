@@ -82,14 +82,6 @@ pub(crate) struct ReleaseRequest {
     pub(crate) release: oneshot::Sender<Release>,
 }
 
-/// The digest and the size of a sealed state that was sent.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct StateDigest {
-    /// The digest of all chunks: see [`Checksum`].
-    digest: String,
-    bytes: u64,
-}
-
 /// A module that moves away, as it is offered to its target.
 #[derive(Debug)]
 pub(crate) struct Offer {
@@ -109,8 +101,8 @@ pub(crate) struct Offer {
     pub(crate) installed: mpsc::Sender<ReleaseRequest>,
     /// The most bytes that the state may have.
     pub(crate) limit: u64,
-    /// The digest and the size of the sealed state, once that was sent.
-    pub(crate) sent: Mutex<Option<StateDigest>>,
+    /// The digest of the sealed state, once that was sent: see [`Checksum`].
+    pub(crate) sent: Mutex<Option<String>>,
 }
 
 impl Offer {
@@ -153,7 +145,7 @@ impl Offers {
         let mut offers = self.moving.subscribe();
         let to = |offer: &Offer| offer.to.node.as_str() == begin.node && offer.to.generation == begin.generation;
         let offered = |offers: &BTreeMap<ModuleName, Arc<Offer>>| {
-            let offer = offers.values().find(|offer| offer.module.as_str() == begin.module)?;
+            let offer = offers.get(begin.module.as_str())?;
             (offer.move_id == begin.r#move && to(offer)).then(|| Arc::clone(offer))
         };
         let wait =
@@ -182,11 +174,33 @@ impl Source {
     pub(crate) fn new(offers: Arc<Offers>, cluster: watch::Receiver<String>) -> Self {
         Self { offers, cluster, giving: Mutex::default() }
     }
+
+    /// Checks that a request comes from the node that it names, and from this cluster.
+    fn admit(&self, peer: Option<&Peer>, cluster: &str, node: &str) -> Result<(), Status> {
+        if *self.cluster.borrow() != cluster {
+            return Err(Status::failed_precondition(format!("this node is not of cluster `{cluster}`")));
+        }
+        security::may_speak_for(peer, node)
+    }
+
+    /// Returns the responses that `give` sends from a task of its own.
+    fn respond<F>(&self, give: impl FnOnce(Out) -> F) -> Response<ResponseStream>
+    where
+        F: Future<Output = ()> + Send + 'static,
+    {
+        let (to, responses) = mpsc::channel(QUEUE);
+        let mut giving = self.giving.lock().unwrap_or_else(PoisonError::into_inner);
+        while giving.try_join_next().is_some() {}
+        giving.spawn(give(Out { to, checksum: Checksum::default(), bytes: 0 }));
+        Response::new(Box::pin(ReceiverStream::new(responses)))
+    }
 }
+
+type ResponseStream = Pin<Box<dyn Stream<Item = Result<TransferResponse, Status>> + Send>>;
 
 #[tonic::async_trait]
 impl Handoff for Source {
-    type TransferStream = Pin<Box<dyn Stream<Item = Result<TransferResponse, Status>> + Send>>;
+    type TransferStream = ResponseStream;
 
     async fn transfer(
         &self,
@@ -199,17 +213,10 @@ impl Handoff for Source {
         let Some(TransferRequest { step: Some(transfer_request::Step::Begin(begin)) }) = first else {
             return Err(Status::invalid_argument("a transfer begins with `begin`"));
         };
-        if *self.cluster.borrow() != begin.cluster {
-            return Err(Status::failed_precondition(format!("this node is not of cluster `{}`", begin.cluster)));
-        }
-        security::may_speak_for(peer.as_ref(), &begin.node)?;
+        self.admit(peer.as_ref(), &begin.cluster, &begin.node)?;
         let offer = self.offers.find(&begin).await?;
-        let (to, responses) = mpsc::channel(QUEUE);
-        let out = Out { to, checksum: Checksum::default(), bytes: 0 };
         // The task ends when the stream of responses does, since nothing can be sent after that.
-        let mut giving = self.giving.lock().unwrap_or_else(PoisonError::into_inner);
-        while giving.try_join_next().is_some() {}
-        giving.spawn(async move {
+        Ok(self.respond(|out| async move {
             let to = out.to.clone();
             let giving = tokio::select! {
                 biased;
@@ -224,25 +231,17 @@ impl Handoff for Source {
             }
             // The target may have gone.
             let _ = to.send(Err(status)).await;
-        });
-        drop(giving);
-        Ok(Response::new(Box::pin(ReceiverStream::new(responses))))
+        }))
     }
 
-    type SampleStream = Self::TransferStream;
+    type SampleStream = ResponseStream;
 
     async fn sample(&self, request: Request<SampleRequest>) -> Result<Response<Self::SampleStream>, Status> {
         let SampleRequest { cluster, module, node } = request.get_ref();
-        if *self.cluster.borrow() != *cluster {
-            return Err(Status::failed_precondition(format!("this node is not of cluster `{cluster}`")));
-        }
-        security::may_speak_for(request.extensions().get::<Peer>(), node)?;
+        self.admit(request.extensions().get::<Peer>(), cluster, node)?;
         let hooks = self.offers.served(module).ok_or_else(|| no_state(module))?;
-        let (to, responses) = mpsc::channel(QUEUE);
-        let mut giving = self.giving.lock().unwrap_or_else(PoisonError::into_inner);
-        while giving.try_join_next().is_some() {}
-        giving.spawn(async move {
-            let mut out = Out { to: to.clone(), checksum: Checksum::default(), bytes: 0 };
+        Ok(self.respond(|mut out| async move {
+            let to = out.to.clone();
             // The node that asks has the limits of size and time, and hangs up.
             tokio::select! {
                 () = to.closed() => {}
@@ -250,9 +249,7 @@ impl Handoff for Source {
                     let _ = to.send(Err(status)).await;
                 }
             }
-        });
-        drop(giving);
-        Ok(Response::new(Box::pin(ReceiverStream::new(responses))))
+        }))
     }
 }
 
@@ -326,7 +323,7 @@ impl Offer {
         begin: &TransferBegin,
     ) -> Result<(), Status> {
         let known = self.sent.lock().unwrap_or_else(PoisonError::into_inner).clone();
-        if known.is_some_and(|sent| !begin.installed.is_empty() && sent.digest == begin.installed) {
+        if known.is_some_and(|sent| !begin.installed.is_empty() && sent == begin.installed) {
             return out.step(Step::Yours(self.release().await)).await;
         }
         if !begin.installed.is_empty() {
@@ -369,11 +366,9 @@ impl Offer {
             }
             out.step(Step::End(SectionEnd {})).await?;
         }
-        let sent = StateDigest { digest: out.checksum.told(), bytes: out.bytes };
-        let digest = sent.digest.clone();
-        let bytes = sent.bytes;
-        *self.sent.lock().unwrap_or_else(PoisonError::into_inner) = Some(sent);
-        out.step(Step::Whole(Whole { digest: digest.clone(), bytes })).await?;
+        let digest = out.checksum.told();
+        *self.sent.lock().unwrap_or_else(PoisonError::into_inner) = Some(digest.clone());
+        out.step(Step::Whole(Whole { digest: digest.clone(), bytes: out.bytes })).await?;
         let answer = timeout(SILENCE, requests.message()).await;
         let answer =
             answer.map_err(|_| Status::deadline_exceeded("the target does not say that it has the state"))??;
@@ -401,11 +396,9 @@ impl Offer {
     /// Waits until the module is released to the target. Never returns if it is not released: the log will show that.
     async fn release(&self) -> Yours {
         let (release, given) = oneshot::channel();
-        let module = self.module.clone();
-        let id = self.id;
-        let move_id = self.move_id;
+        let request = ReleaseRequest { module: self.module.clone(), id: self.id, move_id: self.move_id, release };
         // The driver may have ended.
-        let _ = self.installed.send(ReleaseRequest { module, id, move_id, release }).await;
+        let _ = self.installed.send(request).await;
         match given.await {
             Ok(Release { waited, cut }) => {
                 Yours { waited_us: u64::try_from(waited.as_micros()).unwrap_or(u64::MAX), cut }
@@ -413,6 +406,12 @@ impl Offer {
             Err(_) => std::future::pending().await,
         }
     }
+}
+
+/// Returns the next step of a source that has yet to send the whole state.
+async fn next_step(responses: &mut Streaming<TransferResponse>) -> Result<Step, Status> {
+    let step = responses.message().await?.and_then(|response| response.step);
+    step.ok_or_else(|| Status::aborted("the source ended in the middle of the state"))
 }
 
 fn out_of_turn() -> Status {
@@ -431,7 +430,7 @@ pub(crate) enum ReceiveError {
     /// The source failed, or the connection to it. The module could have taken the state.
     Lost(String),
     /// The module, or this node, can't take the state.
-    CommandRejected(String),
+    Refused(String),
 }
 
 impl From<Status> for ReceiveError {
@@ -502,11 +501,6 @@ impl StateReceiver {
         Ok((bytes, Release { waited: Duration::from_micros(yours.waited_us), cut: yours.cut }))
     }
 
-    async fn event(&self, event: Event) {
-        // The driver may have ended.
-        let _ = self.events.send(event).await;
-    }
-
     /// Asks again, for a while, for a release that may have been lost.
     async fn ask_again(&self, digest: &str) -> Result<Yours, Status> {
         let asking = async {
@@ -555,14 +549,14 @@ impl StateReceiver {
         let mut checksum = Checksum::default();
         let mut bytes = 0;
         loop {
-            let step = responses.message().await?.and_then(|response| response.step);
-            match step.ok_or_else(|| Status::aborted("the source ended in the middle of the state"))? {
+            match next_step(&mut responses).await? {
                 Step::Begin(section) => {
                     let section = Section::try_from(section).unwrap_or_default();
                     bytes += self.section(section, &mut responses, &mut checksum).await?;
                 }
                 Step::Copied(Copied {}) => {
-                    self.event(Event::Copied { module: self.module.clone(), id: self.id }).await;
+                    // The driver may have ended.
+                    let _ = self.events.send(Event::Copied { module: self.module.clone(), id: self.id }).await;
                 }
                 Step::Whole(whole) => {
                     let digest = checksum.told();
@@ -597,7 +591,7 @@ impl StateReceiver {
     ) -> Result<u64, ReceiveError> {
         let (to, mut reader) = SnapshotReader::new();
         let hooks = self.state.as_ref().map(|held| Arc::clone(&held.hooks));
-        let refused = |why: &str| ReceiveError::CommandRejected(why.to_owned());
+        let refused = |why: &str| ReceiveError::Refused(why.to_owned());
         let stateless = || refused("the module has no state in this node's program");
         let mut reading = JoinSet::new();
         match section {
@@ -619,8 +613,7 @@ impl StateReceiver {
         };
         let mut bytes = 0;
         let fed = loop {
-            let step = responses.message().await?.and_then(|response| response.step);
-            match step.ok_or_else(|| Status::aborted("the source ended in the middle of the state"))? {
+            match next_step(responses).await? {
                 Step::Chunk(chunk) => {
                     bytes += chunk.len() as u64;
                     if self.progress.fetch_add(chunk.len() as u64, Ordering::Relaxed) > self.limit {
@@ -639,7 +632,7 @@ impl StateReceiver {
         drop(to);
         match reading.join_next().await {
             Some(Ok(Ok(()))) => fed,
-            Some(Ok(Err(error))) => Err(ReceiveError::CommandRejected(with_causes(&*error))),
+            Some(Ok(Err(error))) => Err(ReceiveError::Refused(with_causes(&*error))),
             _ => Err(refused("it panicked while it read its state")),
         }
     }
@@ -667,10 +660,8 @@ mod tests {
 
     #[tokio::test]
     async fn ended_move_is_no_failure_of_its_target() {
-        let [module, me] = ["cart", "b"].map(str::to_owned);
-        let module = ModuleName::parse(&module).unwrap();
-        let node = NodeId::parse(&me).unwrap();
-        let me = Incarnation { node, generation: 1 };
+        let module = ModuleName::parse("cart").unwrap();
+        let me = Incarnation { node: NodeId::parse("b").unwrap(), generation: 1 };
         let (installed, _installed) = mpsc::channel(1);
         let (_empty, empty) = watch::channel(0);
         let replies = Dedupe::new(module.clone(), Bounds { entries: 1, bytes: 1 << 20 }, 1 << 20);

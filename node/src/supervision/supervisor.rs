@@ -122,10 +122,17 @@ impl Supervisor {
         notices: mpsc::Sender<Notice>,
         driver: Arc<Notify>,
     ) -> Arc<Self> {
-        let terms = watch::Sender::default();
-        let record = Mutex::default();
-        let began = Instant::now();
-        Arc::new(Self { facts, class, registered, terms, record, present: AtomicU32::new(0), notices, driver, began })
+        Arc::new(Self {
+            facts,
+            class,
+            registered,
+            terms: watch::Sender::default(),
+            record: Mutex::default(),
+            present: AtomicU32::new(0),
+            notices,
+            driver,
+            began: Instant::now(),
+        })
     }
 
     /// Returns a supervisor outside of any node. It restarts tasks, and no module.
@@ -509,7 +516,7 @@ impl Supervisor {
     pub(crate) fn has_history(&self) -> bool {
         let counts = &self.facts.observer.metrics;
         counts.over_budget.load(Ordering::Relaxed) + counts.shed.load(Ordering::Relaxed) > 0
-            || self.record.lock().unwrap_or_else(PoisonError::into_inner).history.has_incidents()
+            || self.record().0.history.has_incidents()
     }
 
     /// Describes the module for operators. `state` is the state of its instance, apart from supervision. `hosting` has all

@@ -32,11 +32,10 @@ use crate::{
 impl Driver {
     pub(super) fn fill(&mut self, module: ModuleName, id: InstanceId, move_id: u64, from: &Incarnation) {
         let Some(instance) = self.instances.get(&id) else { return };
-        let members = self.members.borrow();
-        let Some(source) = members.get(&from.node).filter(|member| member.generation == from.generation) else {
+        let source = self.members.borrow().get(&from.node).cloned();
+        let Some(source) = source.filter(|member| member.generation == from.generation) else {
             let error = format!("the address of node `{}` is not known here", from.node);
-            drop(members);
-            return self.work(&module.clone(), id, async move { Event::Lost { module, id, error } });
+            return self.work(module.clone(), id, async move { Event::Lost { module, id, error } });
         };
         let taking = StateReceiver {
             cluster: self.state.borrow().cluster.clone(),
@@ -53,9 +52,8 @@ impl Driver {
             progress: Arc::clone(&instance.filled),
             limit: self.deps.max_state,
         };
-        drop(members);
         let transfers = module.is_shard().then(|| Arc::clone(&self.transfers).acquire_owned());
-        self.work(&module.clone(), id, async move {
+        self.work(module.clone(), id, async move {
             let _turn = futures_util::future::OptionFuture::from(transfers).await;
             let began = Instant::now();
             match taking.take().await {
@@ -70,7 +68,7 @@ impl Driver {
                     tracing::warn!(%module, from = %taking.from, error, "can't receive the module's state");
                     Event::Lost { module, id, error }
                 }
-                Err(ReceiveError::CommandRejected(error)) => {
+                Err(ReceiveError::Refused(error)) => {
                     tracing::warn!(%module, from = %taking.from, error, "the module did not accept its state");
                     Event::Failed { module, id, error }
                 }
@@ -82,7 +80,7 @@ impl Driver {
         let Some(instance) = self.instances.get(&id) else { return };
         if instance.down.is_some() {
             // The restart runs the hooks, on an instance that works.
-            return self.work(&module.clone(), id, async move { Event::Activated { module, id, loss: None } });
+            return self.work(module.clone(), id, async move { Event::Activated { module, id, loss: None } });
         }
         let hooks = instance.running.activate(epoch);
         let recovery = self.recovery(instance, epoch).filter(|_| restore);
@@ -90,7 +88,7 @@ impl Driver {
         let ownership = instance.running.ownership.clone();
         let limit = self.deps.start_timeout;
         let turn = self.turn_to_activate(&module);
-        self.work(&module.clone(), id, async move {
+        self.work(module.clone(), id, async move {
             let _turn = turn.await;
             let activated = timeout(limit, async {
                 let loss = match &recovery {
@@ -155,14 +153,14 @@ impl Driver {
             tracing::debug!(%module, %epoch, "module is served here");
         }
         self.keep_checkpoints(id);
-        for slot in self.slots(module).iter() {
+        for slot in self.slots(module) {
             slot.opened();
         }
     }
 
     pub(super) fn seal(&mut self, module: ModuleName, id: InstanceId, move_id: u64, term: Option<u64>) {
         if let Some(sealing) = self.sealing(module.clone(), id, move_id, term) {
-            self.work(&module, id, sealing.map(|()| Event::Look));
+            self.work(module, id, sealing.map(|()| Event::Look));
         }
     }
 
@@ -269,13 +267,11 @@ impl Driver {
         self.stop_work(id);
         let Some(instance) = self.instances.remove(&id) else { return };
         instance.running.gate.give_up();
-        let limit = self.deps.drain_timeout;
-        let grace = self.deps.stream_grace;
         if let Some(runnable) = self.modules.get(&module) {
             runnable.supervisor.module_left(&module);
             runnable.shard.usage().served_by(None, None);
         }
-        self.retiring.spawn(instance.end(limit, grace).boxed());
+        self.retiring.spawn(instance.end(self.deps.drain_timeout, self.deps.stream_grace).boxed());
     }
 
     /// Offers the modules that move away from this node to their targets. Also tells every gate which modules, of any node,

@@ -83,7 +83,7 @@ impl Driver {
         let (Some(instance), Some(runnable)) = (self.instances.get_mut(&id), self.modules.get(module)) else { return };
         let supervisor = Arc::clone(&runnable.supervisor);
         let Some(opened) = instance.opened.filter(|_| !self.deps.offers.now().contains_key(module)) else {
-            for down in instance.down.iter_mut() {
+            if let Some(down) = &mut instance.down {
                 down.job = None;
             }
             return;
@@ -155,7 +155,6 @@ impl Driver {
         due: Instant,
     ) -> impl Future<Output = RestartResult> + use<> {
         let instance = &self.instances[&id];
-        let deps = &self.deps;
         let Running { gate, tasks, state, .. } = &instance.running;
         let gate = Arc::clone(gate);
         let tasks = tasks.clone();
@@ -163,8 +162,8 @@ impl Driver {
         let kept = Arc::clone(&instance.kept);
         let build = self.run_factory(self.prepare(module));
         let module = module.clone();
-        let seal_timeout = deps.seal_timeout;
-        let start_timeout = deps.start_timeout;
+        let seal_timeout = self.deps.seal_timeout;
+        let start_timeout = self.deps.start_timeout;
         let turn = self.turn_to_activate(&module);
         async move {
             // Callers wait already, so streams get no time.
