@@ -31,7 +31,7 @@ pub(crate) use discovery::Seeds;
 pub(crate) use discovery::kubernetes::connect as kubernetes_client;
 pub(crate) use gossip::{Membership, Options};
 pub(crate) use identity::Identity;
-pub(crate) use outpost_placement::peer::{Hosted, Inside, Lifecycle, Stage};
+pub(crate) use outpost_placement::peer::{CallsInside, InstanceReport, Lifecycle, Stage};
 
 /// The members as one node sees them: the newest process of each name. A new view shares the members that have not
 /// changed.
@@ -67,7 +67,7 @@ pub(crate) struct Member {
     pub(crate) labels: BTreeMap<String, String>,
     /// The modules that the node hosts, each with the state of its instance. A shard is listed only if it has an error, or
     /// if its move takes long. Only a few exclusive modules that serve are listed. The log knows the others.
-    pub(crate) hosting: BTreeMap<ModuleName, Hosted>,
+    pub(crate) hosting: BTreeMap<ModuleName, InstanceReport>,
     pub(crate) troubles: BTreeMap<ModuleName, Trouble>,
     /// The calls a second and the KiB of the node's shards. The figures of a shard that has left fade out.
     pub(crate) shard_loads: BTreeMap<ModuleName, (u32, u32)>,

@@ -18,7 +18,7 @@ use std::{
 
 use outpost_placement::{
     State,
-    destination::{Callee, Destination, Own, Preference, Viewpoint, affected, destination},
+    destination::{Callee, Destination, LocalState, Preference, Viewpoint, affected, destination},
     migration::InstanceId,
     peer::Lifecycle,
 };
@@ -53,7 +53,7 @@ pub(crate) struct Routable<'a> {
     pub(crate) shard: &'a Shard,
     pub(crate) slots: &'a [Arc<Slot>],
     pub(crate) supervisor: &'a Supervisor,
-    pub(crate) own: Own,
+    pub(crate) own: LocalState,
     /// The instance on this node, once its factory has ended.
     pub(crate) instance: Option<InstanceId>,
     /// The services of that instance, by name.
@@ -158,7 +158,7 @@ impl Routes {
         let Some(module) = program.get(name) else { return };
         let ClusterView { state, members } = view;
         let hint = module.shard.hint();
-        if hint.is_some() || module.own != Own::Nothing || module.instance.is_some() {
+        if hint.is_some() || module.own != LocalState::Nothing || module.instance.is_some() {
             self.volatile.insert(name.clone());
         }
         let assignment = state.assignments.get(name);
@@ -167,7 +167,7 @@ impl Routes {
             module.shard.fence_off(assignment.fence);
         }
         let contract = self.externals.contract(name);
-        let own = if contract.is_some_and(|contract| contract.lacks_code) { Own::NoCode } else { module.own };
+        let own = if contract.is_some_and(|contract| contract.lacks_code) { LocalState::NoCode } else { module.own };
         let address = contract.and_then(|contract| contract.address.as_ref());
         let from = Viewpoint { me: &self.me, members, prefer: &self.prefer };
         let destination = destination(&from, &Callee { name, assignment, own, hint, address });

@@ -60,7 +60,7 @@ impl Preference {
 
 /// The state that a module has on this node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Own {
+pub enum LocalState {
     Nothing,
     Starting,
     /// The instance serves, or its gate is closed during a move.
@@ -90,7 +90,7 @@ pub struct Viewpoint<'a, P> {
 pub struct Callee<'a> {
     pub name: &'a ModuleName,
     pub assignment: Option<&'a Assignment>,
-    pub own: Own,
+    pub own: LocalState,
     /// The owner that another node has named. It counts if it is newer than the assignment.
     pub hint: Option<(Epoch, NodeId)>,
     /// The module's address in the node's settings.
@@ -102,17 +102,17 @@ pub fn destination<P: Peer>(from: &Viewpoint<'_, P>, to: &Callee<'_>) -> Destina
     if let Some(address) = to.assignment.and_then(Assignment::address) {
         return Destination::External(address.clone());
     }
-    let Some(assignment) = to.assignment.filter(|_| to.own != Own::NoCode) else {
-        return if to.own == Own::NoCode { configured(to) } else { nowhere("it is not placed yet") };
+    let Some(assignment) = to.assignment.filter(|_| to.own != LocalState::NoCode) else {
+        return if to.own == LocalState::NoCode { configured(to) } else { nowhere("it is not placed yet") };
     };
     let epoch = assignment.epoch;
     match &assignment.hosting {
         Hosting::Exclusive { owner, from: source, .. } => {
             // A node that has released a module knows best who serves it, and so does the node that it was released to.
             let is_given = match to.own {
-                Own::Given => true,
-                Own::Starting | Own::Instance | Own::Held => owner == from.me,
-                Own::Nothing | Own::Failed | Own::Restarting | Own::NoCode => false,
+                LocalState::Given => true,
+                LocalState::Starting | LocalState::Instance | LocalState::Held => owner == from.me,
+                LocalState::Nothing | LocalState::Failed | LocalState::Restarting | LocalState::NoCode => false,
             };
             match source {
                 Some(source) if !is_given => from.owner(to, &source.who, source.epoch),
@@ -123,7 +123,7 @@ pub fn destination<P: Peer>(from: &Viewpoint<'_, P>, to: &Callee<'_>) -> Destina
         // A pool's call takes whichever host is free, so no host is preferred.
         Hosting::Pool { hosts } => {
             let hosts = from.other_hosts(to, hosts).unwrap_or_default();
-            Destination::Pool { epoch, hosts, and_here: to.own == Own::Instance }
+            Destination::Pool { epoch, hosts, and_here: to.own == LocalState::Instance }
         }
         Hosting::External { .. } => configured(to),
     }
@@ -135,12 +135,12 @@ impl<P: Peer> Viewpoint<'_, P> {
         let node = &host.node;
         let hint = to.hint.as_ref().filter(|(newer, _)| *newer > epoch);
         match (to.own, hint) {
-            (Own::Restarting, _) => nowhere(RESTARTS),
-            (Own::Instance, _) if host == self.me => Destination::Here,
+            (LocalState::Restarting, _) => nowhere(RESTARTS),
+            (LocalState::Instance, _) if host == self.me => Destination::Here,
             (_, Some((_, hinted))) if *hinted == self.me.node => nowhere("it is about to move here"),
             (_, Some((newer, hinted))) => on_one(*newer, hinted.clone()),
-            (Own::Held, None) if host == self.me => nowhere("its node has lost touch with the cluster"),
-            (Own::Failed, None) if host == self.me => nowhere("it did not start on its node"),
+            (LocalState::Held, None) if host == self.me => nowhere("its node has lost touch with the cluster"),
+            (LocalState::Failed, None) if host == self.me => nowhere("it did not start on its node"),
             (_, None) if host == self.me => Destination::Starting,
             (_, None) => match self.members.get(node) {
                 Some(member) if member.generation() == host.generation => on_one(epoch, node.clone()),
@@ -153,15 +153,15 @@ impl<P: Peer> Viewpoint<'_, P> {
 
     /// Returns the way to a replicated module.
     fn replicas(&self, to: &Callee<'_>, hosts: &BTreeSet<NodeId>, epoch: Epoch) -> Destination {
-        let and_here = to.own == Own::Instance;
+        let and_here = to.own == LocalState::Instance;
         if and_here && self.prefer.local {
             return Destination::Here;
         }
         let Some(others) = self.other_hosts(to, hosts) else { return Destination::Starting };
         if others.is_empty() {
             return match to.own {
-                Own::Instance => Destination::Here,
-                Own::Restarting => nowhere(RESTARTS),
+                LocalState::Instance => Destination::Here,
+                LocalState::Restarting => nowhere(RESTARTS),
                 _ => nowhere("none of its hosts is up"),
             };
         }
@@ -181,10 +181,10 @@ impl<P: Peer> Viewpoint<'_, P> {
             others.filter(|host| self.members.get(*host).is_some_and(|member| is_good(member))).cloned().collect()
         };
         let serving = others(&|member| is_there(member) && member.serves(to.name));
-        if !serving.is_empty() || to.own == Own::Instance {
+        if !serving.is_empty() || to.own == LocalState::Instance {
             return Some(serving);
         }
-        if hosts.contains(&self.me.node) && !matches!(to.own, Own::Failed | Own::Restarting) {
+        if hosts.contains(&self.me.node) && !matches!(to.own, LocalState::Failed | LocalState::Restarting) {
             return None;
         }
         // Gossip arrives a moment late, so a host may serve already. If no gossip arrives at all, a node that seems dead may

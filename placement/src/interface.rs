@@ -29,7 +29,7 @@ pub struct Interface {
 
 /// The reason why descriptors can't be used.
 #[derive(Debug, thiserror::Error)]
-pub enum Unreadable {
+pub enum DescriptorError {
     #[error("the descriptors of `{service}` can't be read: {problem}")]
     Damaged { service: String, problem: String },
     #[error("`{0}` is not in its descriptors")]
@@ -61,14 +61,14 @@ impl Interface {
     ///
     /// # Errors
     /// The descriptors are damaged, or lack something that they name.
-    pub fn services(&self) -> Result<Vec<ServiceDescriptor>, Unreadable> {
+    pub fn services(&self) -> Result<Vec<ServiceDescriptor>, DescriptorError> {
         let mut unpacked = Vec::new();
         ZlibDecoder::new(&*self.packed).take(MAX_SIZE).read_to_end(&mut unpacked)?;
         let Unpacked { services } = Unpacked::decode(&*unpacked).map_err(io::Error::other)?;
         let services = services.into_iter().map(|Service { name, descriptors }| {
             let pool = descriptors::decode(&descriptors)
-                .map_err(|problem| Unreadable::Damaged { service: name.clone(), problem })?;
-            pool.get_service_by_name(&name).ok_or(Unreadable::Missing(name))
+                .map_err(|problem| DescriptorError::Damaged { service: name.clone(), problem })?;
+            pool.get_service_by_name(&name).ok_or(DescriptorError::Missing(name))
         });
         services.collect()
     }

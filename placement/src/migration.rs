@@ -30,8 +30,8 @@ use outpost_proto::id::{Epoch, Incarnation, ModuleName};
 
 use crate::{
     assignment::{Assignment, AssignmentChange, Hosting, Version},
-    destination::Own,
-    peer::{Hosted, Stage},
+    destination::LocalState,
+    peer::{InstanceReport, Stage},
     spec::StateClass,
     state::State,
 };
@@ -431,7 +431,7 @@ impl Core {
     }
 
     /// Returns what the node runs, for other nodes.
-    pub fn hosting(&self) -> BTreeMap<ModuleName, Hosted> {
+    pub fn hosting(&self) -> BTreeMap<ModuleName, InstanceReport> {
         let hosted = self.instances.iter().map(|(module, instance)| {
             let (epoch, state, error) = match &instance.phase {
                 Phase::Starting => (Epoch::default(), Stage::Starting, None),
@@ -447,37 +447,37 @@ impl Core {
                 // An instance that is reported as failed would be started elsewhere, without its state.
                 Phase::Resting { error, epoch, .. } => (*epoch, Stage::Ready, Some(error.clone())),
             };
-            (module.clone(), Hosted { epoch, state, error, bytes: 0, inside: None })
+            (module.clone(), InstanceReport { epoch, state, error, bytes: 0, inside: None })
         });
         hosted.collect()
     }
 
     /// Returns the instance of each module, and how calls should see it.
-    pub fn instances(&self) -> BTreeMap<ModuleName, (InstanceId, Own)> {
+    pub fn instances(&self) -> BTreeMap<ModuleName, (InstanceId, LocalState)> {
         self.instances.iter().map(|(module, instance)| (module.clone(), self.seen(instance))).collect()
     }
 
     /// Returns the instance of one module, and how calls should see it.
-    pub fn instance_of(&self, module: &ModuleName) -> Option<(InstanceId, Own)> {
+    pub fn instance_of(&self, module: &ModuleName) -> Option<(InstanceId, LocalState)> {
         self.instances.get(module).map(|instance| self.seen(instance))
     }
 
-    fn seen(&self, instance: &Instance) -> (InstanceId, Own) {
+    fn seen(&self, instance: &Instance) -> (InstanceId, LocalState) {
         let own = match instance.phase {
-            Phase::Failed { .. } | Phase::Resting { .. } => Own::Failed,
-            Phase::Lost { .. } => Own::Nothing,
+            Phase::Failed { .. } | Phase::Resting { .. } => LocalState::Failed,
+            Phase::Lost { .. } => LocalState::Nothing,
             // Another node serves.
-            _ if matches!(instance.content, Content::Copy { .. }) => Own::Nothing,
-            Phase::Starting => Own::Starting,
-            Phase::Given { .. } => Own::Given,
+            _ if matches!(instance.content, Content::Copy { .. }) => LocalState::Nothing,
+            Phase::Starting => LocalState::Starting,
+            Phase::Given { .. } => LocalState::Given,
             // For a replicated module, which needs no lease, `Held` means the same as `Starting`.
             Phase::Ready | Phase::Activating { .. } | Phase::Held { .. } | Phase::Sealed { .. }
                 if self.lease.is_none() =>
             {
-                Own::Held
+                LocalState::Held
             }
-            Phase::Ready | Phase::Activating { .. } => Own::Starting,
-            Phase::Serving { .. } | Phase::Held { .. } | Phase::Sealed { .. } => Own::Instance,
+            Phase::Ready | Phase::Activating { .. } => LocalState::Starting,
+            Phase::Serving { .. } | Phase::Held { .. } | Phase::Sealed { .. } => LocalState::Instance,
         };
         (instance.id, own)
     }

@@ -43,7 +43,7 @@ pub enum Lifecycle {
 
 /// An instance of a module, as its node reports it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Hosted {
+pub struct InstanceReport {
     pub epoch: Epoch,
     pub state: Stage,
     /// The reason why the instance failed to start.
@@ -54,13 +54,13 @@ pub struct Hosted {
     pub bytes: u64,
     /// The calls that keep the instance from being moved, if it is about to be.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub inside: Option<Inside>,
+    pub inside: Option<CallsInside>,
 }
 
 /// The calls inside an instance that is about to be moved.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Inside {
+pub struct CallsInside {
     pub calls: u64,
     /// The calls that are in the middle of a response stream.
     pub streams: u64,

@@ -43,7 +43,7 @@ use super::{
     assignment::{Assignment, AssignmentChange, Version},
     shards::Shards,
     spec::Spec,
-    state::{Declarations, Declared, State},
+    state::{Declarations, ModuleDeclaration, State},
 };
 pub use explain::{Explanation, explain};
 use survey::Survey;
@@ -59,7 +59,7 @@ pub struct Facts<'a> {
     pub now: Timestamp,
     /// Every node that has joined and was not forgotten.
     pub nodes: BTreeMap<NodeId, NodeFacts>,
-    pub declared: BTreeMap<ModuleName, Declared>,
+    pub declared: BTreeMap<ModuleName, ModuleDeclaration>,
     pub assignments: &'a BTreeMap<ModuleName, Assignment>,
     pub shards: &'a Shards,
     pub loads: BTreeMap<ModuleName, ShardLoad>,

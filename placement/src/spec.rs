@@ -8,7 +8,7 @@ use std::{
 use outpost_proto::id::{ModuleName, NodeId, Timestamp};
 use serde::{Deserialize, Serialize};
 
-use super::{Budget, PoolSize, state::Declared};
+use super::{Budget, PoolSize, state::ModuleDeclaration};
 
 /// The rules of a placement document.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -214,7 +214,7 @@ impl Spec {
     }
 
     /// Returns the rules that hold for a module now.
-    pub fn effective(&self, module: &ModuleName, declared: &Declared, now: Timestamp) -> EffectiveRules {
+    pub fn effective(&self, module: &ModuleName, declared: &ModuleDeclaration, now: Timestamp) -> EffectiveRules {
         let none = Rules::default();
         let own = self.modules.get(module.module()).unwrap_or(&none);
         let default = &self.default;
@@ -383,9 +383,9 @@ impl fmt::Display for Origin {
 mod tests {
     use super::*;
 
-    fn declared(kind: Kind, stateful: bool) -> Declared {
+    fn declared(kind: Kind, stateful: bool) -> ModuleDeclaration {
         let state = if stateful { StateClass::Fixed } else { StateClass::None };
-        Declared { kind, state, services: Vec::new(), interface: None, sharding: None }
+        ModuleDeclaration { kind, state, services: Vec::new(), interface: None, sharding: None }
     }
 
     fn module(name: &str) -> ModuleName {

@@ -98,7 +98,7 @@ pub struct State {
 }
 
 /// The modules of a program.
-pub type Declarations = Arc<BTreeMap<ModuleName, Declared>>;
+pub type Declarations = Arc<BTreeMap<ModuleName, ModuleDeclaration>>;
 
 /// A node that has joined.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -144,7 +144,7 @@ pub struct Node {
 
 /// A module as its registration declares it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Declared {
+pub struct ModuleDeclaration {
     /// The kind that the module has if the spec names none.
     pub kind: Kind,
     /// The class of the module's state.
@@ -295,7 +295,7 @@ pub enum Command {
 /// The reason why a command changed nothing.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 #[serde(rename_all = "snake_case")]
-pub enum CommandRejected {
+pub enum Rejection {
     #[error("the cluster was founded already")]
     Founded,
     #[error("`{0}` is not a node of this cluster")]
@@ -336,7 +336,7 @@ pub enum CommandRejected {
 }
 
 /// The result of a command: the index of its entry, or the reason why the command changed nothing.
-pub type Outcome = Result<u64, CommandRejected>;
+pub type Outcome = Result<u64, Rejection>;
 
 impl State {
     /// Returns the spec in force, with its version.
@@ -401,17 +401,17 @@ impl State {
     }
 
     /// Checks that an assignment has a version. A module that was split has none, and never gets one again.
-    fn is_at(&self, module: &ModuleName, expected: Version) -> Result<(), CommandRejected> {
+    fn is_at(&self, module: &ModuleName, expected: Version) -> Result<(), Rejection> {
         let current = self.assignments.get(module).map_or(0, |assignment| assignment.version);
         let exists = if module.is_shard() { self.shards.has(module) } else { !self.shards.is_split(module.as_str()) };
         if exists && current == expected {
             Ok(())
         } else {
-            Err(CommandRejected::AssignmentChanged { module: module.clone(), expected, current })
+            Err(Rejection::AssignmentChanged { module: module.clone(), expected, current })
         }
     }
 
-    fn change(&mut self, proposal: &Proposal, command: &Command) -> Result<EventDraft, CommandRejected> {
+    fn change(&mut self, proposal: &Proposal, command: &Command) -> Result<EventDraft, Rejection> {
         match command {
             Command::Batch(_) => unreachable!("a batch is applied by its members"),
             Command::Found { cluster } => self.found(cluster),
@@ -433,34 +433,28 @@ impl State {
         }
     }
 
-    fn found(&mut self, cluster: &str) -> Result<EventDraft, CommandRejected> {
+    fn found(&mut self, cluster: &str) -> Result<EventDraft, Rejection> {
         if !self.cluster.is_empty() {
-            return Err(CommandRejected::Founded);
+            return Err(Rejection::Founded);
         }
         cluster.clone_into(&mut self.cluster);
         Ok(EventDraft::new("cluster-founded", format!("cluster {cluster} was founded")))
     }
 
-    fn set_voters(&mut self, count: u32) -> Result<EventDraft, CommandRejected> {
+    fn set_voters(&mut self, count: u32) -> Result<EventDraft, Rejection> {
         let text = match count {
             0 => "the cluster chooses how many members vote".to_owned(),
             1 | 3 | 5 => format!("{count} members are to vote"),
-            _ => return Err(CommandRejected::Voters(count)),
+            _ => return Err(Rejection::Voters(count)),
         };
         self.voters_set = count;
         Ok(EventDraft::new("voters-set", text))
     }
 
-    fn set_spec(
-        &mut self,
-        proposal: &Proposal,
-        expect: u64,
-        spec: &Spec,
-        why: &str,
-    ) -> Result<EventDraft, CommandRejected> {
+    fn set_spec(&mut self, proposal: &Proposal, expect: u64, spec: &Spec, why: &str) -> Result<EventDraft, Rejection> {
         let (current, _) = self.spec();
         if current != expect {
-            return Err(CommandRejected::SpecChanged { expected: expect, current });
+            return Err(Rejection::SpecChanged { expected: expect, current });
         }
         let version = current + 1;
         self.specs.push_back(SpecVersion {

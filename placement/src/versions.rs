@@ -15,12 +15,12 @@ use outpost_proto::{
 };
 
 use super::{
-    interface::{Interface, Unreadable},
+    interface::{DescriptorError, Interface},
     state::{KnownInterface, Node, State},
 };
 
 /// Modules that each node must not get although its program has them, with the reason for people.
-pub type Unfit = BTreeMap<NodeId, BTreeMap<ModuleName, String>>;
+pub type Misfits = BTreeMap<NodeId, BTreeMap<ModuleName, String>>;
 
 /// The results of comparing older interfaces with newer ones. They are kept, since a comparison takes milliseconds, and
 /// each look at the placement needs them.
@@ -29,8 +29,8 @@ pub struct Versions(Mutex<HashMap<(String, String), Option<String>>>);
 
 impl Versions {
     /// Returns the modules that each node must not get, as they do not fit earlier ones on nodes that `calls` accepts.
-    pub fn unfit(&self, state: &State, calls: impl Fn(&NodeId) -> bool) -> Unfit {
-        let mut unfit = Unfit::new();
+    pub fn unfit(&self, state: &State, calls: impl Fn(&NodeId) -> bool) -> Misfits {
+        let mut unfit = Misfits::new();
         let known = |interface: &str| state.interfaces.contains_key(interface);
         self.verdicts().retain(|(old, new), _| known(old) && known(new));
         if state.programs().nth(1).is_none() {
@@ -103,7 +103,7 @@ impl Versions {
     }
 }
 
-fn compare(old: &Interface, new: &Interface) -> Result<Option<String>, Unreadable> {
+fn compare(old: &Interface, new: &Interface) -> Result<Option<String>, DescriptorError> {
     let found = compat::compare(&old.services()?, &new.services()?);
     let more = found.len().saturating_sub(1);
     Ok(found.first().map(|first| match more {

@@ -311,7 +311,7 @@ impl Log {
     ///
     /// If an answer is lost, the change is proposed again, and so may be in the log twice. The second entry changes
     /// nothing: each change of an assignment or of the spec names the version that it replaces, and registering or leaving
-    /// twice is the same as once. But the caller gets the outcome of the second entry. So `CommandRejected::AssignmentChanged` or
+    /// twice is the same as once. But the caller gets the outcome of the second entry. So `Rejection::AssignmentChanged` or
     /// `SpecChanged` may mean that the caller's own first attempt was applied. A caller that is refused has to look at the
     /// state again before it decides anything. That does not hold for an operator's request, which has an id: its caller
     /// gets the outcome of the entry that was applied.

@@ -10,7 +10,7 @@ use outpost_proto::{
 };
 use serde::{Serialize, de::DeserializeOwned};
 
-use super::{Hosted, Lifecycle, Load, Member, Members, Stage, Trouble};
+use super::{InstanceReport, Lifecycle, Load, Member, Members, Stage, Trouble};
 
 /// The most bytes of one value. chitchat sends values in their order, so a value that does not fit into a datagram would
 /// hold up all later ones for ever.
@@ -102,15 +102,15 @@ pub(crate) fn encode(member: &Member) -> Result<Words, SizeError> {
     Ok(words)
 }
 
-fn shortened(hosted: &Hosted) -> Hosted {
-    Hosted { error: hosted.error.as_deref().map(|error| cut(error, ERROR_MAX).to_owned()), ..hosted.clone() }
+fn shortened(hosted: &InstanceReport) -> InstanceReport {
+    InstanceReport { error: hosted.error.as_deref().map(|error| cut(error, ERROR_MAX).to_owned()), ..hosted.clone() }
 }
 
 /// Keeps as many instances as gossip can carry. Failures come first, since the leader must hear of them.
 ///
 /// # Errors
 /// [`SizeError::Hosting`] if an instance that has failed or serves was left out. All other states pass.
-pub(crate) fn fit(hosting: &mut BTreeMap<ModuleName, Hosted>) -> Result<(), SizeError> {
+pub(crate) fn fit(hosting: &mut BTreeMap<ModuleName, InstanceReport>) -> Result<(), SizeError> {
     let mut all: Vec<_> = std::mem::take(hosting).into_iter().collect();
     all.sort_by_key(|(_, hosted)| (hosted.error.is_none(), hosted.state != Stage::Serving));
     let share = ERRORS_MAX / all.iter().filter(|(_, hosted)| hosted.error.is_some()).count().max(1);
@@ -350,7 +350,7 @@ mod tests {
     }
 
     fn full() -> Member {
-        let hosted = Hosted { epoch: Epoch(3), state: Stage::Serving, error: None, bytes: 0, inside: None };
+        let hosted = InstanceReport { epoch: Epoch(3), state: Stage::Serving, error: None, bytes: 0, inside: None };
         Member {
             lifecycle: Lifecycle::Ready,
             ends: true,
@@ -399,7 +399,7 @@ mod tests {
         ) {
             let hosting = hosting.into_iter().map(|(module, (epoch, error))| {
                 let error = error.map(|error| cut(&error, ERROR_MAX).to_owned());
-                (ModuleName::parse(&module).unwrap(), Hosted { epoch: Epoch(epoch), state: Stage::Failed, error, bytes: 0, inside: None })
+                (ModuleName::parse(&module).unwrap(), InstanceReport { epoch: Epoch(epoch), state: Stage::Failed, error, bytes: 0, inside: None })
             });
             let member = Member { hosting: hosting.collect(), labels, ..full() };
             match encode(&member) {
@@ -499,8 +499,9 @@ mod tests {
     #[test]
     fn failure_is_gossiped_among_more_instances_than_fit() {
         for (state, is_reported) in [(Stage::Starting, false), (Stage::Serving, true)] {
-            let hosted = Hosted { epoch: Epoch(1), state, error: None, bytes: 0, inside: None };
-            let failed = Hosted { state: Stage::Failed, error: Some("no database".to_owned()), ..hosted.clone() };
+            let hosted = InstanceReport { epoch: Epoch(1), state, error: None, bytes: 0, inside: None };
+            let failed =
+                InstanceReport { state: Stage::Failed, error: Some("no database".to_owned()), ..hosted.clone() };
             let name = |number| ModuleName::parse(&format!("m{number:04}")).unwrap();
             let mut hosting: BTreeMap<_, _> = (0..2000).map(|number| (name(number), hosted.clone())).collect();
             hosting.insert(name(2000), failed.clone());
@@ -513,8 +514,8 @@ mod tests {
 
     #[test]
     fn long_errors_leave_room_for_instances_that_serve() {
-        let serves = Hosted { epoch: Epoch(1), state: Stage::Serving, error: None, bytes: 0, inside: None };
-        let failed = Hosted { state: Stage::Failed, error: Some("no database; ".repeat(20)), ..serves.clone() };
+        let serves = InstanceReport { epoch: Epoch(1), state: Stage::Serving, error: None, bytes: 0, inside: None };
+        let failed = InstanceReport { state: Stage::Failed, error: Some("no database; ".repeat(20)), ..serves.clone() };
         let name = |number| ModuleName::parse(&format!("m{number:04}")).unwrap();
         let hosted = |number| if number < 150 { failed.clone() } else { serves.clone() };
         let mut hosting: BTreeMap<_, _> = (0..300).map(|number| (name(number), hosted(number))).collect();

@@ -40,7 +40,7 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 use tracing::{debug, error, info, warn};
 
 use super::{
-    Hosted, Lifecycle, Load, Member, Members,
+    InstanceReport, Lifecycle, Load, Member, Members,
     core::{self, MalformedValue, SizeError},
     discovery::Seeds,
 };
@@ -366,7 +366,7 @@ impl Membership {
     ///
     /// # Errors
     /// [`SizeError`]. Other nodes hear of as many modules as fit then.
-    pub(crate) fn set_hosting(&self, mut hosting: BTreeMap<ModuleName, Hosted>) -> Result<(), SizeError> {
+    pub(crate) fn set_hosting(&self, mut hosting: BTreeMap<ModuleName, InstanceReport>) -> Result<(), SizeError> {
         let fitted = core::fit(&mut hosting);
         self.change(|own| own.hosting = hosting).and(fitted)
     }

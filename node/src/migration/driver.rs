@@ -22,7 +22,7 @@ use std::{
 use futures_util::FutureExt as _;
 use outpost_placement::{
     Claim, Command as LogCommand, Hosting, State, StateClass,
-    destination::{Own, Preference},
+    destination::{LocalState, Preference},
     migration::{Command, Core, Event, InstanceId, Release},
 };
 use outpost_proto::{
@@ -60,7 +60,7 @@ use crate::{
         LeaseEnd, clock,
         probes::{self, Rule},
     },
-    membership::{Hosted, Inside, Members, Membership, Stage},
+    membership::{CallsInside, InstanceReport, Members, Membership, Stage},
     module::{
         BuiltService, Context, ErasedFactory, ErasedState, Limits, Ownership, StartError, Supply, Throttles, start,
     },
@@ -69,7 +69,7 @@ use crate::{
     security::NodeTls,
     supervision::Supervisor,
 };
-use instance::{Instance, Opening, Running, finish_calls};
+use instance::{FactoryRun, Instance, Opening, finish_calls};
 use program::LocalProgram;
 
 /// The interval at which the core looks at the time.
@@ -85,7 +85,7 @@ const TRANSFERS: usize = 64;
 const GOSSIPED: usize = 32;
 
 /// The index of a module in the program, its factory, the factory's parameters, and what the driver keeps of them.
-type FactoryCall = Result<(usize, Arc<dyn ErasedFactory>, Supply, Running), StartError>;
+type FactoryCall = Result<(usize, Arc<dyn ErasedFactory>, Supply, FactoryRun), StartError>;
 
 /// A module of the program, or a shard of one, as it is run.
 #[derive(Clone)]
@@ -162,7 +162,7 @@ pub(crate) struct Driver {
     closed: BTreeMap<ModuleName, ClosedGate>,
     /// The times for which gates were closed until the release.
     pauses: Arc<Durations>,
-    jobs: JoinSet<Done>,
+    jobs: JoinSet<JobResult>,
     /// The changes of shards that wait for the answer to the last batch.
     batch: Vec<LogCommand>,
     /// The batches without an answer.
@@ -186,10 +186,10 @@ pub(crate) struct Driver {
     /// The size in bytes of the state in each instance that is being filled, when last measured.
     filled: BTreeMap<ModuleName, u64>,
     /// The calls inside each instance that is about to be handed over, when last measured.
-    inside: BTreeMap<ModuleName, Inside>,
+    inside: BTreeMap<ModuleName, CallsInside>,
     /// The instances that let calls finish.
     retiring: JoinSet<usize>,
-    hosting: watch::Sender<BTreeMap<ModuleName, Hosted>>,
+    hosting: watch::Sender<BTreeMap<ModuleName, InstanceReport>>,
     /// The index of the last state that the core has seen.
     decided: u64,
     began: Instant,
@@ -212,8 +212,8 @@ impl ClosedGate {
 }
 
 /// A job that ended.
-enum Done {
-    Started { module: ModuleName, id: InstanceId, built: Result<(Running, Vec<BuiltService>), StartError> },
+enum JobResult {
+    Started { module: ModuleName, id: InstanceId, built: Result<(FactoryRun, Vec<BuiltService>), StartError> },
     Asked { modules: Vec<ModuleName> },
     Divided { module: ModuleName, id: InstanceId, move_id: u64, children: Vec<split::Child> },
     With(Event),
@@ -273,7 +273,7 @@ impl Driver {
     }
 
     /// Returns what the node runs, as it changes.
-    pub(crate) fn hosting(&self) -> watch::Receiver<BTreeMap<ModuleName, Hosted>> {
+    pub(crate) fn hosting(&self) -> watch::Receiver<BTreeMap<ModuleName, InstanceReport>> {
         self.hosting.subscribe()
     }
 
@@ -464,31 +464,31 @@ impl Driver {
         }
     }
 
-    fn done(&mut self, job: Result<Done, JoinError>) -> Event {
+    fn done(&mut self, job: Result<JobResult, JoinError>) -> Event {
         let done = job.unwrap_or_else(|error| {
             // An aborted job is not wanted any more.
             if !error.is_cancelled() {
                 tracing::error!(%error, "a job of the module driver ended");
             }
-            Done::With(Event::Look)
+            JobResult::With(Event::Look)
         });
-        if let Done::Started { id, .. } = &done {
+        if let JobResult::Started { id, .. } = &done {
             self.doing.remove(id);
         }
         match done {
-            Done::Started { module, id, built: Ok((tasks, built)) } => self.install(module, id, tasks, built),
-            Done::Started { module, id, built: Err(error) } => {
+            JobResult::Started { module, id, built: Ok((tasks, built)) } => self.install(module, id, tasks, built),
+            JobResult::Started { module, id, built: Err(error) } => {
                 tracing::error!(%module, %error, "module did not start");
                 Event::Failed { module, id, error: error.to_string() }
             }
-            Done::Asked { modules } => {
+            JobResult::Asked { modules } => {
                 for module in modules {
                     self.handle(Event::Asked { module });
                 }
                 Event::Look
             }
-            Done::Divided { module, id, move_id, children } => self.divided(module, id, move_id, children),
-            Done::With(event) => event,
+            JobResult::Divided { module, id, move_id, children } => self.divided(module, id, move_id, children),
+            JobResult::With(event) => event,
         }
     }
 
@@ -510,12 +510,12 @@ impl Driver {
         let inside = leaving.filter_map(|(module, _)| {
             let gate = &self.instances.get(&instances.get(&module)?.0)?.running.gate;
             let closed = self.closed.get(&module).map(|closed| closed.at).unwrap_or_default();
-            Some((module, Inside { calls: gate.inside() as u64, streams: gate.streams() as u64, closed }))
+            Some((module, CallsInside { calls: gate.inside() as u64, streams: gate.streams() as u64, closed }))
         });
         self.inside = inside.collect();
     }
 
-    fn install(&mut self, module: ModuleName, id: InstanceId, tasks: Running, built: Vec<BuiltService>) -> Event {
+    fn install(&mut self, module: ModuleName, id: InstanceId, tasks: FactoryRun, built: Vec<BuiltService>) -> Event {
         for slot in self.slots(&module) {
             if slot.service.deliveries.keep_answers() && !self.travels(&module) {
                 tracing::warn!(
@@ -582,7 +582,7 @@ impl Driver {
         })?;
         let gate = Gate::closed(Arc::clone(&self.deps.lease_end), Arc::clone(&self.sealing));
         let ownership = Ownership::new(module, &self.deps.me, self.deps.log.state());
-        let running = Running::new(module, &runnable.supervisor, state, gate, ownership);
+        let running = FactoryRun::new(module, &runnable.supervisor, state, gate, ownership);
         let channel = Channel::of_module(Arc::clone(&runnable.declared), Arc::clone(&self.deps.table));
         let context = Context::new(module.clone(), range, channel, running.tasks.clone(), running.ownership.clone());
         let supply = Supply {
@@ -601,7 +601,7 @@ impl Driver {
     fn run_factory(
         &self,
         prepared: FactoryCall,
-    ) -> impl Future<Output = Result<(Running, Vec<BuiltService>), StartError>> + use<> {
+    ) -> impl Future<Output = Result<(FactoryRun, Vec<BuiltService>), StartError>> + use<> {
         let waits = Arc::clone(&self.deps.waits);
         let limits = self.deps.limits;
         let limit = self.deps.start_timeout;
@@ -615,7 +615,7 @@ impl Driver {
 
     fn begin(&mut self, module: ModuleName, id: InstanceId) {
         let built = self.run_factory(self.prepare(&module));
-        let start = self.jobs.spawn(built.map(move |built| Done::Started { module, id, built }).boxed());
+        let start = self.jobs.spawn(built.map(move |built| JobResult::Started { module, id, built }).boxed());
         self.doing.entry(id).or_default().push(start);
     }
 
@@ -627,7 +627,7 @@ impl Driver {
                 tracing::error!(%module, error, "a job for a module panicked");
                 Event::Failed { module, id, error }
             };
-            Done::With(AssertUnwindSafe(work).catch_unwind().await.unwrap_or_else(panicked))
+            JobResult::With(AssertUnwindSafe(work).catch_unwind().await.unwrap_or_else(panicked))
         });
         let doing = self.doing.entry(id).or_default();
         doing.retain(|work| !work.is_finished());
@@ -672,7 +672,7 @@ impl Driver {
     }
 
     /// Leaves out most instances that the log describes well enough: shards, and the owners that serve.
-    fn gossiped(&self, mut hosting: BTreeMap<ModuleName, Hosted>) -> BTreeMap<ModuleName, Hosted> {
+    fn gossiped(&self, mut hosting: BTreeMap<ModuleName, InstanceReport>) -> BTreeMap<ModuleName, InstanceReport> {
         let mut shards = 0..GOSSIPED;
         let mut owners = 0..GOSSIPED;
         let is_owner = |module: &ModuleName| {
@@ -707,7 +707,7 @@ impl Driver {
             let has_served = instance.checkpoints.take().map(|(writer, _task)| writer);
             let writer = has_served.or_else(|| child_since.and_then(|_| self.checkpoint_writer(&instance)));
             // Another node may have newer entities than a released instance, or than a mere copy.
-            let saves = !matches!(own, Own::Given | Own::Nothing);
+            let saves = !matches!(own, LocalState::Given | LocalState::Nothing);
             let supervisor = self.modules.get(&module).map(|runnable| Arc::clone(&runnable.supervisor));
             ends.spawn(async move {
                 let saved = if saves { instance.running.save_entities(grace).await } else { Ok(()) };
@@ -718,7 +718,7 @@ impl Driver {
                 let left = instance.running.stop(grace).await;
                 // No other node has this state. With a last checkpoint, the next start loses nothing.
                 if let Some(writer) = writer {
-                    writer.write_last(child_since.unwrap_or_default(), own == Own::Given, grace).await;
+                    writer.write_last(child_since.unwrap_or_default(), own == LocalState::Given, grace).await;
                 }
                 left
             });

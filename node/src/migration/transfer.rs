@@ -184,14 +184,14 @@ impl Source {
     }
 
     /// Returns the responses that `give` sends from a task of its own.
-    fn respond<F>(&self, give: impl FnOnce(Out) -> F) -> Response<ResponseStream>
+    fn respond<F>(&self, give: impl FnOnce(StateSender) -> F) -> Response<ResponseStream>
     where
         F: Future<Output = ()> + Send + 'static,
     {
         let (to, responses) = mpsc::channel(QUEUE);
         let mut giving = self.giving.lock().unwrap_or_else(PoisonError::into_inner);
         while giving.try_join_next().is_some() {}
-        giving.spawn(give(Out { to, checksum: Checksum::default(), bytes: 0 }));
+        giving.spawn(give(StateSender { to, checksum: Checksum::default(), bytes: 0 }));
         Response::new(Box::pin(ReceiverStream::new(responses)))
     }
 }
@@ -254,7 +254,7 @@ impl Handoff for Source {
 }
 
 /// The stream to a target, with the checksum and the size of what was sent.
-struct Out {
+struct StateSender {
     to: mpsc::Sender<Result<TransferResponse, Status>>,
     checksum: Checksum,
     bytes: u64,
@@ -276,7 +276,7 @@ impl Checksum {
     }
 }
 
-impl Out {
+impl StateSender {
     async fn step(&self, step: Step) -> Result<(), Status> {
         let sent = self.to.send(Ok(TransferResponse { step: Some(step) })).await;
         sent.map_err(|_| Status::cancelled("the target has gone"))
@@ -318,7 +318,7 @@ impl Out {
 impl Offer {
     async fn give(
         &self,
-        mut out: Out,
+        mut out: StateSender,
         mut requests: Streaming<TransferRequest>,
         begin: &TransferBegin,
     ) -> Result<(), Status> {

@@ -8,7 +8,7 @@ use std::{
     },
 };
 
-use outpost_placement::{Declared, Interface, Kind, Notice};
+use outpost_placement::{Interface, Kind, ModuleDeclaration, Notice};
 use outpost_proto::{admin::v1::DescribeResponse, id::ModuleName};
 use tokio::sync::{Notify, Semaphore, mpsc};
 use tonic_health::server::HealthReporter;
@@ -148,7 +148,7 @@ fn declared(app: &App, facts: &Facts, reflection: &Reflection, max_message: usiz
     let mut left = INTERFACES;
     for (entry, module) in facts.modules.iter().zip(&app.modules) {
         let name = entry.supervisor.module();
-        let mut declared = Declared {
+        let mut declared = ModuleDeclaration {
             kind: module.kind,
             state: module.class(),
             services: entry.services.clone(),

@@ -15,8 +15,8 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use futures_util::{StreamExt as _, stream};
 use outpost_placement::{
-    Assignment, AssignmentChange, Claim, Command, CommandRejected, Count, Declarations, Declared, Document, Format,
-    Hosting, Kind, KindName, Move, MoveCause, Notice, OperatorRequest, Pin, Proposal, Spec, State, StateClass,
+    Assignment, AssignmentChange, Claim, Command, Count, Declarations, Document, Format, Hosting, Kind, KindName,
+    ModuleDeclaration, Move, MoveCause, Notice, OperatorRequest, Pin, Proposal, Rejection, Spec, State, StateClass,
     document, scheduler,
 };
 use outpost_proto::{
@@ -123,7 +123,7 @@ impl Operators {
         Ok(self.view.log.propose(Proposal { asked: Some(asked), by, ..proposal }).await??)
     }
 
-    fn module<'a>(&self, state: &'a State, name: &str) -> Result<(ModuleName, &'a Declared), AdminError> {
+    fn module<'a>(&self, state: &'a State, name: &str) -> Result<(ModuleName, &'a ModuleDeclaration), AdminError> {
         if let Some(shard) = ModuleName::parse_shard(name).ok().filter(|name| state.shards.has(name)) {
             return Err(AdminError::NotForShard(shard));
         }
@@ -143,7 +143,7 @@ impl Operators {
     }
 
     /// Finds a module, or one of its shards.
-    fn shard<'a>(&self, state: &'a State, name: &str) -> Result<(ModuleName, &'a Declared), AdminError> {
+    fn shard<'a>(&self, state: &'a State, name: &str) -> Result<(ModuleName, &'a ModuleDeclaration), AdminError> {
         let Some((module, _)) = name.split_once('/') else { return self.module(state, name) };
         let (_, declared) = self.module(state, module)?;
         let shards = state.shards.of(module);
@@ -654,7 +654,7 @@ impl Admin for Operators {
                 // The assignment has changed. Its target may have become ready: then it is the same move, and can still
                 // be given up. Or the answer to an earlier request was lost, and the operator asks again. Or there is
                 // no such move.
-                Err(AdminError::CommandRejected(CommandRejected::AssignmentChanged { current, .. })) => {
+                Err(AdminError::CommandRejected(Rejection::AssignmentChanged { current, .. })) => {
                     let has_come = |state: &Arc<State>| {
                         state.assignments.get(&module).is_none_or(|assignment| assignment.version >= current)
                     };

@@ -49,7 +49,7 @@ use crate::{
     host::shard::Usage,
     link::{Connections, Links},
     machine::{LeaseEnd, TcpListener},
-    membership::Hosted,
+    membership::InstanceReport,
     observe::counters::{Codes, Durations, Endings},
     security::{Acceptor, CallPolicy, Datagrams, FileFollower, GossipKeys, NodeTls, TrustSummary},
 };
@@ -423,7 +423,7 @@ fn listed(cluster: &admin::Cluster) -> impl Iterator<Item = &admin::ClusterNode>
 }
 
 /// Writes the metrics of the instances on this node.
-fn hosted(page: &mut Page<'_>, hosting: &BTreeMap<ModuleName, Hosted>) -> fmt::Result {
+fn hosted(page: &mut Page<'_>, hosting: &BTreeMap<ModuleName, InstanceReport>) -> fmt::Result {
     page.gauge(
         Description("module_instance", "1 for an instance that this node has, by its state."),
         hosting.iter().map(|(module, hosted)| ([("module", module.as_str()), ("state", hosted.state.as_str())], 1_u64)),

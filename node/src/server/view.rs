@@ -22,7 +22,7 @@ use crate::{
     call::module::ModuleFacts,
     consensus::{LeaseView, Log, leader},
     machine::clock,
-    membership::{Hosted, Members, Stage},
+    membership::{InstanceReport, Members, Stage},
     supervision::{Problem, Supervisor},
 };
 
@@ -39,7 +39,7 @@ pub(crate) struct Facts {
     /// The node's name and its address for other nodes.
     pub(crate) cluster: OnceLock<(String, SocketAddr)>,
     /// The modules that run on this node.
-    pub(crate) hosting: OnceLock<watch::Receiver<BTreeMap<ModuleName, Hosted>>>,
+    pub(crate) hosting: OnceLock<watch::Receiver<BTreeMap<ModuleName, InstanceReport>>>,
     pub(crate) stopping: OnceLock<()>,
     /// Set once this version of the program has read the state of the other versions in the cluster.
     pub(crate) reads_state: OnceLock<()>,
@@ -128,7 +128,7 @@ impl Facts {
     }
 
     /// Returns the modules that run on this node. One shard stands for its module: a failed one, or else one that serves.
-    pub(crate) fn hosted_modules(&self) -> BTreeMap<ModuleName, Hosted> {
+    pub(crate) fn hosted_modules(&self) -> BTreeMap<ModuleName, InstanceReport> {
         let mut instances: Vec<_> = self.hosting().into_iter().collect();
         instances.sort_by_key(|(_, it)| (it.state == Stage::Failed, it.state == Stage::Serving, it.epoch));
         instances
@@ -138,7 +138,7 @@ impl Facts {
     }
 
     /// Returns the modules and shards that run on this node.
-    pub(crate) fn hosting(&self) -> BTreeMap<ModuleName, Hosted> {
+    pub(crate) fn hosting(&self) -> BTreeMap<ModuleName, InstanceReport> {
         self.hosting.get().map(|hosting| hosting.borrow().clone()).unwrap_or_default()
     }
 

@@ -33,7 +33,7 @@ use crate::{
         shard::Shard,
     },
     machine::{Threads, clock},
-    membership::{Hosted, Trouble},
+    membership::{InstanceReport, Trouble},
 };
 
 /// The budget in force, and the means that enforce it.
@@ -521,7 +521,11 @@ impl Supervisor {
 
     /// Describes the module for operators. `state` is the state of its instance, apart from supervision. `hosting` has all
     /// instances of the node.
-    pub(crate) fn describe(&self, state: &str, hosting: &BTreeMap<ModuleName, Hosted>) -> admin::SupervisedModule {
+    pub(crate) fn describe(
+        &self,
+        state: &str,
+        hosting: &BTreeMap<ModuleName, InstanceReport>,
+    ) -> admin::SupervisedModule {
         let terms = self.terms.borrow().clone();
         let parked_reminders = self.facts.whole.leaves().iter().map(|shard| shard.usage().parked_reminders()).sum();
         let limit = self.limit();

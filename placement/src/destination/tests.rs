@@ -76,7 +76,7 @@ fn replicated(names: &[&str]) -> Assignment {
     assigned(hosting)
 }
 
-fn go(assignment: &Assignment, own: Own, members: &Members, hint: Option<(u64, &str)>) -> Destination {
+fn go(assignment: &Assignment, own: LocalState, members: &Members, hint: Option<(u64, &str)>) -> Destination {
     let hint = hint.map(|(epoch, name)| (Epoch(epoch), node(name)));
     let prefer = Preference { local: true, zone: Some(("zone".to_owned(), "x".to_owned())) };
     let to = Callee { name: &cart(), assignment: Some(assignment), own, hint, address: None };
@@ -91,23 +91,23 @@ fn to(epoch: u64, replicated: bool, hosts: &[&str]) -> Destination {
 #[test]
 fn an_owner_is_called_even_if_gossip_calls_it_dead() {
     let seen = members(&[("b", false, None)]);
-    assert_eq!(go(&owned_by("b"), Own::Nothing, &seen, None), to(3, false, &["b"]));
-    assert!(matches!(go(&owned_by("c"), Own::Nothing, &seen, None), Destination::Nowhere(_)));
+    assert_eq!(go(&owned_by("b"), LocalState::Nothing, &seen, None), to(3, false, &["b"]));
+    assert!(matches!(go(&owned_by("c"), LocalState::Nothing, &seen, None), Destination::Nowhere(_)));
 }
 
 #[test]
 fn newer_owner_hint_wins_unless_module_is_local() {
     let seen = members(&[("b", true, None), ("c", true, None)]);
-    assert_eq!(go(&owned_by("b"), Own::Nothing, &seen, Some((4, "c"))), to(4, false, &["c"]));
-    assert_eq!(go(&owned_by("b"), Own::Nothing, &seen, Some((3, "c"))), to(3, false, &["b"]));
-    assert_eq!(go(&owned_by("a"), Own::Instance, &seen, Some((9, "c"))), Destination::Here);
-    assert!(matches!(go(&owned_by("b"), Own::Nothing, &seen, Some((4, "a"))), Destination::Nowhere(_)));
+    assert_eq!(go(&owned_by("b"), LocalState::Nothing, &seen, Some((4, "c"))), to(4, false, &["c"]));
+    assert_eq!(go(&owned_by("b"), LocalState::Nothing, &seen, Some((3, "c"))), to(3, false, &["b"]));
+    assert_eq!(go(&owned_by("a"), LocalState::Instance, &seen, Some((9, "c"))), Destination::Here);
+    assert!(matches!(go(&owned_by("b"), LocalState::Nothing, &seen, Some((4, "a"))), Destination::Nowhere(_)));
 }
 
 #[test]
 fn live_serving_replicas_come_first() {
     let assignment = replicated(&["b", "c"]);
-    let hosts = |seen: &Members| match go(&assignment, Own::Nothing, seen, None) {
+    let hosts = |seen: &Members| match go(&assignment, LocalState::Nothing, seen, None) {
         Destination::Elsewhere { hosts, .. } => hosts,
         other => panic!("{other:?}"),
     };
@@ -122,7 +122,7 @@ fn replicas_in_the_same_zone_come_first() {
     let serving = Some(Stage::Serving);
     let assignment = replicated(&["b", "c", "d"]);
     let mut seen = members(&[("b", true, serving), ("c", true, serving), ("d", true, serving)]);
-    let hosts = |seen: &Members| match go(&assignment, Own::Nothing, seen, None) {
+    let hosts = |seen: &Members| match go(&assignment, LocalState::Nothing, seen, None) {
         Destination::Elsewhere { hosts, near, .. } => (hosts, near),
         other => panic!("{other:?}"),
     };
@@ -139,7 +139,8 @@ fn replicas_in_the_same_zone_come_first() {
     // The instance here is near, and takes its share.
     let assignment = replicated(&["a", "b", "d"]);
     let prefer = Preference { local: false, zone: Some(("zone".to_owned(), "x".to_owned())) };
-    let to = Callee { name: &cart(), assignment: Some(&assignment), own: Own::Instance, hint: None, address: None };
+    let to =
+        Callee { name: &cart(), assignment: Some(&assignment), own: LocalState::Instance, hint: None, address: None };
     let chosen = destination(&Viewpoint { me: &me(), members: &seen, prefer: &prefer }, &to);
     let hosts = ["b", "d"].map(node).to_vec();
     let expected = Destination::Elsewhere { epoch: Epoch(3), replicated: true, hosts, near: 0, and_here: true };
@@ -150,19 +151,19 @@ fn replicas_in_the_same_zone_come_first() {
 fn local_instance_is_preferred_unless_it_failed() {
     let assignment = replicated(&["a", "b"]);
     let seen = members(&[("b", true, Some(Stage::Serving))]);
-    assert_eq!(go(&assignment, Own::Instance, &seen, None), Destination::Here);
-    assert_eq!(go(&assignment, Own::Starting, &members(&[]), None), Destination::Starting);
-    assert_eq!(go(&assignment, Own::Failed, &seen, None), to(3, true, &["b"]));
-    assert!(matches!(go(&owned_by("a"), Own::Failed, &seen, None), Destination::Nowhere(_)));
-    assert!(matches!(go(&owned_by("a"), Own::Held, &seen, None), Destination::Nowhere(_)));
+    assert_eq!(go(&assignment, LocalState::Instance, &seen, None), Destination::Here);
+    assert_eq!(go(&assignment, LocalState::Starting, &members(&[]), None), Destination::Starting);
+    assert_eq!(go(&assignment, LocalState::Failed, &seen, None), to(3, true, &["b"]));
+    assert!(matches!(go(&owned_by("a"), LocalState::Failed, &seen, None), Destination::Nowhere(_)));
+    assert!(matches!(go(&owned_by("a"), LocalState::Held, &seen, None), Destination::Nowhere(_)));
 }
 
 #[test]
 fn instance_that_restarts_leaves_its_calls_to_other_replicas() {
     let seen = members(&[("b", true, Some(Stage::Serving))]);
-    assert_eq!(go(&replicated(&["a", "b"]), Own::Restarting, &seen, None), to(3, true, &["b"]));
-    assert_eq!(go(&replicated(&["a"]), Own::Restarting, &seen, None), nowhere(RESTARTS));
-    assert_eq!(go(&owned_by("a"), Own::Restarting, &seen, None), nowhere(RESTARTS));
+    assert_eq!(go(&replicated(&["a", "b"]), LocalState::Restarting, &seen, None), to(3, true, &["b"]));
+    assert_eq!(go(&replicated(&["a"]), LocalState::Restarting, &seen, None), nowhere(RESTARTS));
+    assert_eq!(go(&owned_by("a"), LocalState::Restarting, &seen, None), nowhere(RESTARTS));
 }
 
 #[test]
@@ -170,9 +171,9 @@ fn pool_prefers_no_host_and_is_a_destination_without_any() {
     let seen = members(&[("b", true, Some(Stage::Serving))]);
     let pool = |names: &[&str]| assigned(Hosting::Pool { hosts: names.iter().map(|name| node(name)).collect() });
     let seats = |hosts, and_here| Destination::Pool { epoch: Epoch(3), hosts, and_here };
-    assert_eq!(go(&pool(&["a", "b"]), Own::Instance, &seen, None), seats(vec![node("b")], true));
-    assert_eq!(go(&pool(&["a"]), Own::Starting, &seen, None), seats(Vec::new(), false));
-    assert_eq!(go(&pool(&[]), Own::Nothing, &seen, None), seats(Vec::new(), false));
+    assert_eq!(go(&pool(&["a", "b"]), LocalState::Instance, &seen, None), seats(vec![node("b")], true));
+    assert_eq!(go(&pool(&["a"]), LocalState::Starting, &seen, None), seats(Vec::new(), false));
+    assert_eq!(go(&pool(&[]), LocalState::Nothing, &seen, None), seats(Vec::new(), false));
 }
 
 #[test]
@@ -186,13 +187,13 @@ fn address_in_the_log_comes_before_hosts_and_settings() {
     let outside =
         |address: Option<&str>| assigned(Hosting::External { address: address.map(str::to_owned), returns_to: None });
     let returning = Assignment { returning_from: Some("log".to_owned()), ..owned_by("a") };
-    assert_eq!(with_settings(Some(&returning), Own::Instance), external("log"));
-    assert_eq!(with_settings(Some(&outside(Some("log"))), Own::NoCode), external("log"));
-    assert_eq!(with_settings(Some(&outside(None)), Own::NoCode), external("settings"));
-    assert_eq!(with_settings(None, Own::NoCode), external("settings"));
-    assert_eq!(with_settings(Some(&owned_by("b")), Own::Nothing), to(3, false, &["b"]));
+    assert_eq!(with_settings(Some(&returning), LocalState::Instance), external("log"));
+    assert_eq!(with_settings(Some(&outside(Some("log"))), LocalState::NoCode), external("log"));
+    assert_eq!(with_settings(Some(&outside(None)), LocalState::NoCode), external("settings"));
+    assert_eq!(with_settings(None, LocalState::NoCode), external("settings"));
+    assert_eq!(with_settings(Some(&owned_by("b")), LocalState::Nothing), to(3, false, &["b"]));
     let without = nowhere("it is external, and has no address; set `external.cart.address`");
-    assert_eq!(go(&outside(None), Own::NoCode, &seen, None), without);
+    assert_eq!(go(&outside(None), LocalState::NoCode, &seen, None), without);
 }
 
 #[test]

@@ -8,7 +8,7 @@ use super::{Document, Fault, MAX_FAULTS, in_order, kinds, meant};
 use crate::{
     scheduler::{Facts, NodeFacts, Obstacle, Standing, missing_label, satisfies},
     spec::{Count, EffectiveRules, Kind, KindName, Origin, Pin, Rules},
-    state::Declared,
+    state::ModuleDeclaration,
 };
 
 /// The number of nodes that a fault names.
@@ -149,7 +149,7 @@ impl Check<'_> {
         }
     }
 
-    fn kind(&mut self, section: &str, rules: &Rules, declared: &Declared) {
+    fn kind(&mut self, section: &str, rules: &Rules, declared: &ModuleDeclaration) {
         if declared.sharding.is_some() && rules.kind == Some(KindName::Replicated) {
             self.fault(
                 &format!("{section}.kind"),

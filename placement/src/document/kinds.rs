@@ -2,10 +2,10 @@
 
 use outpost_proto::external::Address;
 
-use crate::{Declared, Kind, KindName, spec::Rules};
+use crate::{Kind, KindName, ModuleDeclaration, spec::Rules};
 
 /// Returns the key and the problem of each wrong rule. `declared` is `None` for the default.
-pub(super) fn faults(rules: &Rules, declared: Option<&Declared>) -> Vec<(&'static str, String)> {
+pub(super) fn faults(rules: &Rules, declared: Option<&ModuleDeclaration>) -> Vec<(&'static str, String)> {
     let asks_external = rules.kind == Some(KindName::External);
     let asks_pool = rules.kind == Some(KindName::Pool);
     let Some(declared) = declared else {

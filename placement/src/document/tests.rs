@@ -5,7 +5,7 @@ use super::*;
 use crate::{
     scheduler::{Facts, Limits, NodeFacts, Standing},
     spec::{Count, Kind, KindName, Pin, Rules, StateClass},
-    state::Declared,
+    state::ModuleDeclaration,
 };
 
 fn module(name: &str) -> ModuleName {
@@ -266,7 +266,7 @@ fn spec_diff_lists_changes_rule_by_rule() {
 /// A cluster of three nodes: node-1 and node-2 in zone a, node-3 in zone b and without the module `gpu`.
 struct Cluster {
     nodes: BTreeMap<NodeId, NodeFacts>,
-    declared: BTreeMap<ModuleName, Declared>,
+    declared: BTreeMap<ModuleName, ModuleDeclaration>,
 }
 
 impl Cluster {
@@ -302,8 +302,13 @@ impl Cluster {
         ];
         let declared = modules.iter().map(|name| {
             let state = if *name == "ledger" { StateClass::Fixed } else { StateClass::None };
-            let declared =
-                Declared { kind: Kind::Exclusive, state, services: Vec::new(), interface: None, sharding: None };
+            let declared = ModuleDeclaration {
+                kind: Kind::Exclusive,
+                state,
+                services: Vec::new(),
+                interface: None,
+                sharding: None,
+            };
             (module(name), declared)
         });
         Self { nodes: nodes.into(), declared: declared.collect() }

@@ -37,7 +37,7 @@ impl Value {
 }
 
 /// Lines that could not be understood, with the reason.
-pub(crate) type Broken = Vec<(usize, String)>;
+pub(crate) type SyntaxErrors = Vec<(usize, String)>;
 
 /// The offsets of the line ends, so that nobody has to count lines again for each byte.
 struct Lines(Vec<usize>);
@@ -114,13 +114,13 @@ fn string(text: &str, quote: char) -> usize {
     text.len()
 }
 
-pub(crate) fn from_toml(text: &str) -> Result<Item, Broken> {
+pub(crate) fn from_toml(text: &str) -> Result<Item, SyntaxErrors> {
     if let Some(line) = too_deep(text) {
         return Err(vec![(line, "tables too deep in one another; a placement has four levels".to_owned())]);
     }
     let lines = Lines::of(text);
     let (table, errors) = DeTable::parse_recoverable(text);
-    let mut broken: Broken = Vec::new();
+    let mut broken: SyntaxErrors = Vec::new();
     for error in errors {
         let line = lines.at(error.span().map_or(0, |span| span.start));
         // One mistake can confuse the rest of its line.
@@ -160,7 +160,7 @@ fn value_of(value: &DeValue<'_>, lines: &Lines) -> Value {
     }
 }
 
-pub(crate) fn from_json(text: &str) -> Result<Item, Broken> {
+pub(crate) fn from_json(text: &str) -> Result<Item, SyntaxErrors> {
     // This parser checks that the text is JSON, and not too deep. The scan after it only has to find the lines.
     if let Err(error) = serde_json::from_str::<serde_json::Value>(text) {
         return Err(vec![(error.line().max(1), format!("not JSON at column {}: {error}", error.column()))]);

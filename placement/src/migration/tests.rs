@@ -2,7 +2,8 @@ use outpost_proto::id::{NodeId, Timestamp};
 
 use super::*;
 use crate::{
-    Command as LogCommand, Declared, Keys, Kind, MoveCause, Node, Proposal, Registration, Sharding, Split, StateClass,
+    Command as LogCommand, Keys, Kind, ModuleDeclaration, MoveCause, Node, Proposal, Registration, Sharding, Split,
+    StateClass,
     scheduler::world::{node, node_record},
 };
 
@@ -42,7 +43,7 @@ impl World {
             done: Vec::new(),
         };
         for name in ["a", "b"] {
-            let declared = Declared {
+            let declared = ModuleDeclaration {
                 kind: Kind::Exclusive,
                 state: class,
                 services: Vec::new(),

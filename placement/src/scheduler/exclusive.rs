@@ -9,7 +9,7 @@ use outpost_proto::id::{ModuleName, NodeId};
 
 use super::{
     survey::{Place, Survey},
-    targets::{Disturbs, Targets, tie},
+    targets::{Disturbance, Targets, tie},
 };
 
 /// The largest number of groups that make room for one another in a row.
@@ -37,7 +37,7 @@ pub(crate) fn decide<'a>(survey: &Survey<'a>, targets: &mut Targets<'a>) {
         let settled = survey.present(group.members[0]).into_iter().any(|node| {
             group.candidates.contains(node)
                 && group.members.iter().all(|member| survey.is_present(member, node))
-                && targets.disturbs(survey, group.members[0], node) == Disturbs::default()
+                && targets.disturbs(survey, group.members[0], node) == Disturbance::default()
         });
         (group.fixed.is_none(), !settled, group.candidates.len(), group.members[0])
     });
@@ -171,7 +171,7 @@ impl<'a> Search<'a, '_> {
     fn rank(&self, group: usize, node: &'a NodeId) -> Rank<'a> {
         let survey = self.survey;
         let group = &self.groups[group];
-        let mut disturbs = Disturbs::default();
+        let mut disturbs = Disturbance::default();
         let mut kept = 0;
         let mut helpers = BTreeSet::new();
         for member in &group.members {

@@ -15,7 +15,7 @@ use crate::{
     assignment::{Assignment, AssignmentChange, Hosting, MoveCause},
     document::{Document, check},
     spec::{Count, Kind, KindName, Origin, Pin, Rules, Spec, StateClass},
-    state::Declared,
+    state::ModuleDeclaration,
 };
 
 const NODES: [&str; 6] = ["node-1", "node-2", "node-3", "a", "shop-0", "z9"];
@@ -105,7 +105,7 @@ fn happening(tied: bool) -> impl Strategy<Value = Happening> {
     ]
 }
 
-fn a_program() -> impl Strategy<Value = BTreeMap<ModuleName, Declared>> {
+fn a_program() -> impl Strategy<Value = BTreeMap<ModuleName, ModuleDeclaration>> {
     let kind = prop_oneof![
         3 => Just((Kind::Exclusive, false)),
         1 => Just((Kind::Exclusive, true)),

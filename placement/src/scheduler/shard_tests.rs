@@ -15,7 +15,7 @@ fn sharding(count: u16) -> Sharding {
 /// Returns nodes with the module `cart` in `count` shards, and the module `orders`.
 fn world(nodes: &[&str], count: u16, state: StateClass) -> World {
     let mut world = World::new(&[], &["orders"]);
-    let cart = Declared { state, sharding: Some(sharding(count)), ..declared(Kind::Exclusive, false) };
+    let cart = ModuleDeclaration { state, sharding: Some(sharding(count)), ..declared(Kind::Exclusive, false) };
     world.program.insert(module("cart"), cart);
     for name in nodes.iter() {
         world.join(name, &[]);

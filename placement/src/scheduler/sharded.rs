@@ -32,7 +32,7 @@ const TOLERANCE: u64 = 25;
 
 /// A shard with its weights.
 #[derive(Clone, Copy)]
-struct Weighed<'a> {
+struct WeightedShard<'a> {
     name: &'a ModuleName,
     load: ShardLoad,
     keys: u64,
@@ -40,7 +40,7 @@ struct Weighed<'a> {
 }
 
 /// Returns the shards of a module, in the order of their ranges.
-fn weigh<'a>(survey: &Survey<'a>, module: &ModuleName) -> Vec<Weighed<'a>> {
+fn weigh<'a>(survey: &Survey<'a>, module: &ModuleName) -> Vec<WeightedShard<'a>> {
     let shards = survey.facts.shards.of(module.as_str());
     let load = |shard: &ModuleName| survey.facts.loads.get(shard).copied().unwrap_or_default();
     let total: ShardLoad = shards.iter().map(|(shard, _)| load(shard)).sum();
@@ -50,7 +50,7 @@ fn weigh<'a>(survey: &Survey<'a>, module: &ModuleName) -> Vec<Weighed<'a>> {
         let keys = share(range.size(), HashRange::ALL.size());
         let calls = share(load.calls, total.calls.max(SIGNIFICANT.calls));
         let memory = share(load.kibibytes, total.kibibytes.max(SIGNIFICANT.kibibytes));
-        Weighed { name, load, keys, weight: keys + calls + memory }
+        WeightedShard { name, load, keys, weight: keys + calls + memory }
     });
     weighed.collect()
 }
@@ -66,7 +66,7 @@ fn open_nodes<'a>(
     survey: &Survey<'a>,
     targets: &Targets<'a>,
     module: &ModuleName,
-    shards: &[Weighed<'a>],
+    shards: &[WeightedShard<'a>],
 ) -> BTreeMap<&'a NodeId, u64> {
     let is_open =
         |node: &&NodeId| survey.obstacle(module, node, false).is_none() && fits(survey, targets, module, node);
@@ -127,7 +127,7 @@ pub(super) fn balance<'a>(survey: &Survey<'a>, targets: &Targets<'a>, mut most: 
         let measured: u64 = shards.iter().map(|shard| shard.weight - shard.keys).sum();
         let smallest = shards.iter().map(|shard| shard.keys).min().unwrap_or_default();
         let tolerance = smallest / 2 + measured * TOLERANCE / 100 / nodes.len().max(1) as u64;
-        let mut movable: BTreeMap<&NodeId, Vec<Weighed<'_>>> = BTreeMap::new();
+        let mut movable: BTreeMap<&NodeId, Vec<WeightedShard<'_>>> = BTreeMap::new();
         for shard in &shards {
             if let Some(owner) = survey.resting_on(shard.name).filter(|node| targets.has(shard.name, node)) {
                 movable.entry(owner).or_default().push(*shard);
@@ -158,7 +158,7 @@ pub(super) fn balance<'a>(survey: &Survey<'a>, targets: &Targets<'a>, mut most: 
 fn best<'n>(
     survey: &Survey<'_>,
     nodes: &BTreeMap<&'n NodeId, u64>,
-    movable: &BTreeMap<&NodeId, Vec<Weighed<'_>>>,
+    movable: &BTreeMap<&NodeId, Vec<WeightedShard<'_>>>,
     tolerance: u64,
 ) -> Option<(&'n NodeId, usize, &'n NodeId)> {
     let mut order: Vec<(u64, &NodeId)> = nodes.iter().map(|(node, weight)| (*weight, *node)).collect();

@@ -118,9 +118,9 @@ impl<'a> Targets<'a> {
     }
 
     /// Counts the modules without a decision that would have to give way to this module, or could not.
-    pub(crate) fn disturbs(&self, survey: &Survey<'a>, module: &ModuleName, node: &NodeId) -> Disturbs {
+    pub(crate) fn disturbs(&self, survey: &Survey<'a>, module: &ModuleName, node: &NodeId) -> Disturbance {
         let undecided = survey.apart(module).filter(|other| !self.decided.contains(other));
-        undecided.fold(Disturbs::default(), |disturbs, other| Disturbs {
+        undecided.fold(Disturbance::default(), |disturbs, other| Disturbance {
             strands: disturbs.strands + usize::from(self.can_only_be_on(other, node)),
             moves: disturbs.moves + usize::from(self.has(other, node)),
         })
@@ -147,7 +147,7 @@ impl<'a> Targets<'a> {
 
 /// The effect of a choice on modules that are decided later.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Disturbs {
+pub(crate) struct Disturbance {
     /// The number of modules that could be on no other node.
     pub(crate) strands: usize,
     /// The number of modules that would have to move.

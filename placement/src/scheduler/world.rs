@@ -13,7 +13,7 @@ use crate::{
     assignment::{Assignment, AssignmentChange, Hosting},
     document::{Format, parse},
     spec::{Kind, Spec, StateClass},
-    state::{Command, Declared, Node, Proposal, Registration, State},
+    state::{Command, ModuleDeclaration, Node, Proposal, Registration, State},
 };
 
 pub fn module(name: &str) -> ModuleName {
@@ -24,13 +24,13 @@ pub fn node(name: &str) -> NodeId {
     NodeId::parse(name).unwrap()
 }
 
-pub fn declared(kind: Kind, stateful: bool) -> Declared {
+pub fn declared(kind: Kind, stateful: bool) -> ModuleDeclaration {
     let state = if stateful { StateClass::Fixed } else { StateClass::None };
-    Declared { kind, state, services: Vec::new(), interface: None, sharding: None }
+    ModuleDeclaration { kind, state, services: Vec::new(), interface: None, sharding: None }
 }
 
 /// Returns the record of a node that has nothing special.
-pub fn node_record(generation: u64, modules: BTreeMap<ModuleName, Declared>) -> Node {
+pub fn node_record(generation: u64, modules: BTreeMap<ModuleName, ModuleDeclaration>) -> Node {
     Node {
         generation,
         marker: String::new(),
@@ -64,7 +64,7 @@ pub struct World {
     pub limits: Limits,
     pub now: Timestamp,
     /// The modules of the program that nodes run from now on.
-    pub program: BTreeMap<ModuleName, Declared>,
+    pub program: BTreeMap<ModuleName, ModuleDeclaration>,
     /// The version of the program on nodes that join next.
     pub version: String,
     /// The index up to which every node has applied the log, if that is not all of it.

@@ -5,7 +5,7 @@ use std::time::Duration;
 use bytesize::ByteSize;
 use outpost_proto::id::{Incarnation, ModuleName, NodeId};
 
-use super::{CommandRejected, Proposal, State, event_draft::EventDraft};
+use super::{Proposal, Rejection, State, event_draft::EventDraft};
 use crate::{
     assignment::{Assignment, AssignmentChange, Hosting, Move, MoveCause, Source},
     spec::StateClass,
@@ -28,7 +28,7 @@ impl State {
         module: &ModuleName,
         change: &AssignmentChange,
         why: &str,
-    ) -> Result<EventDraft, CommandRejected> {
+    ) -> Result<EventDraft, Rejection> {
         let assignment = self.assignments.get(module).cloned().unwrap_or_else(Assignment::unplaced);
         let mut edit = Edit { state: self, proposal, module, assignment };
         let event = match change {
@@ -58,12 +58,12 @@ impl State {
 }
 
 impl Edit<'_> {
-    pub(super) fn refuse(&self, problem: &str) -> CommandRejected {
-        CommandRejected::Phase { module: self.module.clone(), problem: problem.to_owned() }
+    pub(super) fn refuse(&self, problem: &str) -> Rejection {
+        Rejection::Phase { module: self.module.clone(), problem: problem.to_owned() }
     }
 
     /// Refuses a step that only a module in a move can take.
-    fn refuse_step(&self) -> CommandRejected {
+    fn refuse_step(&self) -> Rejection {
         let is_exclusive = matches!(self.assignment.hosting, Hosting::Exclusive { .. });
         self.refuse(if is_exclusive { "no move is under way" } else { "it is not placed on one node" })
     }
@@ -78,7 +78,7 @@ impl Edit<'_> {
         self.assignment.lost = Some(self.state.loss(self.proposal, lost));
     }
 
-    fn assign(&mut self, to: &Incarnation) -> Result<EventDraft, CommandRejected> {
+    fn assign(&mut self, to: &Incarnation) -> Result<EventDraft, Rejection> {
         self.state.in_force(to)?;
         let module = self.module;
         let before = self.assignment.clone();
@@ -126,20 +126,20 @@ impl Edit<'_> {
     }
 
     /// Sets the hosts of a replicated module, or of a pool.
-    fn replicate(&mut self, hosting: Hosting) -> Result<EventDraft, CommandRejected> {
+    fn replicate(&mut self, hosting: Hosting) -> Result<EventDraft, Rejection> {
         self.assignment.returning_from = self.assignment.address().cloned();
         self.assignment.epoch = self.state.next_epoch(&self.assignment);
         self.assignment.hosting = hosting;
         let hosts = self.assignment.hosts();
         if let Some(unknown) = hosts.iter().find(|host| !self.state.nodes.contains_key(**host)) {
-            return Err(CommandRejected::NoNode((*unknown).clone()));
+            return Err(Rejection::NoNode((*unknown).clone()));
         }
         let names: Vec<&str> = hosts.into_iter().map(NodeId::as_str).collect();
         let names = if names.is_empty() { "no node".to_owned() } else { names.join(", ") };
         Ok(EventDraft::new("replicated", format!("{} is for {names} to serve", self.module)))
     }
 
-    fn begin_move(&mut self, to: &Incarnation, cause: MoveCause) -> Result<EventDraft, CommandRejected> {
+    fn begin_move(&mut self, to: &Incarnation, cause: MoveCause) -> Result<EventDraft, Rejection> {
         let module = self.module;
         if let Some(under_way) = self.assignment.movement() {
             return Err(self.refuse(&format!("it is on its way to {} already", under_way.to.node)));
@@ -165,7 +165,7 @@ impl Edit<'_> {
         Ok(EventDraft::new("move-begun", format!("{module} moves from {} to {}", owner.node, to.node)).on(&to.node))
     }
 
-    fn abort_move(&mut self) -> Result<EventDraft, CommandRejected> {
+    fn abort_move(&mut self) -> Result<EventDraft, Rejection> {
         let module = self.module;
         let Hosting::Exclusive { owner, moving, from, .. } = &mut self.assignment.hosting else {
             return Err(self.refuse_step());
@@ -182,7 +182,7 @@ impl Edit<'_> {
         Ok(EventDraft::new("move-unwanted", text).on(source))
     }
 
-    fn hand_over(&mut self) -> Result<EventDraft, CommandRejected> {
+    fn hand_over(&mut self) -> Result<EventDraft, Rejection> {
         let Hosting::Exclusive { owner, since, moving: Some(by), .. } = self.assignment.hosting.clone() else {
             return Err(self.refuse_step());
         };
@@ -197,7 +197,7 @@ impl Edit<'_> {
         Ok(event)
     }
 
-    fn take_back(&mut self) -> Result<EventDraft, CommandRejected> {
+    fn take_back(&mut self) -> Result<EventDraft, Rejection> {
         let Some(from) = self.assignment.source().cloned() else { return Err(self.refuse_step()) };
         self.state.in_force(&from.who)?;
         let text = format!("{} stays on {}", self.module, from.who.node);
@@ -206,7 +206,7 @@ impl Edit<'_> {
         Ok(EventDraft::new("move-aborted", text).on(&from.by.to.node))
     }
 
-    fn end_move(&mut self, bytes: u64, waited: Duration) -> Result<EventDraft, CommandRejected> {
+    fn end_move(&mut self, bytes: u64, waited: Duration) -> Result<EventDraft, Rejection> {
         let Hosting::Exclusive { active, from, .. } = &mut self.assignment.hosting else {
             return Err(self.refuse_step());
         };
@@ -225,7 +225,7 @@ impl Edit<'_> {
     }
 
     /// Notes that the owner serves. `loss` says what its checkpoint lacks.
-    fn activate(&mut self, loss: Option<&str>) -> Result<EventDraft, CommandRejected> {
+    fn activate(&mut self, loss: Option<&str>) -> Result<EventDraft, Rejection> {
         if let Some(from) = self.assignment.source() {
             return Err(self.refuse(&format!("{} has yet to get it from {}", from.by.to.node, from.who.node)));
         }

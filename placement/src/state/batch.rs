@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use outpost_proto::{id::ModuleName, shard::abbreviate};
 
-use super::{Command, CommandRejected, Proposal, State, event_draft::EventDraft};
+use super::{Command, Proposal, Rejection, State, event_draft::EventDraft};
 use crate::Assignment;
 
 /// The most commands in a batch. So a batch stays far below the largest entry of the log.
@@ -32,7 +32,7 @@ impl Command {
 
 impl State {
     /// Applies each command that still fits. Fails only if none does.
-    pub(super) fn apply_batch(&mut self, proposal: &Proposal) -> Result<Vec<EventDraft>, CommandRejected> {
+    pub(super) fn apply_batch(&mut self, proposal: &Proposal) -> Result<Vec<EventDraft>, Rejection> {
         let mut followed = Vec::new();
         let mut others = Vec::new();
         let mut refusal = None;

@@ -6,11 +6,11 @@
 
 use outpost_proto::id::NodeId;
 
-use super::{CommandRejected, assignments::Edit, event_draft::EventDraft};
+use super::{Rejection, assignments::Edit, event_draft::EventDraft};
 use crate::assignment::Hosting;
 
 impl Edit<'_> {
-    pub(super) fn move_out(&mut self, address: Option<&String>) -> Result<EventDraft, CommandRejected> {
+    pub(super) fn move_out(&mut self, address: Option<&String>) -> Result<EventDraft, Rejection> {
         let module = self.module;
         if self.state.spec().1.external(module) != address {
             return Err(self.refuse("the placement has changed"));
@@ -26,7 +26,7 @@ impl Edit<'_> {
         Ok(EventDraft::new("moved-out", text))
     }
 
-    pub(super) fn recall(&mut self, node: &NodeId) -> Result<EventDraft, CommandRejected> {
+    pub(super) fn recall(&mut self, node: &NodeId) -> Result<EventDraft, Rejection> {
         let Hosting::External { returns_to, .. } = &mut self.assignment.hosting else {
             return Err(self.refuse("it is not external"));
         };

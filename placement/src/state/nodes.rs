@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use outpost_proto::id::{Epoch, Incarnation, ModuleName, NodeId, Timestamp};
 use serde::{Deserialize, Serialize};
 
-use super::{CommandRejected, KnownInterface, Node, State, event_draft::EventDraft};
+use super::{KnownInterface, Node, Rejection, State, event_draft::EventDraft};
 use crate::{assignment::Hosting, interface::Interface, spec::StateClass};
 
 /// The request of a node that has started, for the first time or again.
@@ -22,17 +22,17 @@ pub struct Registration {
 }
 
 impl State {
-    pub(super) fn register(&mut self, registration: &Registration) -> Result<EventDraft, CommandRejected> {
+    pub(super) fn register(&mut self, registration: &Registration) -> Result<EventDraft, Rejection> {
         let Registration { node, before, .. } = registration;
         let mut record = registration.record.clone();
         if self.retired.contains(&record.raft_id) {
-            return Err(CommandRejected::Retired(node.clone()));
+            return Err(Rejection::Retired(node.clone()));
         }
         // Otherwise one node would be taken for the other.
         let taken =
             |(other, known): &(&NodeId, &Node)| *other != node && !known.left && known.raft_id == record.raft_id;
         if let Some((of, _)) = self.nodes.iter().find(taken) {
-            return Err(CommandRejected::Copied { node: node.clone(), of: of.clone() });
+            return Err(Rejection::Copied { node: node.clone(), of: of.clone() });
         }
         record.marker_since = record.generation;
         let mut text = format!("{node} has joined");
@@ -42,7 +42,7 @@ impl State {
                 return Ok(EventDraft::new("node-joined", text).on(node));
             }
             if known.generation >= record.generation {
-                return Err(CommandRejected::Superseded {
+                return Err(Rejection::Superseded {
                     node: node.clone(),
                     known: known.generation,
                     seen: record.generation,
@@ -50,7 +50,7 @@ impl State {
             }
             if known.marker == record.marker {
                 if !known.start.is_empty() && !before.contains(&known.start) {
-                    return Err(CommandRejected::Copied { node: node.clone(), of: node.clone() });
+                    return Err(Rejection::Copied { node: node.clone(), of: node.clone() });
                 }
                 record.marker_since = known.marker_since;
             }
@@ -85,10 +85,10 @@ impl State {
 
     /// Checks that a node can work with each node that may still run. Its own last process counts too, since that has
     /// written the log that the node reads.
-    fn admit_protocol(&self, node: &NodeId, record: &Node) -> Result<(), CommandRejected> {
+    fn admit_protocol(&self, node: &NodeId, record: &Node) -> Result<(), Rejection> {
         match self.nodes.iter().find(|(_, known)| !known.left && !known.protocol.works_with(record.protocol)) {
             None => Ok(()),
-            Some((other, known)) => Err(CommandRejected::Protocol {
+            Some((other, known)) => Err(Rejection::Protocol {
                 node: node.clone(),
                 level: record.protocol,
                 other: other.clone(),
@@ -98,13 +98,13 @@ impl State {
     }
 
     /// Keeps the interfaces that a node brings, if it has compared them with all that the state has.
-    fn learn_interfaces(&mut self, registration: &Registration) -> Result<(), CommandRejected> {
+    fn learn_interfaces(&mut self, registration: &Registration) -> Result<(), Rejection> {
         let Registration { node, record, brings, compared, .. } = registration;
         let interfaces = || record.modules.values().filter_map(|declared| declared.interface.as_ref());
         let unknown: Vec<&String> = interfaces().filter(|digest| !self.interfaces.contains_key(*digest)).collect();
         let brought = unknown.iter().all(|digest| brings.contains_key(*digest));
         if !brought || (*compared < self.interfaces_since && interfaces().next().is_some()) {
-            return Err(CommandRejected::Uncompared { node: node.clone(), index: self.index });
+            return Err(Rejection::Uncompared { node: node.clone(), index: self.index });
         }
         for digest in unknown {
             let known = KnownInterface { since: self.index, interface: brings[digest].clone() };
@@ -149,7 +149,7 @@ impl State {
         }
     }
 
-    pub(super) fn leave(&mut self, incarnation: &Incarnation, at: Timestamp) -> Result<EventDraft, CommandRejected> {
+    pub(super) fn leave(&mut self, incarnation: &Incarnation, at: Timestamp) -> Result<EventDraft, Rejection> {
         let node = &incarnation.node;
         let record = self.record_of(incarnation)?;
         // A node that gets no answer proposes its leave again.
@@ -161,24 +161,24 @@ impl State {
         Ok(EventDraft::new("node-left", format!("{node} has left")).on(node))
     }
 
-    pub(super) fn expire(&mut self, incarnation: &Incarnation) -> Result<EventDraft, CommandRejected> {
+    pub(super) fn expire(&mut self, incarnation: &Incarnation) -> Result<EventDraft, Rejection> {
         let node = &incarnation.node;
         let is_named = self.is_named(node);
         let record = self.record_of(incarnation)?;
         // An operator's cordon or drain holds until the operator ends it.
         if !record.left || record.cordoned || is_named {
-            return Err(CommandRejected::StillThere(node.clone()));
+            return Err(Rejection::StillThere(node.clone()));
         }
         self.nodes.remove(node);
         Ok(EventDraft::new("node-forgotten", format!("{node} was forgotten: it left long ago")).on(node))
     }
 
-    pub(super) fn forget(&mut self, node: &NodeId) -> Result<EventDraft, CommandRejected> {
+    pub(super) fn forget(&mut self, node: &NodeId) -> Result<EventDraft, Rejection> {
         let is_named = self.is_named(node);
         let record = self.record(node)?;
         // A crashed node can be forgotten too, once other nodes have what it hosted.
         if !record.left && is_named {
-            return Err(CommandRejected::StillThere(node.clone()));
+            return Err(Rejection::StillThere(node.clone()));
         }
         let raft_id = record.raft_id;
         self.retired.insert(raft_id);
@@ -187,7 +187,7 @@ impl State {
         Ok(EventDraft::new("node-forgotten", format!("{node} was forgotten")).on(node))
     }
 
-    pub(super) fn cordon(&mut self, node: &NodeId, cordoned: bool) -> Result<EventDraft, CommandRejected> {
+    pub(super) fn cordon(&mut self, node: &NodeId, cordoned: bool) -> Result<EventDraft, Rejection> {
         let record = self.record(node)?;
         record.cordoned = cordoned;
         record.draining &= cordoned;
@@ -200,7 +200,7 @@ impl State {
         Ok(event.on(node))
     }
 
-    pub(super) fn drain(&mut self, node: &NodeId, lose_state: bool) -> Result<EventDraft, CommandRejected> {
+    pub(super) fn drain(&mut self, node: &NodeId, lose_state: bool) -> Result<EventDraft, Rejection> {
         let record = self.record(node)?;
         record.cordoned = true;
         record.draining = true;
@@ -209,11 +209,11 @@ impl State {
     }
 
     /// Checks that an incarnation is the one in force.
-    pub(super) fn in_force(&self, incarnation: &Incarnation) -> Result<(), CommandRejected> {
+    pub(super) fn in_force(&self, incarnation: &Incarnation) -> Result<(), Rejection> {
         match self.nodes.get(&incarnation.node) {
             Some(record) if record.generation == incarnation.generation && !record.left => Ok(()),
             Some(record) => Err(superseded(incarnation, record.generation)),
-            None => Err(CommandRejected::NoNode(incarnation.node.clone())),
+            None => Err(Rejection::NoNode(incarnation.node.clone())),
         }
     }
 
@@ -228,12 +228,12 @@ impl State {
         self.interfaces.retain(|digest, _| used.contains(digest));
     }
 
-    fn record(&mut self, node: &NodeId) -> Result<&mut Node, CommandRejected> {
-        self.nodes.get_mut(node).ok_or_else(|| CommandRejected::NoNode(node.clone()))
+    fn record(&mut self, node: &NodeId) -> Result<&mut Node, Rejection> {
+        self.nodes.get_mut(node).ok_or_else(|| Rejection::NoNode(node.clone()))
     }
 
     /// Returns the record of a node, unless the node has started again since this incarnation.
-    fn record_of(&mut self, incarnation: &Incarnation) -> Result<&mut Node, CommandRejected> {
+    fn record_of(&mut self, incarnation: &Incarnation) -> Result<&mut Node, Rejection> {
         let record = self.record(&incarnation.node)?;
         if record.generation == incarnation.generation {
             Ok(record)
@@ -243,6 +243,6 @@ impl State {
     }
 }
 
-fn superseded(incarnation: &Incarnation, known: u64) -> CommandRejected {
-    CommandRejected::Superseded { node: incarnation.node.clone(), known, seen: incarnation.generation }
+fn superseded(incarnation: &Incarnation, known: u64) -> Rejection {
+    Rejection::Superseded { node: incarnation.node.clone(), known, seen: incarnation.generation }
 }

@@ -8,7 +8,7 @@ use std::{
 use outpost_proto::id::{ModuleName, NodeId};
 use serde::{Deserialize, Serialize};
 
-use super::{Command, Declarations, Declared, Node, Proposal, State};
+use super::{Command, Declarations, ModuleDeclaration, Node, Proposal, State};
 use crate::spec::{Kind, StateClass};
 
 /// A state in which each program is written once. A plain state grows with nodes times modules.
@@ -47,7 +47,7 @@ impl PackedState {
 
 impl State {
     /// Returns the declaration of a module, or of a shard's module, as in [`State::declared`].
-    pub fn declaration(&self, module: &ModuleName) -> Option<&Declared> {
+    pub fn declaration(&self, module: &ModuleName) -> Option<&ModuleDeclaration> {
         let nodes = self.nodes.values().filter(|node| !node.left);
         let all = nodes.filter_map(|node| Some((node.generation, node.modules.get(module.module())?)));
         all.max_by_key(|(generation, declared)| (declared.kind != Kind::External, *generation))
@@ -61,7 +61,7 @@ impl State {
 
     /// Returns the modules as the nodes declare them. Where versions of the program differ, the node with the newest
     /// generation counts. But a module stays on nodes for as long as any node has its code.
-    pub fn declared(&self) -> BTreeMap<&ModuleName, &Declared> {
+    pub fn declared(&self) -> BTreeMap<&ModuleName, &ModuleDeclaration> {
         let mut nodes: Vec<&Node> = self.nodes.values().filter(|node| !node.left).collect();
         nodes.sort_by_key(|node| node.generation);
         nodes.dedup_by(|a, b| Arc::ptr_eq(&a.modules, &b.modules));

@@ -11,7 +11,7 @@
 use outpost_proto::{id::ModuleName, shard::abbreviate};
 use serde::{Deserialize, Serialize};
 
-use super::{CommandRejected, Node, Proposal, State, event_draft::EventDraft};
+use super::{Node, Proposal, Rejection, State, event_draft::EventDraft};
 use crate::{Assignment, Hosting, Move, MoveCause, Sharding, StateClass, Version};
 
 /// The request to split a module or a shard.
@@ -54,9 +54,9 @@ impl State {
         agreed.map(|(_, sharding)| sharding).ok_or_else(|| "no node's program has it".to_owned())
     }
 
-    pub(super) fn begin_split(&mut self, proposal: &Proposal, split: &Split) -> Result<EventDraft, CommandRejected> {
+    pub(super) fn begin_split(&mut self, proposal: &Proposal, split: &Split) -> Result<EventDraft, Rejection> {
         let &Split { ref module, expect, count } = split;
-        let refuse = |problem: &str| CommandRejected::Phase { module: module.clone(), problem: problem.to_owned() };
+        let refuse = |problem: &str| Rejection::Phase { module: module.clone(), problem: problem.to_owned() };
         self.shards.may_split(module, count).map_err(|problem| refuse(&problem))?;
         self.is_at(module, expect)?;
         let keys = self.agreed_sharding(module).map_err(|problem| refuse(&problem))?.keys.clone();
@@ -93,11 +93,11 @@ impl State {
         Ok(event)
     }
 
-    pub(super) fn end_split(&mut self, module: &ModuleName, parent: Assignment) -> Result<EventDraft, CommandRejected> {
+    pub(super) fn end_split(&mut self, module: &ModuleName, parent: Assignment) -> Result<EventDraft, Rejection> {
         let epoch = self.next_epoch(&parent);
         let Hosting::Exclusive { owner, since, moving: Some(Move { split: Some(count), .. }), .. } = parent.hosting
         else {
-            return Err(CommandRejected::Phase { module: module.clone(), problem: "no split is under way".to_owned() });
+            return Err(Rejection::Phase { module: module.clone(), problem: "no split is under way".to_owned() });
         };
         let shards = self.shards.split(module, count);
         let text = format!("{module} is now {}", abbreviate(shards.iter().map(ModuleName::as_str)));
@@ -110,14 +110,14 @@ impl State {
     }
 
     /// Checks that a node would send each key to the shard that has it.
-    pub(super) fn admit_keys(&self, record: &Node) -> Result<(), CommandRejected> {
+    pub(super) fn admit_keys(&self, record: &Node) -> Result<(), Rejection> {
         for module in self.shards.keys.keys() {
             let splits = self.assignments.get(module).and_then(Assignment::moving).is_some_and(|it| it.split.is_some());
             if let Some(declared) =
                 record.modules.get(module).filter(|_| splits || self.shards.is_split(module.as_str()))
                 && let Some(problem) = self.shards.conflict(module, declared.sharding.as_ref())
             {
-                return Err(CommandRejected::OtherKey { module: module.clone(), problem });
+                return Err(Rejection::OtherKey { module: module.clone(), problem });
             }
         }
         Ok(())

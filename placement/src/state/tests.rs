@@ -24,7 +24,7 @@ impl World {
         above: u64,
     ) -> Outcome {
         let declared = |(name, state): &(&str, StateClass)| {
-            let declared = Declared {
+            let declared = ModuleDeclaration {
                 kind: Kind::Exclusive,
                 state: *state,
                 services: Vec::new(),
@@ -97,7 +97,7 @@ fn start_from_a_copied_data_directory_is_refused() {
     world.register("a", "1", &[], &[], 0).unwrap();
     world.register("a", "2", &["1"], &[], 0).unwrap();
     let copy = world.register("a", "3", &["1"], &[], 0).unwrap_err();
-    assert_eq!(copy, CommandRejected::Copied { node: node("a"), of: node("a") });
+    assert_eq!(copy, Rejection::Copied { node: node("a"), of: node("a") });
     // The cluster never heard of the start before this one.
     world.register("a", "5", &["2", "4"], &[], 0).unwrap();
 }
@@ -109,16 +109,16 @@ fn only_a_node_that_has_left_and_hosts_nothing_expires() {
     world.register("b", "1", &[], &[("cart", StateClass::None)], 0).unwrap();
     world.assign("cart", "b");
     let [a, b] = ["a", "b"].map(|name| world.0.incarnation(&node(name)).unwrap());
-    assert_eq!(world.apply(Command::Expire(a.clone())), Err(CommandRejected::StillThere(node("a"))));
+    assert_eq!(world.apply(Command::Expire(a.clone())), Err(Rejection::StillThere(node("a"))));
     let left_at = world.apply(Command::Leave(a.clone())).unwrap();
     world.apply(Command::Leave(a.clone())).expect("the node proposes its leave again if it got no answer");
     assert_eq!(world.0.nodes[&a.node].left_at, Timestamp(left_at));
     world.apply(Command::Expire(a.clone())).unwrap();
     assert!(!world.0.nodes.contains_key(&a.node));
     world.register("a", "2", &["1"], &[], 0).expect("it may come back with its disk");
-    assert!(matches!(world.apply(Command::Expire(a)), Err(CommandRejected::Superseded { .. })));
+    assert!(matches!(world.apply(Command::Expire(a)), Err(Rejection::Superseded { .. })));
     world.apply(Command::Leave(b.clone())).unwrap();
-    assert_eq!(world.apply(Command::Expire(b)), Err(CommandRejected::StillThere(node("b"))));
+    assert_eq!(world.apply(Command::Expire(b)), Err(Rejection::StillThere(node("b"))));
 }
 
 #[test]
@@ -136,7 +136,7 @@ fn protocol_levels_in_a_cluster_differ_by_one_at_most() {
     );
     world.restart("a", level(2)).unwrap();
     world.restart("b", level(3)).expect("the next upgrade begins");
-    assert!(matches!(world.restart("a", level(1)), Err(CommandRejected::Protocol { .. })), "a rollback goes too far");
+    assert!(matches!(world.restart("a", level(1)), Err(Rejection::Protocol { .. })), "a rollback goes too far");
     world.apply(Command::Leave(world.0.incarnation(&node("a")).unwrap())).unwrap();
     world.restart("b", level(4)).expect("a node that has left holds nobody back");
 }

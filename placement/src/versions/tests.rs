@@ -15,7 +15,7 @@ use crate::{
     assignment::AssignmentChange,
     scheduler::world::node_record,
     spec::{Kind, StateClass},
-    state::{Command, CommandRejected, Declared, Outcome, Proposal, Registration},
+    state::{Command, ModuleDeclaration, Outcome, Proposal, Registration, Rejection},
 };
 
 fn named(name: &str) -> ModuleName {
@@ -61,7 +61,7 @@ fn descriptors(methods: &[&str], kind: Type) -> Vec<u8> {
 /// Returns a node's record, with the interface of its module.
 fn record(generation: u64, version: &str, descriptors: &[u8]) -> (Node, BTreeMap<String, Interface>) {
     let (digest, interface) = Interface::pack(&BTreeMap::from([("a.S", descriptors)]));
-    let declared = Declared {
+    let declared = ModuleDeclaration {
         sharding: None,
         kind: Kind::Exclusive,
         state: StateClass::None,
@@ -181,7 +181,7 @@ fn registration_without_full_comparison_is_refused() {
     let two = descriptors(&["Do"], Type::Bytes);
     let mut state = state(&[("a", "1.0.0", &one)]);
     let seen = state.index;
-    let uncompared = |name: &str, index| Err(CommandRejected::Uncompared { node: node(name), index });
+    let uncompared = |name: &str, index| Err(Rejection::Uncompared { node: node(name), index });
     assert_eq!(register(&mut state, "b", "2.0.0", &two, seen - 1), uncompared("b", 2));
     assert!(!state.nodes.contains_key(&node("b")) && state.interfaces.len() == 1);
     register(&mut state, "b", "2.0.0", &two, seen).unwrap();
@@ -247,9 +247,9 @@ fn unreadable_interface_is_reported() {
     assert_eq!(read(&whole.encode_to_vec()).unwrap(), 1);
     let problem = read(&lacking.encode_to_vec()).unwrap_err().to_string();
     assert!(problem.contains("`a.S`") && problem.contains("b.proto"), "{problem}");
-    assert!(matches!(read(&[]), Err(Unreadable::Missing(service)) if service == "a.S"));
-    assert!(matches!(read(&[0xff]), Err(Unreadable::Damaged { .. })));
+    assert!(matches!(read(&[]), Err(DescriptorError::Missing(service)) if service == "a.S"));
+    assert!(matches!(read(&[0xff]), Err(DescriptorError::Damaged { .. })));
     let damaged: Interface = serde_json::from_str("\"AAAA\"").unwrap();
-    assert!(matches!(damaged.services(), Err(Unreadable::Packed(_))));
+    assert!(matches!(damaged.services(), Err(DescriptorError::Packed(_))));
     assert!(serde_json::from_str::<Interface>("\"?\"").is_err());
 }

@@ -732,7 +732,7 @@ async fn watcher_fails_over_and_operator_shrinks_voter_set() {
     w.cordon(false).await;
     wait("one state", &rest, || rest.iter().all(|node| node.state() == w.state())).await;
     let refused = w.log.propose(set_voters(2)).await.unwrap();
-    assert_eq!(refused, Err(outpost_placement::CommandRejected::Voters(2)));
+    assert_eq!(refused, Err(outpost_placement::Rejection::Voters(2)));
 }
 
 fn set_voters(count: u32) -> Proposal {

@@ -106,7 +106,7 @@ async fn five_nodes_that_start_at_once_see_each_other() {
 async fn published_values_reach_all_nodes() {
     let nodes = nodes(3).await;
     let speaker = &nodes[2].0;
-    let hosted = Hosted { epoch: Epoch(7), state: Stage::Serving, error: None, bytes: 0, inside: None };
+    let hosted = InstanceReport { epoch: Epoch(7), state: Stage::Serving, error: None, bytes: 0, inside: None };
     let many: BTreeMap<_, _> =
         (0..300).map(|i| (ModuleName::parse(&format!("module-{i}")).unwrap(), hosted.clone())).collect();
     let few: BTreeMap<_, _> = many.iter().take(1).map(|(name, hosted)| (name.clone(), hosted.clone())).collect();
@@ -491,7 +491,7 @@ async fn nodes_with_a_common_gossip_key_see_each_other() {
     wait_alive(&one, &["n-0", "n-1"]).await;
     wait_alive(&two, &["n-0", "n-1"]).await;
     // The value is larger than one datagram.
-    let hosted = Hosted { epoch: Epoch(7), state: Stage::Serving, error: None, bytes: 0, inside: None };
+    let hosted = InstanceReport { epoch: Epoch(7), state: Stage::Serving, error: None, bytes: 0, inside: None };
     let many: BTreeMap<_, _> =
         (0..300).map(|i| (ModuleName::parse(&format!("module-{i}")).unwrap(), hosted.clone())).collect();
     two.set_hosting(many.clone()).unwrap();

@@ -8,7 +8,7 @@ use std::{
 use futures_util::{FutureExt as _, future::BoxFuture};
 use outpost_placement::{
     Assignment, Hosting, MoveCause, State,
-    destination::Own,
+    destination::LocalState,
     migration::{Event, InstanceId, Release},
 };
 use outpost_proto::{
@@ -276,7 +276,7 @@ impl Driver {
 
     /// Offers the modules that move away from this node to their targets. Also tells every gate which modules, of any node,
     /// are being sealed.
-    pub(super) fn offer(&self, state: &State, instances: &BTreeMap<ModuleName, (InstanceId, Own)>) {
+    pub(super) fn offer(&self, state: &State, instances: &BTreeMap<ModuleName, (InstanceId, LocalState)>) {
         let mut sealing = CallPath::NONE;
         let known = self.deps.offers.now();
         let mut offers: BTreeMap<ModuleName, Arc<Offer>> = BTreeMap::new();

@@ -15,7 +15,7 @@ use tokio::{
 };
 use tokio_util::{sync::DropGuard, task::AbortOnDropHandle};
 
-use super::{CUT_OFF, restart::Down, split::Child};
+use super::{CUT_OFF, restart::Outage, split::Child};
 use crate::{
     BoxError,
     context::CallContext,
@@ -39,12 +39,12 @@ type Services = Vec<(&'static str, Local)>;
 #[derive(Debug)]
 pub(super) struct Instance {
     pub(super) module: ModuleName,
-    pub(super) running: Running,
+    pub(super) running: FactoryRun,
     pub(super) services: Services,
     /// The terms on which the core wants the gate open; `None` while it wants the gate closed.
     pub(super) opened: Option<Opening>,
     /// The restart, if the module has failed.
-    pub(super) down: Option<Down>,
+    pub(super) down: Option<Outage>,
     /// The move for which the instance is empty: no call is inside, and none will be.
     pub(super) empty: watch::Sender<u64>,
     /// The number of bytes of state that the instance has received.
@@ -53,7 +53,7 @@ pub(super) struct Instance {
     pub(super) checkpoints: Option<(Arc<Writer>, AbortOnDropHandle<()>)>,
     /// The answers that the instance keeps, for all of its services.
     pub(super) kept: Arc<Dedupe>,
-    pub(super) cut: Arc<CutOff>,
+    pub(super) cut: Arc<CutCounts>,
     /// Whether the instance is sealed for a move that only evens out the load.
     pub(super) leaves_for_balance: bool,
     /// The instances that wait for the end of a split.
@@ -69,7 +69,7 @@ pub(super) struct Opening {
 }
 
 impl Instance {
-    pub(super) fn new(module: ModuleName, running: Running, built: Vec<BuiltService>, kept: Arc<Dedupe>) -> Self {
+    pub(super) fn new(module: ModuleName, running: FactoryRun, built: Vec<BuiltService>, kept: Arc<Dedupe>) -> Self {
         Self {
             module,
             services: services(&running, built, &kept),
@@ -87,7 +87,7 @@ impl Instance {
     }
 
     /// Ends a restart: replaces what the last run of the factory has made, and returns that.
-    pub(super) fn replace(&mut self, running: Running, built: Vec<BuiltService>) -> (Running, Services) {
+    pub(super) fn replace(&mut self, running: FactoryRun, built: Vec<BuiltService>) -> (FactoryRun, Services) {
         self.down = None;
         self.checkpoints = None;
         let services = services(&running, built, &self.kept);
@@ -113,7 +113,7 @@ impl Instance {
     }
 }
 
-fn services(running: &Running, built: Vec<BuiltService>, kept: &Arc<Dedupe>) -> Services {
+fn services(running: &FactoryRun, built: Vec<BuiltService>, kept: &Arc<Dedupe>) -> Services {
     let wire = |local: Local| local.behind(Arc::clone(&running.gate)).keeping(Arc::clone(kept));
     built.into_iter().map(|BuiltService { service, local }| (service, wire(local))).collect()
 }
@@ -135,7 +135,7 @@ pub(super) async fn finish_calls(module: &ModuleName, gate: &Gate, kept: &Dedupe
 
 /// The things that one run of a module's factory was given. Dropping this drops the tasks.
 #[derive(Debug)]
-pub(super) struct Running {
+pub(super) struct FactoryRun {
     pub(super) tasks: Tasks,
     pub(super) state: Option<ErasedState>,
     pub(super) ownership: Ownership,
@@ -143,7 +143,7 @@ pub(super) struct Running {
     _end: DropGuard,
 }
 
-impl Running {
+impl FactoryRun {
     pub(super) fn new(
         name: &ModuleName,
         supervisor: &Arc<Supervisor>,
@@ -192,7 +192,7 @@ impl Running {
     }
 }
 
-impl Drop for Running {
+impl Drop for FactoryRun {
     fn drop(&mut self) {
         // A hook that holds the module's context would keep itself alive, and the state too.
         self.ownership.drop_hooks();
@@ -201,12 +201,12 @@ impl Drop for Running {
 
 /// The numbers of calls and streams that the last move has cut off, for its event in the log.
 #[derive(Debug, Default)]
-pub(super) struct CutOff {
+pub(super) struct CutCounts {
     pub(super) calls: AtomicUsize,
     pub(super) streams: AtomicUsize,
 }
 
-impl CutOff {
+impl CutCounts {
     /// Returns a text such as `1 call was cut off, 2 streams were ended`.
     pub(super) fn told(&self) -> String {
         let calls = self.calls.load(Ordering::Relaxed);

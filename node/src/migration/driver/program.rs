@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, HashMap};
 
 use outpost_placement::{
-    destination::Own,
+    destination::LocalState,
     migration::{Core, InstanceId},
 };
 use outpost_proto::id::ModuleName;
@@ -29,15 +29,15 @@ impl Program for LocalProgram<'_> {
 
     fn get(&self, name: &ModuleName) -> Option<Routable<'_>> {
         let Runnable { shard, slots, supervisor, .. } = self.modules.get(name)?;
-        let mut module = Routable { shard, slots, supervisor, own: Own::Nothing, instance: None, services: &[] };
+        let mut module = Routable { shard, slots, supervisor, own: LocalState::Nothing, instance: None, services: &[] };
         let Some((id, own)) = self.core.instance_of(name) else { return Some(module) };
         module.own = own;
         if let Some(instance) = self.instances.get(&id) {
             module.instance = Some(id);
             module.services = &instance.services;
             // The core does not see a restart.
-            if own == Own::Instance && instance.down.is_some() {
-                module.own = Own::Restarting;
+            if own == LocalState::Instance && instance.down.is_some() {
+                module.own = LocalState::Restarting;
             }
         }
         Some(module)

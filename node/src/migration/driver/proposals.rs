@@ -8,7 +8,7 @@ use outpost_placement::{AssignmentChange, Command, Proposal, Version};
 use outpost_proto::{id::ModuleName, shard::abbreviate};
 use tokio::time::sleep;
 
-use super::{Done, Driver, POLL_INTERVAL};
+use super::{Driver, JobResult, POLL_INTERVAL};
 
 /// The most proposals of a driver that wait for the log.
 pub(super) const IN_FLIGHT: usize = 4;
@@ -55,7 +55,7 @@ impl Driver {
                 }
                 Err(error) => tracing::warn!(%module, %error, "the placement log did not take a change"),
             }
-            Done::Asked { modules }
+            JobResult::Asked { modules }
         };
         self.jobs.spawn(ask.boxed());
     }

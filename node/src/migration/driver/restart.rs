@@ -25,18 +25,18 @@ use tokio::{
 };
 use tokio_util::task::AbortOnDropHandle;
 
-use super::{Driver, Running, finish_calls};
+use super::{Driver, FactoryRun, finish_calls};
 use crate::module::{BuiltService, Replacement};
 
 /// The time after which the log is asked again for a new epoch.
 const ASK_AGAIN: Duration = Duration::from_secs(1);
 
 /// The result of a restart: the new life of the instance, or an error for people.
-type RestartResult = Result<(Running, Vec<BuiltService>), String>;
+type RestartResult = Result<(FactoryRun, Vec<BuiltService>), String>;
 
 /// The state of an instance that has failed.
 #[derive(Debug)]
-pub(super) struct Down {
+pub(super) struct Outage {
     /// The end of the pause.
     due: Instant,
     /// The last request for a new epoch: the version of the assignment that it has expected, and its time.
@@ -44,7 +44,7 @@ pub(super) struct Down {
     job: Option<(AbortOnDropHandle<()>, oneshot::Receiver<RestartResult>)>,
 }
 
-impl Down {
+impl Outage {
     fn after(pause: Duration) -> Self {
         Self { due: Instant::now() + pause, asked: None, job: None }
     }
@@ -66,7 +66,7 @@ impl Driver {
         self.core.retry_now(module);
         for instance in self.instances.values_mut().filter(|instance| instance.module.module() == module.as_str()) {
             if let Some(down) = &mut instance.down {
-                *down = Down::after(Duration::ZERO);
+                *down = Outage::after(Duration::ZERO);
             }
         }
     }
@@ -88,12 +88,12 @@ impl Driver {
             }
             return;
         };
-        let Running { gate, tasks, ownership, .. } = &instance.running;
+        let FactoryRun { gate, tasks, ownership, .. } = &instance.running;
         let Some(replacement) = tasks.replacement() else { return };
         let down = instance.down.get_or_insert_with(|| {
             gate.give_up();
             tasks.drain();
-            Down::after(match replacement {
+            Outage::after(match replacement {
                 Replacement::Failure(reason) => supervisor.module_failed(module, reason),
                 Replacement::Renewal(reason) => {
                     tracing::warn!(%module, "the instance restarts: {reason}");
@@ -118,7 +118,7 @@ impl Driver {
         match down.job.as_mut().map(|(_, result)| result.try_recv()) {
             None => {}
             Some(Err(_)) => return,
-            Some(Ok(Err(error))) => *down = Down::after(supervisor.module_failed(module, &error)),
+            Some(Ok(Err(error))) => *down = Outage::after(supervisor.module_failed(module, &error)),
             Some(Ok(Ok((running, built)))) => {
                 supervisor.facts.host.instances.watch(&running.gate);
                 let old = instance.replace(running, built);
@@ -155,7 +155,7 @@ impl Driver {
         due: Instant,
     ) -> impl Future<Output = RestartResult> + use<> {
         let instance = &self.instances[&id];
-        let Running { gate, tasks, state, .. } = &instance.running;
+        let FactoryRun { gate, tasks, state, .. } = &instance.running;
         let gate = Arc::clone(gate);
         let tasks = tasks.clone();
         let state = state.clone();

@@ -17,7 +17,7 @@ use outpost_placement::{
 };
 use outpost_proto::{id::ModuleName, shard::HashRange, text::with_causes};
 
-use super::{Done, Driver, Runnable, Running};
+use super::{Driver, FactoryRun, JobResult, Runnable};
 use crate::{
     BoxError,
     call::slot::Slot,
@@ -30,7 +30,7 @@ use crate::{
 pub(super) struct Child {
     pub(super) name: ModuleName,
     range: HashRange,
-    pub(super) running: Running,
+    pub(super) running: FactoryRun,
     built: Vec<BuiltService>,
 }
 
@@ -76,8 +76,8 @@ impl Driver {
         };
         let job = self.jobs.spawn(AssertUnwindSafe(split.boxed()).catch_unwind().map(move |split| {
             match split.unwrap_or_else(|_| Err("the module panicked".into())) {
-                Ok(children) => Done::Divided { module, id, move_id, children },
-                Err(error) => Done::With(Event::NotReceived { module, id, move_id, error: with_causes(&*error) }),
+                Ok(children) => JobResult::Divided { module, id, move_id, children },
+                Err(error) => JobResult::With(Event::NotReceived { module, id, move_id, error: with_causes(&*error) }),
             }
         }));
         self.doing.entry(id).or_default().push(job);

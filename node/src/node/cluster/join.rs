@@ -11,7 +11,7 @@ use std::{
 
 use futures_util::FutureExt as _;
 use outpost_placement::{
-    Command, CommandRejected, Declared, Interface, Limits, Node as Record, Registration, Versions,
+    Command, Interface, Limits, ModuleDeclaration, Node as Record, Registration, Rejection, Versions,
 };
 use outpost_proto::{
     cluster::v1::handoff_server::HandoffServer,
@@ -52,7 +52,7 @@ const JOIN_TIME: Duration = Duration::from_secs(3);
 /// The modules of a program, as the cluster knows them.
 #[derive(Clone)]
 pub(crate) struct Declaration {
-    pub(crate) modules: BTreeMap<ModuleName, Declared>,
+    pub(crate) modules: BTreeMap<ModuleName, ModuleDeclaration>,
     /// The interfaces whose descriptors are known, by digest.
     pub(crate) interfaces: BTreeMap<String, Interface>,
 }
@@ -347,7 +347,7 @@ impl Applicant<'_> {
             };
             match proposed {
                 Ok(Ok(index)) => return Ok(index),
-                Ok(Err(CommandRejected::Uncompared { index, .. })) => {
+                Ok(Err(Rejection::Uncompared { index, .. })) => {
                     current = index;
                     continue;
                 }

@@ -1,6 +1,6 @@
 //! Defines why an operator's request can fail, and the gRPC code of each reason.
 
-use outpost_placement::{CommandRejected, Fault};
+use outpost_placement::{Fault, Rejection};
 use outpost_proto::{
     id::{ModuleName, NodeId},
     text::lines,
@@ -57,7 +57,7 @@ pub(crate) enum AdminError {
     #[error("{0}")]
     Forbidden(#[from] OperatorDenial),
     #[error("{0}")]
-    CommandRejected(#[from] CommandRejected),
+    CommandRejected(#[from] Rejection),
     #[error("{0}")]
     Propose(#[from] ProposeError),
 }
@@ -91,19 +91,19 @@ impl From<AdminError> for Status {
             | AdminError::NoReplicas(_)
             | AdminError::StillAlive(_) => Code::FailedPrecondition,
             AdminError::CommandRejected(refused) => match refused {
-                CommandRejected::SpecChanged { .. }
-                | CommandRejected::AssignmentChanged { .. }
-                | CommandRejected::Uncompared { .. } => Code::Aborted,
-                CommandRejected::NoNode(_) => Code::NotFound,
-                CommandRejected::Founded
-                | CommandRejected::Superseded { .. }
-                | CommandRejected::Retired(_)
-                | CommandRejected::Copied { .. }
-                | CommandRejected::StillThere(_)
-                | CommandRejected::Voters(_)
-                | CommandRejected::Protocol { .. }
-                | CommandRejected::OtherKey { .. }
-                | CommandRejected::Phase { .. } => Code::FailedPrecondition,
+                Rejection::SpecChanged { .. } | Rejection::AssignmentChanged { .. } | Rejection::Uncompared { .. } => {
+                    Code::Aborted
+                }
+                Rejection::NoNode(_) => Code::NotFound,
+                Rejection::Founded
+                | Rejection::Superseded { .. }
+                | Rejection::Retired(_)
+                | Rejection::Copied { .. }
+                | Rejection::StillThere(_)
+                | Rejection::Voters(_)
+                | Rejection::Protocol { .. }
+                | Rejection::OtherKey { .. }
+                | Rejection::Phase { .. } => Code::FailedPrecondition,
             },
             AdminError::Forbidden(forbidden) => match forbidden {
                 OperatorDenial::Stranger(_) => Code::Unauthenticated,

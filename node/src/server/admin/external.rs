@@ -3,7 +3,8 @@
 //! Such a move is a change of the placement. The scheduler makes the switch when the other side is ready.
 
 use outpost_placement::{
-    Assignment, AssignmentChange, Command, Count, Declared, Document, Hosting, Kind, KindName, State, scheduler,
+    Assignment, AssignmentChange, Command, Count, Document, Hosting, Kind, KindName, ModuleDeclaration, State,
+    scheduler,
 };
 use outpost_proto::{
     admin::v1::{Changed, ClusterModule, MoveRequest, NodeVerdict},
@@ -140,7 +141,7 @@ fn reaches<'a>(module: &ModuleName, members: &'a Members) -> Vec<(&'a NodeId, &'
 pub(super) fn describe(
     mut module: ClusterModule,
     name: &ModuleName,
-    declared: Option<&Declared>,
+    declared: Option<&ModuleDeclaration>,
     state: &State,
     members: &Members,
 ) -> ClusterModule {

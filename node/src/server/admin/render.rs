@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use outpost_placement::{
-    Assignment, Count, Declared, Event, Explanation, Hosting, Kind, Node, Plan, Shortfall, SpecVersion, State,
+    Assignment, Count, Event, Explanation, Hosting, Kind, ModuleDeclaration, Node, Plan, Shortfall, SpecVersion, State,
     document, scheduler,
 };
 use outpost_proto::{
@@ -14,7 +14,7 @@ use outpost_proto::{
 use super::{external, summary};
 use crate::{
     consensus::{Forecast, Leadership, view},
-    membership::{Inside, Lifecycle, Member, Members, Stage, protocol_problems},
+    membership::{CallsInside, Lifecycle, Member, Members, Stage, protocol_problems},
     server::view::View,
 };
 
@@ -99,7 +99,7 @@ struct Modules<'a> {
     members: &'a Members,
     leadership: &'a Leadership,
     now: Timestamp,
-    declared: BTreeMap<&'a ModuleName, &'a Declared>,
+    declared: BTreeMap<&'a ModuleName, &'a ModuleDeclaration>,
     problems: BTreeMap<ModuleName, Vec<String>>,
     troubles: BTreeMap<&'a ModuleName, Vec<String>>,
     /// The shards that are about to change. Shards move in rounds, and between two rounds their module is not at rest.
@@ -329,7 +329,7 @@ fn movement(
         (Some(_), _) if source.is_some_and(|hosted| hosted.state == Stage::Draining) => "sealed",
         (Some(_), _) => "draining",
     };
-    let Inside { calls, streams, closed } = source.and_then(|hosted| hosted.inside).unwrap_or_default();
+    let CallsInside { calls, streams, closed } = source.and_then(|hosted| hosted.inside).unwrap_or_default();
     let error = target.and_then(|hosted| hosted.error.as_ref()).map(|error| format!(" ({error})")).unwrap_or_default();
     let silent = |node: &NodeId| members.get(node).is_none_or(|member| !member.alive);
     let waits_for = match phase {
