@@ -49,7 +49,7 @@ pub(crate) enum Goal {
     Serves {
         module: String,
     },
-    /// Every module serves, and no module is moving.
+    /// Each target serves, and no module is moving.
     Settled {
         targets: Vec<WantedHosts>,
         /// Whether the targets must be met. A planned placement may still change when nodes join or leave.
@@ -160,7 +160,10 @@ pub(crate) fn goes_on(look: &str) -> String {
 }
 
 fn settled(cluster: &Cluster, targets: &[WantedHosts], firm: bool) -> Progress {
-    let busy: Vec<String> = cluster.modules.iter().filter(|module| !is_settled(module)).map(standing).collect();
+    let is_target = |module: &ClusterModule| targets.iter().any(|target| target.module == module.name);
+    // The trouble of another module is none of this change, and may never end.
+    let is_busy = |module: &&ClusterModule| !is_settled(module) && (is_target(module) || !module.moving_to.is_empty());
+    let busy: Vec<String> = cluster.modules.iter().filter(is_busy).map(standing).collect();
     if !busy.is_empty() {
         let all = count(cluster.modules.len(), "module");
         return Progress::Going(format!("{} of {all} not there yet: {}", busy.len(), busy.join(", ")));
@@ -192,6 +195,8 @@ fn miss(cluster: &Cluster, target: &WantedHosts) -> Option<String> {
     };
     let hosts = module.hosts.len();
     match &target.hosts {
+        // The hosts of a pool come and go with its calls.
+        Hosts::Nodes(_) if module.kind == "pool" => None,
         Hosts::Nodes(nodes) => {
             let mut names: Vec<&String> = module.hosts.iter().map(|host| &host.node).collect();
             names.sort();
@@ -288,6 +293,29 @@ mod tests {
         );
         let done = vec![module("cart", "serving", 3, "", &[("node-2", "serving")])];
         assert_eq!(wait.on_cluster(&cluster(11, done)), Progress::Done);
+    }
+
+    #[test]
+    fn trouble_of_another_module_does_not_hold_a_wait_up() {
+        let modules = vec![
+            module("cart", "serving", 2, "", &[("node-2", "serving")]),
+            module("orders", "degraded", 1, "", &[("node-1", "failed")]),
+        ];
+        let wait_for = |module: &str, node: &str| {
+            let target = WantedHosts { module: module.to_owned(), hosts: Hosts::Nodes(vec![node.to_owned()]) };
+            wait(10, Goal::Settled { targets: vec![target], firm: true }).on_cluster(&cluster(10, modules.clone()))
+        };
+        assert_eq!(wait_for("cart", "node-2"), Progress::Done);
+        let going = Progress::Going("1 of 2 modules not there yet: orders degraded".to_owned());
+        assert_eq!(wait_for("orders", "node-1"), going);
+    }
+
+    #[test]
+    fn pool_may_have_other_hosts_than_planned() {
+        let pool = ClusterModule { kind: "pool".to_owned(), ..module("cart", "serving", 2, "", &[("a", "serving")]) };
+        let target = WantedHosts { module: "cart".to_owned(), hosts: Hosts::Nodes(Vec::new()) };
+        let wait = wait(10, Goal::Settled { targets: vec![target], firm: false });
+        assert_eq!(wait.on_cluster(&cluster(10, vec![pool])), Progress::Done);
     }
 
     #[test]

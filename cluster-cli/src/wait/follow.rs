@@ -64,7 +64,7 @@ pub(crate) async fn follow(
         };
         tokio::select! {
             Some(cluster) = views.next() => {
-                quiet_until = None;
+                let quiet_before = quiet_until.take();
                 let progress = wait.on_cluster(&cluster);
                 movement = wait.movement(&cluster).cloned().or(movement);
                 last = Box::new(cluster);
@@ -87,7 +87,8 @@ pub(crate) async fn follow(
                         live = text;
                     }
                     Progress::Quiet(text) => {
-                        quiet_until = Some(Instant::now() + QUIET);
+                        // A busy cluster has new views all the time. They must not put the end off.
+                        quiet_until = quiet_before.or_else(|| Some(Instant::now() + QUIET));
                         now = text;
                     }
                 }
