@@ -6,6 +6,7 @@
 use std::collections::HashMap;
 
 use prost::{DecodeError, Message};
+use prost_types::method_options::IdempotencyLevel;
 
 use crate::v1::Delivery;
 
@@ -45,8 +46,18 @@ struct Method {
 
 #[derive(Message)]
 struct MethodOptions {
-    #[prost(enumeration = "Delivery", tag = "52117")]
-    delivery: i32,
+    #[prost(enumeration = "IdempotencyLevel", tag = "34")]
+    idempotency_level: i32,
+    #[prost(enumeration = "Delivery", optional, tag = "52117")]
+    delivery: Option<i32>,
+}
+
+impl MethodOptions {
+    /// Returns the delivery that Outpost's option names, or else the one that protobuf's own option implies.
+    fn declared_delivery(&self) -> Delivery {
+        let is_idempotent = self.idempotency_level() != IdempotencyLevel::IdempotencyUnknown;
+        if self.delivery.is_none() && is_idempotent { Delivery::Idempotent } else { self.delivery() }
+    }
 }
 
 /// The delivery of a method's calls: what happens to a call whose answer was lost.
@@ -76,7 +87,7 @@ pub fn deliveries(descriptors: &[u8], service: &str) -> Result<HashMap<String, M
             }
             for method in &declared.method {
                 let unary = !method.client_streaming && !method.server_streaming;
-                let delivery = method.options.as_ref().map(MethodOptions::delivery).unwrap_or_default();
+                let delivery = method.options.as_ref().map(MethodOptions::declared_delivery).unwrap_or_default();
                 // The answers of streams can't be kept. `outpost-build` refuses this option for them, but other compilers
                 // do not.
                 let delivery = if delivery == Delivery::Dedupe && !unary { Delivery::Once } else { delivery };
@@ -92,7 +103,7 @@ mod tests {
     use super::*;
 
     fn method(name: &str, delivery: Delivery, server_streaming: bool) -> Method {
-        let options = Some(MethodOptions { delivery: delivery.into() });
+        let options = Some(MethodOptions { delivery: Some(delivery.into()), idempotency_level: 0 });
         Method { name: name.to_owned(), options, client_streaming: false, server_streaming }
     }
 
@@ -120,6 +131,18 @@ mod tests {
         ];
         assert_eq!(found, HashMap::from(expected));
         assert!(deliveries(b"\xff\xff", "shop.Cart").is_err());
+    }
+
+    #[test]
+    fn standard_option_counts_unless_ours_says_otherwise() {
+        let of = |level: IdempotencyLevel, delivery: Option<Delivery>| {
+            MethodOptions { idempotency_level: level.into(), delivery: delivery.map(i32::from) }.declared_delivery()
+        };
+        assert_eq!(of(IdempotencyLevel::IdempotencyUnknown, None), Delivery::Once);
+        assert_eq!(of(IdempotencyLevel::Idempotent, None), Delivery::Idempotent);
+        assert_eq!(of(IdempotencyLevel::NoSideEffects, None), Delivery::Idempotent);
+        assert_eq!(of(IdempotencyLevel::Idempotent, Some(Delivery::Once)), Delivery::Once);
+        assert_eq!(of(IdempotencyLevel::Idempotent, Some(Delivery::Dedupe)), Delivery::Dedupe);
     }
 
     /// The option's number is written twice: in this file, and in the file that applications import.
