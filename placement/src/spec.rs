@@ -145,6 +145,11 @@ pub enum Count {
     Exactly(u16),
 }
 
+impl Count {
+    /// The most hosts that a module may ask for.
+    pub const MAX: u16 = 1000;
+}
+
 /// The binding of a module to a node, until somebody removes the pin or it expires.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Pin {

@@ -52,6 +52,10 @@ impl Registration<'_> {
         if !faults.is_empty() {
             return faults;
         }
+        if self.kind == Kind::External && self.class.is_some() {
+            let declaration = self.first_answer(&Question::State);
+            return vec![ProgramError::StateOutside { module: name.clone(), declaration }];
+        }
         if self.kind != Kind::Exclusive && (self.class.is_some() || self.states > 0) {
             faults.push(ProgramError::StateOnSeveral(name.clone()));
         } else if self.states > 0 && !self.class.travels() {
@@ -65,8 +69,10 @@ impl Registration<'_> {
             faults.push(ProgramError::NoState(name.clone()));
         }
         let mut values = self.budget.faults();
-        if self.kind == Kind::Replicated(Count::Exactly(0)) {
-            values.push(("replicated", "it asks for 0 hosts; ask for 1 or more".to_owned()));
+        if let Kind::Replicated(Count::Exactly(hosts)) = self.kind
+            && !(1..=Count::MAX).contains(&hosts)
+        {
+            values.push(("replicated", format!("it asks for {hosts} hosts; ask for 1 to {}", Count::MAX)));
         }
         if self.class == StateClass::Checkpointed && self.checkpoint_every.is_zero() {
             values.push((
@@ -108,7 +114,8 @@ pub enum ProgramError {
     },
     /// A registration gives two answers to one question.
     #[error(
-        "module `{module}` is registered with both `{first}` and `{second}`, which answer the same question; keep one of the two"
+        "module `{module}` is registered with both `{first}` and `{second}`, which answer the same question; \
+         say it in one call"
     )]
     Contradiction {
         /// The module.
@@ -124,6 +131,14 @@ pub enum ProgramError {
          state; remove `{declaration}`"
     )]
     StateLeftBehind {
+        /// The module.
+        module: ModuleName,
+        /// The declaration to remove.
+        declaration: String,
+    },
+    /// An external module declares a state.
+    #[error("module `{module}` is external, so no node has its state; remove `{declaration}`")]
+    StateOutside {
         /// The module.
         module: ModuleName,
         /// The declaration to remove.

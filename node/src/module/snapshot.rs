@@ -253,8 +253,12 @@ where
     }
 
     fn retain(&self, range: HashRange) {
-        if let Some(retain) = self.retain.get() {
-            retain(&mut self.write(), range);
+        match self.retain.get() {
+            Some(retain) => retain(&mut self.write(), range),
+            None => tracing::warn!(
+                state = std::any::type_name::<T>(),
+                "a new shard keeps a stale copy of the keys of its siblings; call `SerdeState::on_split` in the factory"
+            ),
         }
     }
 }

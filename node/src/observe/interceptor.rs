@@ -19,7 +19,7 @@ pub trait Interceptor: Send + Sync + 'static {
     }
 
     /// Runs once for each `before`, when the call has ended, with its stream if it has one. The code of a call that was
-    /// dropped is CANCELLED.
+    /// dropped is CANCELLED. `elapsed` counts from the call's arrival, so it includes a wait for the budget or for a move.
     fn after(&self, _call: &CallInfo<'_>, _code: Code, _elapsed: Duration) {}
 }
 

@@ -196,7 +196,7 @@ impl Check<'_> {
                 format!("no node has a label `{label}`; {remedy}")
             }
             Some(value) if !values.iter().any(|has| satisfies(has, value)) => {
-                format!("no node has {label} = \"{value}\"; {}", meant(value, values))
+                format!("no node has {label} = \"{value}\"; the nodes have {}", Vec::from_iter(values).join(", "))
             }
             _ => return,
         };
@@ -214,7 +214,7 @@ impl Check<'_> {
             }
             Some(node) => {
                 if let Some(module) = module.filter(|module| self.facts.declared.contains_key(*module))
-                    && !node.modules.contains_key(module)
+                    && !node.has_code(module)
                 {
                     let problem =
                         format!("the program of node `{}` has no module `{module}`; pin it to another", pin.node);
@@ -397,7 +397,7 @@ impl Check<'_> {
 
 /// Returns the obstacle that the rules of a module see in a node. A cordon is none, since it is temporary.
 fn obstacle<'r>(module: &ModuleName, rules: &'r EffectiveRules, node: &'r NodeFacts) -> Option<Obstacle<'r>> {
-    let program = (!node.modules.contains_key(module)).then_some(Obstacle::NoSuchModule);
+    let program = (!node.has_code(module)).then_some(Obstacle::NoSuchModule);
     node.standing.obstacle().or(program).or_else(|| missing_label(&rules.require, &node.labels))
 }
 

@@ -38,8 +38,6 @@ const RULES: [&str; 19] = [
     "max",
     "idle",
 ];
-/// The largest number of replicas that a document can ask for.
-const MAX_REPLICAS: u16 = 1000;
 /// The largest length of a label or a reason, in bytes.
 const MAX_TEXT: usize = 1024;
 
@@ -215,21 +213,21 @@ impl Reader<'_> {
             Value::Text(text) if text == "every" => return Some(Count::Every),
             Value::Text(text) => format!("\"{}\"", clip(text).escape_debug()),
             Value::Number(number) => match u16::try_from(*number) {
-                Ok(count @ 1..=MAX_REPLICAS) => return Some(Count::Exactly(count)),
+                Ok(count @ 1..=Count::MAX) => return Some(Count::Exactly(count)),
                 _ => number.to_string(),
             },
             other => other.what().to_owned(),
         };
         let problem =
-            format!("{found} is not a count; use a number from 1 to {MAX_REPLICAS}, or \"every\" for each node");
+            format!("{found} is not a count; use a number from 1 to {}, or \"every\" for each node", Count::MAX);
         self.refuse(item, path, problem)
     }
 
     fn hosts(&mut self, item: &Item, path: &str) -> Option<u16> {
         let number = self.number(item, path)?;
         match u16::try_from(number) {
-            Ok(hosts @ 0..=MAX_REPLICAS) => Some(hosts),
-            _ => self.refuse(item, path, format!("{number} hosts are too many; {MAX_REPLICAS} are the most")),
+            Ok(hosts @ 0..=Count::MAX) => Some(hosts),
+            _ => self.refuse(item, path, format!("{number} hosts are too many; {} are the most", Count::MAX)),
         }
     }
 

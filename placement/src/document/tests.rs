@@ -392,7 +392,7 @@ spread = "zoen"
             "placement.toml:5: module.cart.apart: no program in the cluster has a module `x`; there are cart, checkout, \
              gpu, ledger, payment",
             "placement.toml:6: module.cart.require: no node has a label `rack`; there are zone",
-            "placement.toml:6: module.cart.require: no node has zone = \"c\"; there are a, b",
+            "placement.toml:6: module.cart.require: no node has zone = \"c\"; the nodes have a, b",
             "placement.toml:7: module.cart.pin: there is no node `nod-2`; did you mean `node-2`?",
             "placement.toml:10: module.payment.spread: no node has a label `zoen`; did you mean `zone`?",
         ]

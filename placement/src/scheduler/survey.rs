@@ -246,7 +246,7 @@ impl<'a> Survey<'a> {
 
     /// Returns the obstacle that the module's own rules see in a node, whatever the node's condition.
     fn rule_against(&self, module: &ModuleName, node: &NodeId, facts: &'a NodeFacts) -> Option<Obstacle<'_>> {
-        if facts.modules.get(module.module()).is_none_or(|declared| declared.kind == Kind::External) {
+        if !facts.has_code(module) {
             return Some(Obstacle::NoSuchModule);
         }
         if let Some(only) = facts.labels.get(labels::DEDICATED).filter(|only| *only != module.module()) {
@@ -358,6 +358,11 @@ impl<'a> Survey<'a> {
 }
 
 impl NodeFacts {
+    /// Returns whether the node's program has code for a module, or for the module of a shard.
+    pub(crate) fn has_code(&self, module: &ModuleName) -> bool {
+        self.modules.get(module.module()).is_some_and(|declared| declared.kind != Kind::External)
+    }
+
     /// Returns why a module or a shard belongs on another node.
     fn avoids(&self, name: &ModuleName) -> Option<&String> {
         self.avoids.get(name).or_else(|| self.avoids.get(name.module()))

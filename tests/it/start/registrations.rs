@@ -25,6 +25,8 @@ async fn contradiction_fails_the_start_and_names_what_to_remove() {
             "both `.state(StateClass::Checkpointed { every: 1s })` and `.state(StateClass::Durable)`",
         ),
         (plain().stateless().state(StateClass::Fixed), "both `.stateless()` and `.state(StateClass::Fixed)`"),
+        (plain().stateless().replicated(1001), "it asks for 1001 hosts; ask for 1 to 1000"),
+        (Module::external::<RelayHandle>("far").state(checkpointed(1)), "is external, so no node has its state"),
         (visits().state(checkpointed(0)), "`every` is 0"),
         (plain().state(checkpointed(1)), "has no `State` parameter"),
         (
