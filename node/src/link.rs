@@ -24,7 +24,7 @@ use std::{
     panic::AssertUnwindSafe,
     pin::pin,
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
+        Arc,
         atomic::{AtomicU32, AtomicU64, AtomicUsize, Ordering},
     },
     time::Duration,
@@ -45,6 +45,7 @@ use outpost_proto::{
     cluster::v1::{CarryResponse, MuxAnswer},
     id::{ModuleName, NodeId},
 };
+use parking_lot::Mutex;
 use tokio::{
     sync::{Notify, watch},
     task::{AbortHandle, JoinSet},
@@ -779,7 +780,7 @@ impl Links {
 
     /// Returns the link to a node; a new link if the node's address has changed.
     pub(crate) fn to(&self, node: &NodeId, address: SocketAddr) -> Arc<Link> {
-        let OpenLinks { links, tasks } = &mut *self.lock();
+        let OpenLinks { links, tasks } = &mut *self.open.lock();
         if let Some(OpenLink { link, .. }) = links.get(node)
             && link.address == address
         {
@@ -795,18 +796,14 @@ impl Links {
 
     /// Returns all links, ordered by node.
     pub(crate) fn all(&self) -> Vec<Arc<Link>> {
-        let mut links: Vec<_> = self.lock().links.values().map(|open| Arc::clone(&open.link)).collect();
+        let mut links: Vec<_> = self.open.lock().links.values().map(|open| Arc::clone(&open.link)).collect();
         links.sort_by(|a, b| a.node.cmp(&b.node));
         links
     }
 
     /// Closes the links to nodes that are gone.
     pub(crate) fn keep(&self, mut there: impl FnMut(&NodeId) -> bool) {
-        self.lock().links.retain(|node, _| there(node));
-    }
-
-    fn lock(&self) -> MutexGuard<'_, OpenLinks> {
-        self.open.lock().unwrap_or_else(PoisonError::into_inner)
+        self.open.lock().links.retain(|node, _| there(node));
     }
 }
 

@@ -35,7 +35,7 @@ use crate::{
     spec::StateClass,
     state::State,
 };
-pub use messages::{Command, Event};
+pub use messages::{MoveCommand, MoveEvent};
 #[cfg(feature = "testing")]
 pub use normal_form::Numbers;
 
@@ -254,38 +254,38 @@ impl Core {
     }
 
     /// Handles an event, and returns what to do now, by the state of the log.
-    pub fn on_event(&mut self, now: Tick, event: Event, state: &State) -> Vec<Command> {
+    pub fn on_event(&mut self, now: Tick, event: MoveEvent, state: &State) -> Vec<MoveCommand> {
         let mut commands = Vec::new();
         // Hundreds of modules have events at once, and none concerns another.
         let only = event.module().filter(|_| self.looked == state.index).cloned();
         match event {
-            Event::Divided { module, id, move_id, shards } => {
+            MoveEvent::Divided { module, id, move_id, shards } => {
                 if let Some(instance) = self.instance(&module, id).filter(|instance| !instance.keeps(move_id)) {
                     instance.children = Some((move_id, shards));
                 }
             }
-            Event::Started { module, id, hooks } => match self.instance(&module, id) {
+            MoveEvent::Started { module, id, hooks } => match self.instance(&module, id) {
                 Some(instance) => {
                     instance.phase = Phase::Ready;
                     instance.hooks = hooks;
                 }
                 // The instance was given up meanwhile.
-                None => commands.push(Command::Retire { module, id }),
+                None => commands.push(MoveCommand::Retire { module, id }),
             },
-            Event::Failed { module, id, error } => self.fail(now, &module, id, error, state, &mut commands),
-            Event::Lost { module, id, error } => {
+            MoveEvent::Failed { module, id, error } => self.fail(now, &module, id, error, state, &mut commands),
+            MoveEvent::Lost { module, id, error } => {
                 if let Some(instance) = self.instance(&module, id)
                     && matches!(instance.content, Content::Copy { .. })
                 {
                     instance.phase = Phase::Lost { error };
                 }
             }
-            Event::Copied { module, id } => {
+            MoveEvent::Copied { module, id } => {
                 if let Some(Instance { content: Content::Copy { copied, .. }, .. }) = self.instance(&module, id) {
                     *copied = true;
                 }
             }
-            Event::Given { module, id, move_id, bytes, release } => {
+            MoveEvent::Given { module, id, move_id, bytes, release } => {
                 // The release may arrive before this node has applied the handover.
                 let source = state
                     .assignments
@@ -299,7 +299,7 @@ impl Core {
                     instance.content = Content::Whole { move_id, epoch, bytes, release, at: Some(now) };
                 }
             }
-            Event::Activated { module, id, loss } => {
+            MoveEvent::Activated { module, id, loss } => {
                 if let Some(instance) = self.instance(&module, id)
                     && let Phase::Activating { epoch } = instance.phase
                 {
@@ -307,12 +307,12 @@ impl Core {
                     instance.loss = loss;
                 }
             }
-            Event::Closed { module, id } => {
+            MoveEvent::Closed { module, id } => {
                 if let Some(Instance { phase: Phase::Sealed { closed, .. }, .. }) = self.instance(&module, id) {
                     closed.get_or_insert(now);
                 }
             }
-            Event::NotReceived { module, id, move_id, error } => {
+            MoveEvent::NotReceived { module, id, move_id, error } => {
                 // The module was not released, since no target has the state that the release needs. It will not be
                 // released for this move.
                 if let Some(instance) = self.instance(&module, id)
@@ -321,7 +321,7 @@ impl Core {
                     instance.keeps = Some((move_id, error));
                 }
             }
-            Event::Installed { module, id, move_id: by } => {
+            MoveEvent::Installed { module, id, move_id: by } => {
                 // No call is inside, even if the core has not heard of that yet: otherwise there would have been no state
                 // to take. The target may ask again, if the answer was lost. A source that has asked for the module back
                 // does not release it, even if it could not open its gate again.
@@ -330,19 +330,19 @@ impl Core {
                     && move_id == by
                 {
                     instance.phase = Phase::Given { epoch, move_id };
-                    commands.push(Command::Release { module, id, move_id });
+                    commands.push(MoveCommand::Release { module, id, move_id });
                 }
             }
-            Event::Asked { module } => {
+            MoveEvent::Asked { module } => {
                 self.asked.remove(&module);
             }
-            Event::Lease { term } => {
+            MoveEvent::Lease { term } => {
                 if self.lease != term {
                     self.hold(&mut commands);
                 }
                 self.lease = term;
             }
-            Event::Look => {}
+            MoveEvent::Look => {}
         }
         if std::mem::replace(&mut self.looked, state.index) != state.index {
             let wanted = state.assignments.iter().filter(|(_, assignment)| self.want(assignment) != Want::Nothing);
@@ -352,7 +352,7 @@ impl Core {
             self.look_at(now, &module, state, &mut commands);
         }
         for command in &commands {
-            if let Command::Open { module, id, .. } = command
+            if let MoveCommand::Open { module, id, .. } = command
                 && let Some(instance) = self.instance(module, *id)
             {
                 instance.again = false;
@@ -376,11 +376,11 @@ impl Core {
 
     /// Closes the gates of exclusive modules, since their lease was lost or replaced. A gate opens again when there is a
     /// lease and the assignment asks for it.
-    fn hold(&mut self, commands: &mut Vec<Command>) {
+    fn hold(&mut self, commands: &mut Vec<MoveCommand>) {
         for (module, instance) in &mut self.instances {
             if let Phase::Serving { epoch, exclusive: true } = instance.phase {
                 instance.phase = Phase::Held { epoch };
-                commands.push(Command::Close { module: module.clone(), id: instance.id });
+                commands.push(MoveCommand::Close { module: module.clone(), id: instance.id });
             }
         }
     }
@@ -392,7 +392,7 @@ impl Core {
         id: InstanceId,
         error: String,
         state: &State,
-        commands: &mut Vec<Command>,
+        commands: &mut Vec<MoveCommand>,
     ) {
         let failures = self.failures.get(module).copied().unwrap_or_default();
         let assignment = state.assignments.get(module);
@@ -415,7 +415,7 @@ impl Core {
         let epoch = assignment.map_or(Epoch::default(), |assignment| assignment.epoch);
         let move_id = assignment.and_then(Assignment::movement).map(|moving| moving.id);
         if instance.phase != Phase::Starting {
-            commands.push(Command::Retire { module: module.clone(), id });
+            commands.push(MoveCommand::Retire { module: module.clone(), id });
         }
         instance.phase = Phase::Failed { error, again, epoch, move_id };
     }
@@ -505,7 +505,7 @@ impl Core {
         }
     }
 
-    fn look_at(&mut self, now: Tick, module: &ModuleName, state: &State, commands: &mut Vec<Command>) {
+    fn look_at(&mut self, now: Tick, module: &ModuleName, state: &State, commands: &mut Vec<MoveCommand>) {
         let assignment = state.assignments.get(module);
         let want = assignment.map_or(Want::Nothing, |assignment| self.want(assignment));
         let version = assignment.map_or(0, |assignment| assignment.version);
@@ -515,7 +515,7 @@ impl Core {
         if let Some(instance) = self.instances.get(module)
             && is_of_the_past(now, instance, &want, self.serves_copies)
         {
-            commands.push(Command::Retire { module: module.clone(), id: instance.id });
+            commands.push(MoveCommand::Retire { module: module.clone(), id: instance.id });
             self.instances.remove(module);
         }
         if let (Want::Serve { .. }, Some(assignment)) = (&want, assignment)
@@ -525,10 +525,10 @@ impl Core {
         }
         let lease = self.lease;
         let class = self.classes.get(module.module()).copied().unwrap_or_default();
-        let mut propose = |commands: &mut Vec<Command>, change, why: String| {
+        let mut propose = |commands: &mut Vec<MoveCommand>, change, why: String| {
             let known = self.asked.insert(module.clone(), version);
             if known != Some(version) {
-                commands.push(Command::Propose { module: module.clone(), expect: version, change, why });
+                commands.push(MoveCommand::Propose { module: module.clone(), expect: version, change, why });
             }
         };
         let Some(instance) = self.instances.get_mut(module) else {
@@ -540,7 +540,7 @@ impl Core {
                 }
                 Want::Prepare { .. } | Want::Serve { .. } | Want::Hold { .. } => {
                     self.instances.insert(module.clone(), Instance::new(self.next, Phase::Starting, Content::Own));
-                    commands.push(Command::Start { module: module.clone(), id: self.next });
+                    commands.push(MoveCommand::Start { module: module.clone(), id: self.next });
                     self.next += 1;
                 }
             }
@@ -548,9 +548,9 @@ impl Core {
         };
         let id = instance.id;
         let module = module.clone();
-        let open = |commands: &mut Vec<Command>, epoch, own, exclusive| {
+        let open = |commands: &mut Vec<MoveCommand>, epoch, own, exclusive| {
             let term = if exclusive { lease } else { None };
-            commands.push(Command::Open { module: module.clone(), id, epoch, own, term });
+            commands.push(MoveCommand::Open { module: module.clone(), id, epoch, own, term });
         };
         let unsaid = matches!(want, Want::Serve { active: false, .. });
         match (&mut instance.phase, want) {
@@ -560,7 +560,7 @@ impl Core {
                 instance.phase = Phase::Starting;
                 instance.content = Content::Own;
                 instance.again = true;
-                commands.push(Command::Start { module, id: instance.id });
+                commands.push(MoveCommand::Start { module, id: instance.id });
             }
             (Phase::Failed { error, .. } | Phase::Lost { error }, Want::Prepare { .. }) => {
                 let why = format!("it can't be on {}: {error}", self.me.node);
@@ -577,7 +577,7 @@ impl Core {
             (Phase::Ready, Want::Prepare { id: move_id, from, .. }) => match &instance.content {
                 Content::Own => {
                     instance.content = Content::Copy { move_id, copied: false };
-                    commands.push(Command::Fill { module, id, move_id, from });
+                    commands.push(MoveCommand::Fill { module, id, move_id, from });
                 }
                 Content::Copy { copied: false, .. } => {}
                 Content::Copy { .. } | Content::Whole { .. } => propose(commands, AssignmentChange::Handover, String::new()),
@@ -588,7 +588,7 @@ impl Core {
                 instance.own = epoch;
                 if instance.hooks {
                     instance.phase = Phase::Activating { epoch };
-                    commands.push(Command::Activate { module, id, epoch, restore: false });
+                    commands.push(MoveCommand::Activate { module, id, epoch, restore: false });
                 } else if lease.is_some() {
                     instance.phase = Phase::Held { epoch };
                     self.look_at(now, &module, state, commands);
@@ -614,7 +614,7 @@ impl Core {
                 instance.again |= restore;
                 if instance.hooks || restore {
                     instance.phase = Phase::Activating { epoch };
-                    commands.push(Command::Activate { module, id, epoch, restore });
+                    commands.push(MoveCommand::Activate { module, id, epoch, restore });
                 } else if !active && instance.again {
                     instance.phase = Phase::Held { epoch };
                     propose(commands, AssignmentChange::Activated, String::new());
@@ -661,7 +661,7 @@ impl Core {
             }
             (Phase::Serving { epoch, .. }, Want::Hold { .. }) => {
                 instance.phase = Phase::Held { epoch: *epoch };
-                commands.push(Command::Close { module, id });
+                commands.push(MoveCommand::Close { module, id });
             }
             // Until the release, this node serves the module and no other node does, whatever becomes of the proposal.
             (phase @ (Phase::Serving { .. } | Phase::Held { .. } | Phase::Sealed { .. }), Want::Give { epoch, move_id, .. })
@@ -681,7 +681,7 @@ impl Core {
             (Phase::Serving { .. } | Phase::Held { .. }, Want::Give { epoch, move_id, .. }) if lease.is_some() => {
                 // If no state travels, no call has to leave before others enter at the target. So the gate closes at once.
                 instance.phase = Phase::Sealed { epoch, move_id, closed: (!class.travels()).then_some(now) };
-                commands.push(Command::Seal { module, id, move_id, term: lease });
+                commands.push(MoveCommand::Seal { module, id, move_id, term: lease });
             }
             (Phase::Sealed { closed: Some(closed), .. }, Want::Give { move_id, .. })
                 if now - *closed >= self.sealed_for =>

@@ -7,17 +7,14 @@
 //!
 //! **Invariant:** no call waits for one host while another one has a free seat.
 
-use std::{
-    any::Any,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-    time::Duration,
-};
+use std::{any::Any, sync::Arc, time::Duration};
 
 use futures_util::{FutureExt as _, StreamExt as _, stream::FuturesUnordered};
 use outpost_proto::{
     cluster::v1::{ReserveRequest, pool_client::PoolClient},
     id::ModuleName,
 };
+use parking_lot::{Mutex, MutexGuard};
 use tokio::{
     sync::{OwnedSemaphorePermit, Semaphore},
     time::{Instant, sleep},
@@ -102,7 +99,7 @@ impl Pool {
     }
 
     fn meter(&self) -> MutexGuard<'_, Meter> {
-        let mut meter = self.meter.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut meter = self.meter.lock();
         let now = Instant::now();
         let spent = (now - meter.until) * meter.calls as u32;
         meter.spent += spent;

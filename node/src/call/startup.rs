@@ -1,11 +1,9 @@
 //! Finds factories that wait for each other while a node starts.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    sync::{Mutex, PoisonError},
-};
+use std::collections::{BTreeMap, BTreeSet};
 
 use outpost_proto::{graph::path, id::ModuleName};
+use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use crate::context::{StartingModule, error::CallError};
@@ -51,31 +49,31 @@ impl StartupWaits {
     ) -> Result<Option<Edge<'_>>, CallError> {
         let Some(from) = starting.filter(|starting| starting.node == self.node) else { return Ok(None) };
         let edge = (self.names[from.index as usize].clone(), module.clone());
-        let mut state = self.state();
+        let mut state = self.state.lock();
         *state.waits.entry(edge.clone()).or_default() += 1;
         let circle = path(&state.graph(), &edge.0, &edge.0);
         // The guard takes the lock when it is dropped.
         drop(state);
         let edge = Edge { waits: self, edge };
         let Some(circle) = circle else { return Ok(Some(edge)) };
-        self.state().circle = Some(circle.clone());
+        self.state.lock().circle = Some(circle.clone());
         self.circle_found.notify_one();
         Err(CallError::WaitCycle(circle))
     }
 
     /// Returns the modules that wait, each with the modules that it waits for.
     pub(crate) fn graph(&self) -> Graph {
-        self.state().graph()
+        self.state.lock().graph()
     }
 
     /// Forgets the circle. A module that is tried again may find that the others have started meanwhile.
     pub(crate) fn forget_circle(&self) {
-        self.state().circle = None;
+        self.state.lock().circle = None;
     }
 
     /// Returns the circle that was found, if there is one.
     pub(crate) fn found_circle(&self) -> Option<Vec<ModuleName>> {
-        self.state().circle.clone()
+        self.state.lock().circle.clone()
     }
 
     /// Waits until a circle is found. Cancel safe.
@@ -87,10 +85,6 @@ impl StartupWaits {
             self.circle_found.notified().await;
         }
     }
-
-    fn state(&self) -> std::sync::MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
 }
 
 /// The wait of a factory for a module. Ends when dropped.
@@ -101,7 +95,7 @@ pub(crate) struct Edge<'a> {
 
 impl Drop for Edge<'_> {
     fn drop(&mut self) {
-        let mut state = self.waits.state();
+        let mut state = self.waits.state.lock();
         if let Some(count) = state.waits.get_mut(&self.edge) {
             *count -= 1;
             if *count == 0 {

@@ -48,7 +48,7 @@ use std::{
     net::SocketAddr,
     path::PathBuf,
     sync::{
-        Arc, Mutex, MutexGuard,
+        Arc,
         atomic::{AtomicBool, AtomicU64, Ordering},
     },
 };
@@ -57,6 +57,7 @@ use futures_util::FutureExt as _;
 use openraft::Raft;
 use outpost_placement::{AssignmentChange, Command, Outcome, Proposal, State};
 use outpost_proto::{cluster::v1 as wire, id::NodeId};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::{
     sync::{Mutex as AsyncMutex, watch},
     task::JoinSet,

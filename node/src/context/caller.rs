@@ -14,13 +14,14 @@ use std::{
     collections::HashMap,
     num::NonZeroU64,
     sync::{
-        Arc, LazyLock, Mutex, MutexGuard, PoisonError,
+        Arc, LazyLock,
         atomic::{AtomicU64, Ordering},
     },
 };
 
 use bytes::Bytes;
 use outpost_proto::cluster::v1::{EntityChain, entity_chain::Entity};
+use parking_lot::{Mutex, MutexGuard};
 use prost::Message as _;
 
 use super::{CallContext, call_path::CallPath, trace::Trace};
@@ -117,7 +118,7 @@ impl BaggageId {
 /// Returns the baggage of all calls in progress in this process, locked.
 fn held() -> MutexGuard<'static, HashMap<BaggageId, Baggage>> {
     static HELD: LazyLock<Mutex<HashMap<BaggageId, Baggage>>> = LazyLock::new(Mutex::default);
-    HELD.lock().unwrap_or_else(PoisonError::into_inner)
+    HELD.lock()
 }
 
 /// Holds the baggage of a call, for as long as the call and its answer last.

@@ -9,9 +9,11 @@
 //! ```
 
 use std::sync::{
-    Arc, Mutex, PoisonError, Weak,
+    Arc, Weak,
     atomic::{AtomicU64, Ordering},
 };
+
+use parking_lot::Mutex;
 
 const STAMP_BITS: u32 = 24;
 const STAMP: u64 = (1 << STAMP_BITS) - 1;
@@ -71,7 +73,7 @@ static MARKS: Mutex<Vec<Weak<Mark>>> = Mutex::new(Vec::new());
 thread_local! {
     static MARK: Arc<Mark> = {
         let mark = Arc::default();
-        let mut marks = MARKS.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut marks = MARKS.lock();
         marks.retain(|mark| mark.strong_count() > 0);
         marks.push(Arc::downgrade(&mark));
         mark
@@ -118,7 +120,7 @@ pub(crate) fn sample(number: u64, ours: impl Fn(Site) -> bool) -> Vec<Hold> {
         let since = number.saturating_sub((now + STAMP - stamp) % STAMP);
         Some(Hold { site, thread: Arc::as_ptr(&mark).addr(), since })
     };
-    MARKS.lock().unwrap_or_else(PoisonError::into_inner).iter().filter_map(Weak::upgrade).filter_map(look).collect()
+    MARKS.lock().iter().filter_map(Weak::upgrade).filter_map(look).collect()
 }
 
 #[cfg(test)]

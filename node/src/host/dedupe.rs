@@ -15,13 +15,14 @@
 pub(crate) mod book;
 
 use std::{
-    sync::{Arc, Mutex, MutexGuard, PoisonError, Weak},
+    sync::{Arc, Weak},
     time::Duration,
 };
 
 use bytes::Bytes;
 use http_body_util::{BodyExt as _, Full, LengthLimitError, Limited};
 use outpost_proto::id::{Epoch, ModuleName};
+use parking_lot::Mutex;
 use tokio::{
     sync::watch,
     task::JoinSet,
@@ -151,8 +152,8 @@ impl Dedupe {
         F: Future<Output: Into<RunResult>> + Send + 'static,
     {
         let mut answer = {
-            let mut book = self.book();
-            let old = self.ages.lock().unwrap_or_else(PoisonError::into_inner).old(book.given());
+            let mut book = self.book.lock();
+            let old = self.ages.lock().old(book.given());
             let may_have_forgotten = match earlier {
                 EarlierTries::None => false,
                 EarlierTries::Remembered => book.dropped() > old,
@@ -184,7 +185,7 @@ impl Dedupe {
     }
 
     fn start(&self, run: Run, module: impl Future<Output: Into<RunResult>> + Send + 'static) {
-        let mut runs = self.runs.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut runs = self.runs.lock();
         runs.spawn(async move {
             let reply = tokio::select! {
                 reply = module => reply.into(),
@@ -201,12 +202,12 @@ impl Dedupe {
     /// `Gate::drained`.
     pub(crate) fn cut(&self, epoch: Epoch) {
         let running: Vec<(Key, AnswerChannel)> =
-            self.book().running().map(|(key, running)| (key.clone(), Arc::clone(running))).collect();
+            self.book.lock().running().map(|(key, running)| (key.clone(), Arc::clone(running))).collect();
         for (key, running) in running {
             let error = CallError::Cut { module: self.module.clone(), epoch };
             self.ended(key, &running, Reply::of(error.into()).into());
         }
-        self.runs.lock().unwrap_or_else(PoisonError::into_inner).abort_all();
+        self.runs.lock().abort_all();
     }
 
     /// Encodes the answers for the module's next instance. That instance answers a call that runs now with an error:
@@ -214,7 +215,7 @@ impl Dedupe {
     /// is drained, or if it was cut and [`Dedupe::cut`] was called.
     pub(crate) fn encode(&self) -> Bytes {
         let interrupted = CallError::Interrupted { module: self.module.clone() };
-        self.book().encode(&Reply::of(interrupted.into()))
+        self.book.lock().encode(&Reply::of(interrupted.into()))
     }
 
     /// Takes over the answers of the module's last instance.
@@ -225,13 +226,13 @@ impl Dedupe {
         if probes::is_broken(Rule::AnswersTravel) {
             return Ok(());
         }
-        self.book().decode(encoded)
+        self.book.lock().decode(encoded)
     }
 
     /// Takes the answers for a range of keys from the shard that this one was split from.
     pub(crate) fn inherit(&self, parent: &Self, range: outpost_proto::shard::HashRange) {
-        let answers = parent.book().answers_in(range);
-        let mut book = self.book();
+        let answers = parent.book.lock().answers_in(range);
+        let mut book = self.book.lock();
         for (key, reply) in answers {
             book.finish(key, reply);
         }
@@ -241,7 +242,7 @@ impl Dedupe {
     fn ended(&self, key: Key, running: &AnswerChannel, RunResult { reply, is_final }: RunResult) {
         let reply = Arc::new(reply);
         {
-            let mut book = self.book();
+            let mut book = self.book.lock();
             if !matches!(book.look(&key), Some(Entry::Runs(known)) if Arc::ptr_eq(known, running)) {
                 return;
             }
@@ -255,10 +256,6 @@ impl Dedupe {
             }
         }
         running.send_replace(Some(reply));
-    }
-
-    fn book(&self) -> MutexGuard<'_, Book<AnswerChannel>> {
-        self.book.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

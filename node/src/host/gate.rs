@@ -14,13 +14,14 @@ pub(crate) mod in_flight;
 
 use std::{
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
+        Arc,
         atomic::{AtomicBool, AtomicU8, AtomicU64, AtomicUsize, Ordering},
     },
     task::{Context, Poll, Waker},
 };
 
 use outpost_proto::id::{Epoch, ModuleName};
+use parking_lot::Mutex;
 use slab::Slab;
 use tokio::sync::Notify;
 
@@ -201,13 +202,13 @@ impl Gate {
 
     /// Returns a number that tells this opening of the gate from all others.
     pub(crate) fn opening(&self) -> u64 {
-        *self.opening.lock().unwrap_or_else(PoisonError::into_inner)
+        *self.opening.lock()
     }
 
     /// Runs `act`, unless the gate has been opened again or closed for good since `opening`. A task that was begun for
     /// a move may go on after the move is over.
     pub(crate) fn during(&self, opening: u64, act: impl FnOnce()) {
-        let known = self.opening.lock().unwrap_or_else(PoisonError::into_inner);
+        let known = self.opening.lock();
         if *known == opening {
             act();
         }
@@ -215,7 +216,7 @@ impl Gate {
 
     /// Closes the gate for good.
     pub(crate) fn give_up(&self) {
-        *self.opening.lock().unwrap_or_else(PoisonError::into_inner) += 1;
+        *self.opening.lock() += 1;
         self.close();
     }
 
@@ -237,7 +238,7 @@ impl Gate {
     /// Calls that were refused for want of a lease should be woken when it holds again:
     /// the driver does so through the slot.
     pub(crate) fn open(&self, epoch: Epoch, term: u64) {
-        let mut opening = self.opening.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut opening = self.opening.lock();
         if self.fenced.load(Ordering::SeqCst) {
             return;
         }
@@ -308,7 +309,7 @@ impl Gate {
     /// Cuts calls off. Each of them ends with an error when it is next polled.
     pub(crate) fn cut(&self, cut: Cut) {
         self.cut.fetch_max(cut as u8, Ordering::SeqCst);
-        let wakers: Vec<Waker> = self.waiting().iter_mut().filter_map(|(_, waker)| waker.take()).collect();
+        let wakers: Vec<Waker> = self.waiting.lock().iter_mut().filter_map(|(_, waker)| waker.take()).collect();
         for waker in wakers {
             waker.wake();
         }
@@ -322,10 +323,6 @@ impl Gate {
             1 => streams,
             _ => true,
         }
-    }
-
-    fn waiting(&self) -> MutexGuard<'_, Slab<Option<Waker>>> {
-        self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -356,7 +353,7 @@ impl CutWait {
     /// whether the call is streaming responses.
     pub(crate) fn poll_cut(&mut self, gate: &Gate, streams: bool, cx: &Context<'_>) -> Poll<()> {
         {
-            let mut waiting = gate.waiting();
+            let mut waiting = gate.waiting.lock();
             let key = *self.0.get_or_insert_with(|| waiting.insert(None));
             match &mut waiting[key] {
                 Some(waker) => waker.clone_from(cx.waker()),
@@ -371,7 +368,7 @@ impl CutWait {
     #[inline]
     pub(crate) fn end(&mut self, gate: &Gate) {
         if let Some(key) = self.0.take() {
-            gate.waiting().remove(key);
+            gate.waiting.lock().remove(key);
         }
     }
 }

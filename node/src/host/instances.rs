@@ -1,6 +1,8 @@
 //! Keeps the gates of all instances of one module on this node, to count their calls and to fence them.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
+
+use parking_lot::Mutex;
 
 use super::gate::Gate;
 
@@ -37,7 +39,7 @@ fn with_calls_of(counts: [u64; 3], gate: &Arc<Gate>) -> [u64; 3] {
 impl Instances {
     /// Includes the calls of an instance.
     pub(crate) fn watch(&self, gate: &Arc<Gate>) {
-        let mut gates = self.lock();
+        let mut gates = self.0.lock();
         gates.settle();
         gates.any = true;
         gates.there.push(Arc::clone(gate));
@@ -48,7 +50,7 @@ impl Instances {
 
     /// Fences the gates of all instances, and of those to come: see [`Gate::fence`].
     pub(crate) fn fence(&self) {
-        let mut gates = self.lock();
+        let mut gates = self.0.lock();
         gates.fenced = true;
         for gate in gates.there.iter() {
             gate.fence();
@@ -56,25 +58,21 @@ impl Instances {
     }
 
     pub(crate) fn is_fenced(&self) -> bool {
-        self.lock().fenced
+        self.0.lock().fenced
     }
 
     /// Returns whether there ever was an instance.
     pub(crate) fn any(&self) -> bool {
-        self.lock().any
+        self.0.lock().any
     }
 
     /// Returns the calls of all instances: how many have ended, by origin (here, a client, another node), and how many
     /// are inside now.
     pub(crate) fn admitted(&self) -> ([u64; 3], usize) {
-        let mut gates = self.lock();
+        let mut gates = self.0.lock();
         gates.settle();
         let ended = gates.there.iter().fold(gates.past, with_calls_of);
         (ended, gates.there.iter().map(|gate| gate.inside()).sum())
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Gates> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -2,7 +2,7 @@
 
 use std::{
     sync::{
-        Arc, Mutex, MutexGuard, OnceLock, PoisonError,
+        Arc, OnceLock,
         atomic::{AtomicU64, Ordering},
     },
     time::Duration,
@@ -12,6 +12,7 @@ use outpost_proto::{
     id::{Epoch, ModuleName, NodeId},
     shard::HashRange,
 };
+use parking_lot::{Mutex, MutexGuard};
 use tokio::time::Instant;
 
 use super::{
@@ -115,7 +116,7 @@ impl Shard {
     }
 
     pub(crate) fn usage(&self) -> MutexGuard<'_, Usage> {
-        self.usage.lock().unwrap_or_else(PoisonError::into_inner)
+        self.usage.lock()
     }
 
     /// Notes the epoch of the shard's assignment. Must be called before that assignment sets the shard's slots.
@@ -170,14 +171,14 @@ impl Shard {
 
     /// Returns where another node has lately reported the shard to be.
     pub(crate) fn hint(&self) -> Option<Hint> {
-        let mut hint = self.hint.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut hint = self.hint.lock();
         hint.take_if(|(_, told)| told.elapsed() >= HINT_TTL);
         hint.as_ref().map(|(hint, _)| hint.clone())
     }
 
     /// Notes where the shard is, as another node has reported. Returns whether that is news.
     pub(crate) fn moved(&self, epoch: Epoch, node: &NodeId) -> bool {
-        let mut hint = self.hint.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut hint = self.hint.lock();
         let is_news = hint.as_ref().is_none_or(|((known, _), _)| *known < epoch);
         if is_news {
             *hint = Some(((epoch, node.clone()), Instant::now()));

@@ -14,7 +14,7 @@ use std::{
     collections::BTreeMap,
     net::SocketAddr,
     sync::{
-        Arc, Mutex, PoisonError, Weak,
+        Arc, Weak,
         atomic::{AtomicUsize, Ordering},
     },
 };
@@ -22,6 +22,7 @@ use std::{
 use futures_util::{FutureExt as _, future::BoxFuture};
 use http::HeaderValue;
 use outpost_proto::id::ModuleName;
+use parking_lot::Mutex;
 use tokio::{
     sync::{Notify, watch},
     task::JoinSet,
@@ -114,7 +115,7 @@ impl Externals {
 
     /// Returns the servers of an address, and begins to watch them unless somebody does.
     pub(crate) fn open(self: &Arc<Self>, module: &ModuleName, address: &str) -> Arc<Upstream> {
-        let mut open = self.open.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut open = self.open.lock();
         let key = (module.clone(), address.to_owned());
         if let Some(upstream) = open.get(&key).and_then(Weak::upgrade) {
             return upstream;
@@ -138,7 +139,7 @@ impl Externals {
     }
 
     fn spawn(&self, task: BoxFuture<'static, ()>) {
-        let mut tasks = self.tasks.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut tasks = self.tasks.lock();
         while tasks.try_join_next().is_some() {}
         tasks.spawn_on(task, self.workers.handle());
     }

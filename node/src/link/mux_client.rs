@@ -14,7 +14,7 @@ use std::{
     future::poll_fn,
     mem,
     pin::Pin,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::Arc,
     task::{Context, Poll, Waker},
 };
 
@@ -26,6 +26,7 @@ use outpost_proto::{
     cluster::v1::{CarryResponse, MuxAnswer, MuxParcel, carry_response},
     id::ModuleName,
 };
+use parking_lot::{Mutex, MutexGuard};
 use tokio::{sync::oneshot, task::coop::consume_budget};
 use tokio_stream::Stream;
 use tonic::Status;
@@ -231,7 +232,7 @@ impl MuxClient {
     }
 
     fn lock(&self) -> MutexGuard<'_, Calls> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

@@ -15,7 +15,7 @@ use std::{
     mem,
     pin::{Pin, pin},
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
+        Arc,
         atomic::{AtomicBool, AtomicU8, Ordering},
     },
     task::{Context, Poll, Wake, Waker},
@@ -29,6 +29,7 @@ use futures_util::{
 };
 use hyper::rt::Executor as _;
 use hyper_util::rt::TokioExecutor;
+use parking_lot::Mutex;
 use tokio::{task::coop, time::Instant};
 
 use super::{Relocation, Threads};
@@ -235,16 +236,12 @@ impl StreamExecutor {
         })
         .await;
     }
-
-    fn begun(&self) -> MutexGuard<'_, Vec<BoxFuture<'static, ()>>> {
-        self.0.begun.lock().unwrap_or_else(PoisonError::into_inner)
-    }
 }
 
 impl<F: Future<Output = ()> + Send + 'static> hyper::rt::Executor<F> for StreamExecutor {
     fn execute(&self, stream: F) {
         if self.0.all || self.0.next.swap(false, Ordering::Relaxed) {
-            self.begun().push(Box::pin(stream));
+            self.0.begun.lock().push(Box::pin(stream));
         } else if let Some(workers) = self.destination() {
             workers.enter(|| TokioExecutor::new().execute(stream));
         } else {
@@ -320,9 +317,9 @@ impl<C: Future> Future for ConnectionTask<C> {
                 return Poll::Pending;
             }
             let staying = |stream| InlineStream { streams: this.streams.clone(), stream: Some(stream) };
-            this.running.extend(this.streams.begun().drain(..).map(staying));
+            this.running.extend(this.streams.0.begun.lock().drain(..).map(staying));
             while let Poll::Ready(Some(())) = this.running.poll_next_unpin(cx) {}
-            if this.streams.begun().is_empty() {
+            if this.streams.0.begun.lock().is_empty() {
                 break;
             }
         }

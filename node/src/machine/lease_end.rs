@@ -1,10 +1,8 @@
 //! Holds the deadline of this node's lease, which is its right to serve.
 
-use std::sync::{
-    Mutex, PoisonError,
-    atomic::{AtomicU64, Ordering},
-};
+use std::sync::atomic::{AtomicU64, Ordering};
 
+use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use super::{
@@ -31,13 +29,13 @@ pub(crate) struct LeaseEnd {
 impl LeaseEnd {
     /// Returns the number of revocations. Read it before the lease is asked for.
     pub(crate) fn revocations(&self) -> u64 {
-        *self.revocations.lock().unwrap_or_else(PoisonError::into_inner)
+        *self.revocations.lock()
     }
 
     /// Grants the lease until `end`, unless it was revoked since it was asked for: then nobody knows how long ago that
     /// was. Returns its term, which is a new one if the lease did not hold.
     pub(crate) fn grant(&self, end: CoarseInstant, revocations: u64) -> Option<u64> {
-        let known = self.revocations.lock().unwrap_or_else(PoisonError::into_inner);
+        let known = self.revocations.lock();
         if *known != revocations {
             return None;
         }
@@ -52,7 +50,7 @@ impl LeaseEnd {
 
     /// Revokes the lease, because nobody knows how much time has passed.
     pub(crate) fn revoke(&self) {
-        let mut revocations = self.revocations.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut revocations = self.revocations.lock();
         *revocations += 1;
         self.end.store(0, Ordering::SeqCst);
         self.revoked.notify_one();

@@ -9,7 +9,7 @@ use std::{
     cell::{Cell, RefCell},
     io,
     net::SocketAddr,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::Arc,
     task::{Context, Poll},
     time::Duration,
 };
@@ -19,6 +19,7 @@ use futures_util::{FutureExt as _, TryStreamExt as _, future::BoxFuture};
 use http::HeaderMap;
 use object_store::{ObjectStore as _, ObjectStoreExt as _, memory::InMemory};
 use outpost_proto::id::{Epoch, ModuleName, NodeId};
+use parking_lot::{Mutex, MutexGuard};
 use slab::Slab;
 use tokio::{
     io::{AsyncRead, AsyncWrite},
@@ -196,7 +197,7 @@ pub(crate) struct Waits(Mutex<Slab<(Instant, bool)>>);
 
 impl Waits {
     pub(crate) fn lock(&self) -> MutexGuard<'_, Slab<(Instant, bool)>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     /// Adds a waiting call until the returned guard is dropped.

@@ -1,9 +1,8 @@
 //! Gives each thread a small number, so that it can count on a cache line of its own.
 
-use std::{
-    cell::Cell,
-    sync::{Mutex, PoisonError},
-};
+use std::cell::Cell;
+
+use parking_lot::Mutex;
 
 /// The number of threads with a line of their own. All others share one, and count with atomic additions.
 pub(crate) const THREADS: usize = 32;
@@ -45,7 +44,7 @@ struct LineLoan(usize);
 
 impl LineLoan {
     fn take() -> Self {
-        let mut free = FREE.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut free = FREE.lock();
         let new = free.next;
         Self(free.back.pop().unwrap_or_else(|| {
             free.next = (new + 1).min(THREADS);
@@ -59,7 +58,7 @@ impl Drop for LineLoan {
         // From now on the thread counts on the shared line.
         LINE.set(THREADS);
         if self.0 < THREADS {
-            FREE.lock().unwrap_or_else(PoisonError::into_inner).back.push(self.0);
+            FREE.lock().back.push(self.0);
         }
     }
 }
@@ -72,6 +71,6 @@ mod tests {
     fn threads_beyond_the_lines_share_one() {
         let loans: Vec<LineLoan> = (0..2 * THREADS).map(|_| LineLoan::take()).collect();
         assert!(loans.iter().all(|loan| loan.0 <= THREADS));
-        assert!(FREE.lock().unwrap().next <= THREADS);
+        assert!(FREE.lock().next <= THREADS);
     }
 }

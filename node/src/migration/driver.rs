@@ -13,7 +13,7 @@ use std::{
     collections::{BTreeMap, BTreeSet, HashMap},
     panic::{self, AssertUnwindSafe},
     sync::{
-        Arc, Mutex, OnceLock,
+        Arc, OnceLock,
         atomic::{AtomicU64, Ordering},
     },
     time::Duration,
@@ -21,14 +21,15 @@ use std::{
 
 use futures_util::FutureExt as _;
 use outpost_placement::{
-    Claim, Command as LogCommand, Hosting, State, StateClass,
+    Claim, Command, Hosting, State, StateClass,
     destination::{LocalState, Preference},
-    migration::{Command, Core, Event, InstanceId, Release},
+    migration::{Core, InstanceId, MoveCommand, MoveEvent, Release},
 };
 use outpost_proto::{
     id::{Incarnation, ModuleName, Timestamp},
     shard::HashRange,
 };
+use parking_lot::Mutex;
 use tokio::{
     sync::{Notify, Semaphore, mpsc, oneshot, watch},
     task::{AbortHandle, JoinError, JoinSet},
@@ -164,7 +165,7 @@ pub(crate) struct Driver {
     pauses: Arc<Durations>,
     jobs: JoinSet<JobResult>,
     /// The changes of shards that wait for the answer to the last batch.
-    batch: Vec<LogCommand>,
+    batch: Vec<Command>,
     /// The batches without an answer.
     batches: TaskTracker,
     proposing: Arc<Semaphore>,
@@ -178,7 +179,7 @@ pub(crate) struct Driver {
     /// The modules that are being sealed, on any node.
     sealing: Arc<SealingModules>,
     /// The events that jobs send before they end.
-    events: (mpsc::Sender<Event>, mpsc::Receiver<Event>),
+    events: (mpsc::Sender<MoveEvent>, mpsc::Receiver<MoveEvent>),
     /// The requests of targets that have the state, and ask for the release.
     installed: (mpsc::Sender<ReleaseRequest>, mpsc::Receiver<ReleaseRequest>),
     /// The senders that answer these requests, by instance.
@@ -216,7 +217,7 @@ enum JobResult {
     Started { module: ModuleName, id: InstanceId, built: Result<(FactoryRun, Vec<BuiltService>), StartError> },
     Asked { modules: Vec<ModuleName> },
     Divided { module: ModuleName, id: InstanceId, move_id: u64, children: Vec<split::Child> },
-    With(Event),
+    With(MoveEvent),
 }
 
 /// An order of the node to its driver.
@@ -296,14 +297,14 @@ impl Driver {
     /// Dropping the future ends the modules that have started.
     pub(crate) async fn start_all(&mut self) -> Result<(), StartError> {
         let term = *self.deps.lease.borrow_and_update();
-        let commands = self.decide(Event::Lease { term });
+        let commands = self.decide(MoveEvent::Lease { term });
         let (starts, others): (Vec<_>, Vec<_>) =
-            commands.into_iter().partition(|command| matches!(command, Command::Start { .. }));
+            commands.into_iter().partition(|command| matches!(command, MoveCommand::Start { .. }));
         self.carry_out(others);
         let mut starting = Vec::new();
         let mut batch = Vec::new();
         for command in starts {
-            let Command::Start { module, id } = command else { continue };
+            let MoveCommand::Start { module, id } = command else { continue };
             let (index, factory, supply, tasks) = match self.prepare(&module) {
                 Ok(prepared) => prepared,
                 // An earlier version of the program had this module. Its assignment is kept.
@@ -342,7 +343,7 @@ impl Driver {
                                     for instance in self.instances.values() {
             instance.running.tasks.drain();
             }
-                                    Event::Look
+                                    MoveEvent::Look
                                 }
                                 Some(Order::Stop { grace, done }) => {
                                     // The node may have stopped waiting for the answer.
@@ -350,8 +351,8 @@ impl Driver {
                                     return;
                                 }
                             },
-                            Ok(()) = self.state.changed() => Event::Look,
-                            Some(_) = self.retiring.join_next() => Event::Look,
+                            Ok(()) = self.state.changed() => MoveEvent::Look,
+                            Some(_) = self.retiring.join_next() => MoveEvent::Look,
                             Some(job) = self.jobs.join_next() => self.done(job),
                             Some(event) = self.events.1.recv() => event,
                             Some(installed) = self.installed.1.recv() => self.asks(installed),
@@ -360,25 +361,25 @@ impl Driver {
                                 for slot in self.modules.values().flat_map(|runnable| &runnable.slots) {
             slot.opened();
             }
-                                Event::Lease { term: *self.deps.lease.borrow_and_update() }
+                                MoveEvent::Lease { term: *self.deps.lease.borrow_and_update() }
                             }
-                            Ok(()) = self.members.changed() => Event::Look,
+                            Ok(()) = self.members.changed() => MoveEvent::Look,
                             () = self.deps.wake.notified() => {
                                 // Any module may have a new hint.
                                 self.routes.review_all();
-                                Event::Look
+                                MoveEvent::Look
                             }
                             _ = looks.tick() => {
                                 self.measure();
                                 self.count_panics();
-                                Event::Look
+                                MoveEvent::Look
                             }
                         };
             self.handle(event);
             // The steps below look at all shards, so events that are ready share them.
             for _ in 0..QUEUE {
                 match self.ready_event() {
-                    Some(Event::Look) => {}
+                    Some(MoveEvent::Look) => {}
                     Some(event) => self.handle(event),
                     None => break,
                 }
@@ -394,20 +395,20 @@ impl Driver {
         }
     }
 
-    fn ready_event(&mut self) -> Option<Event> {
+    fn ready_event(&mut self) -> Option<MoveEvent> {
         while self.retiring.try_join_next().is_some() {}
         let event = self.jobs.try_join_next().map(|job| self.done(job)).or_else(|| self.events.1.try_recv().ok());
         event.or_else(|| self.installed.1.try_recv().ok().map(|installed| self.asks(installed)))
     }
 
     /// Notes that a target asks for the release.
-    fn asks(&mut self, ReleaseRequest { module, id, move_id, release }: ReleaseRequest) -> Event {
+    fn asks(&mut self, ReleaseRequest { module, id, move_id, release }: ReleaseRequest) -> MoveEvent {
         self.asked.insert(id, release);
-        Event::Installed { module, id, move_id }
+        MoveEvent::Installed { module, id, move_id }
     }
 
-    fn handle(&mut self, event: Event) {
-        if let Event::Closed { module, .. } = &event {
+    fn handle(&mut self, event: MoveEvent) {
+        if let MoveEvent::Closed { module, .. } = &event {
             self.closed.insert(module.clone(), ClosedGate::now());
         }
         let commands = self.decide(event);
@@ -416,14 +417,14 @@ impl Driver {
         self.asked.clear();
     }
 
-    fn decide(&mut self, event: Event) -> Vec<Command> {
+    fn decide(&mut self, event: MoveEvent) -> Vec<MoveCommand> {
         let state = Arc::clone(&self.state.borrow_and_update());
         if std::mem::replace(&mut self.decided, state.index) != state.index {
             self.follow_splits(&state);
             self.follow_adoptions(&state);
             self.follow_budgets(&state);
         }
-        if let Event::Failed { module, error, .. } = &event
+        if let MoveEvent::Failed { module, error, .. } = &event
             && let Some(runnable) = self.modules.get(module)
         {
             runnable.supervisor.start_failed(module, error);
@@ -464,13 +465,13 @@ impl Driver {
         }
     }
 
-    fn done(&mut self, job: Result<JobResult, JoinError>) -> Event {
+    fn done(&mut self, job: Result<JobResult, JoinError>) -> MoveEvent {
         let done = job.unwrap_or_else(|error| {
             // An aborted job is not wanted any more.
             if !error.is_cancelled() {
                 tracing::error!(%error, "a job of the module driver ended");
             }
-            JobResult::With(Event::Look)
+            JobResult::With(MoveEvent::Look)
         });
         if let JobResult::Started { id, .. } = &done {
             self.doing.remove(id);
@@ -479,13 +480,13 @@ impl Driver {
             JobResult::Started { module, id, built: Ok((tasks, built)) } => self.install(module, id, tasks, built),
             JobResult::Started { module, id, built: Err(error) } => {
                 tracing::error!(%module, %error, "module did not start");
-                Event::Failed { module, id, error: error.to_string() }
+                MoveEvent::Failed { module, id, error: error.to_string() }
             }
             JobResult::Asked { modules } => {
                 for module in modules {
-                    self.handle(Event::Asked { module });
+                    self.handle(MoveEvent::Asked { module });
                 }
-                Event::Look
+                MoveEvent::Look
             }
             JobResult::Divided { module, id, move_id, children } => self.divided(module, id, move_id, children),
             JobResult::With(event) => event,
@@ -515,7 +516,13 @@ impl Driver {
         self.inside = inside.collect();
     }
 
-    fn install(&mut self, module: ModuleName, id: InstanceId, tasks: FactoryRun, built: Vec<BuiltService>) -> Event {
+    fn install(
+        &mut self,
+        module: ModuleName,
+        id: InstanceId,
+        tasks: FactoryRun,
+        built: Vec<BuiltService>,
+    ) -> MoveEvent {
         for slot in self.slots(&module) {
             if slot.service.deliveries.keep_answers() && !self.travels(&module) {
                 tracing::warn!(
@@ -533,17 +540,19 @@ impl Driver {
         tracing::debug!(%module, "module started");
         let hooks = tasks.ownership.has_hooks();
         self.instances.insert(id, Instance::new(module.clone(), tasks, built, kept));
-        Event::Started { module, id, hooks }
+        MoveEvent::Started { module, id, hooks }
     }
 
-    fn carry_out(&mut self, commands: Vec<Command>) {
+    fn carry_out(&mut self, commands: Vec<MoveCommand>) {
         for command in commands {
             match command {
-                Command::Start { module, id } => self.begin(module, id),
-                Command::Fill { module, id, move_id, from } => self.fill(module, id, move_id, &from),
-                Command::Activate { module, id, epoch, restore } => self.activate(module, id, epoch, restore),
-                Command::Open { module, id, epoch, own, term } => self.open(&module, id, Opening { epoch, own, term }),
-                Command::Close { module, id } => {
+                MoveCommand::Start { module, id } => self.begin(module, id),
+                MoveCommand::Fill { module, id, move_id, from } => self.fill(module, id, move_id, &from),
+                MoveCommand::Activate { module, id, epoch, restore } => self.activate(module, id, epoch, restore),
+                MoveCommand::Open { module, id, epoch, own, term } => {
+                    self.open(&module, id, Opening { epoch, own, term })
+                }
+                MoveCommand::Close { module, id } => {
                     if let Some(instance) = self.instances.get_mut(&id) {
                         instance.opened = None;
                         instance.running.gate.close();
@@ -551,12 +560,12 @@ impl Driver {
                         tracing::debug!(%module, "closed");
                     }
                 }
-                Command::Seal { module, id, move_id, term } => self.seal(module, id, move_id, term),
-                Command::Split { module, id, move_id, count, term } => self.split(module, id, move_id, count, term),
-                Command::Adopt { parent, first } => self.adopt(parent, first),
-                Command::Release { module, id, move_id } => self.release(&module, id, move_id),
-                Command::Retire { module, id } => self.retire(module, id),
-                Command::Propose { module, expect, change, why } => self.propose(module, expect, change, why),
+                MoveCommand::Seal { module, id, move_id, term } => self.seal(module, id, move_id, term),
+                MoveCommand::Split { module, id, move_id, count, term } => self.split(module, id, move_id, count, term),
+                MoveCommand::Adopt { parent, first } => self.adopt(parent, first),
+                MoveCommand::Release { module, id, move_id } => self.release(&module, id, move_id),
+                MoveCommand::Retire { module, id } => self.retire(module, id),
+                MoveCommand::Propose { module, expect, change, why } => self.propose(module, expect, change, why),
             }
         }
     }
@@ -620,12 +629,12 @@ impl Driver {
     }
 
     /// Runs a job for an instance, until the instance ends or something else is decided.
-    fn work(&mut self, module: ModuleName, id: InstanceId, work: impl Future<Output = Event> + Send + 'static) {
+    fn work(&mut self, module: ModuleName, id: InstanceId, work: impl Future<Output = MoveEvent> + Send + 'static) {
         let work = self.jobs.spawn(async move {
             let panicked = |panic: Box<dyn Any + Send>| {
                 let error = format!("it panicked: {}", panic_text(&*panic));
                 tracing::error!(%module, error, "a job for a module panicked");
-                Event::Failed { module, id, error }
+                MoveEvent::Failed { module, id, error }
             };
             JobResult::With(AssertUnwindSafe(work).catch_unwind().await.unwrap_or_else(panicked))
         });

@@ -20,7 +20,7 @@ use std::{
     net::SocketAddr,
     pin::Pin,
     sync::{
-        Arc, Mutex, PoisonError, Weak,
+        Arc, Weak,
         atomic::{AtomicU64, Ordering},
     },
     time::Duration,
@@ -28,7 +28,7 @@ use std::{
 
 use bytes::Bytes;
 use futures_util::FutureExt as _;
-use outpost_placement::migration::{Event, InstanceId, Release};
+use outpost_placement::migration::{InstanceId, MoveEvent, Release};
 use outpost_proto::{
     cluster::v1::{
         Copied, SampleRequest, Section, SectionEnd, TransferBegin, TransferRequest, TransferResponse, Whole, Yours,
@@ -37,6 +37,7 @@ use outpost_proto::{
     id::{Incarnation, ModuleName, NodeId},
     text::with_causes,
 };
+use parking_lot::Mutex;
 use tokio::{
     sync::{mpsc, oneshot, watch},
     task::JoinSet,
@@ -97,7 +98,7 @@ pub(crate) struct Offer {
     pub(crate) over: CancellationToken,
     /// Cancelled when the module has ended here, whatever becomes of the move.
     pub(crate) gone: CancellationToken,
-    pub(crate) events: mpsc::Sender<Event>,
+    pub(crate) events: mpsc::Sender<MoveEvent>,
     pub(crate) installed: mpsc::Sender<ReleaseRequest>,
     /// The most bytes that the state may have.
     pub(crate) limit: u64,
@@ -133,11 +134,11 @@ impl Offers {
 
     /// Lets other nodes have samples of a state, as long as its instance lives.
     pub(crate) fn serve(&self, module: &ModuleName, state: &ErasedState) {
-        self.served.lock().unwrap_or_else(PoisonError::into_inner).insert(module.clone(), Arc::downgrade(&state.hooks));
+        self.served.lock().insert(module.clone(), Arc::downgrade(&state.hooks));
     }
 
     fn served(&self, module: &str) -> Option<Arc<dyn Hooks>> {
-        self.served.lock().unwrap_or_else(PoisonError::into_inner).get(module)?.upgrade()
+        self.served.lock().get(module)?.upgrade()
     }
 
     /// Returns the offer of a move. Waits for a while, since this node may have yet to hear of the move.
@@ -189,7 +190,7 @@ impl Source {
         F: Future<Output = ()> + Send + 'static,
     {
         let (to, responses) = mpsc::channel(QUEUE);
-        let mut giving = self.giving.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut giving = self.giving.lock();
         while giving.try_join_next().is_some() {}
         giving.spawn(give(StateSender { to, checksum: Checksum::default(), bytes: 0 }));
         Response::new(Box::pin(ReceiverStream::new(responses)))
@@ -322,7 +323,7 @@ impl Offer {
         mut requests: Streaming<TransferRequest>,
         begin: &TransferBegin,
     ) -> Result<(), Status> {
-        let known = self.sent.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let known = self.sent.lock().clone();
         if known.is_some_and(|sent| !begin.installed.is_empty() && sent == begin.installed) {
             return out.step(Step::Yours(self.release().await)).await;
         }
@@ -367,7 +368,7 @@ impl Offer {
             out.step(Step::End(SectionEnd {})).await?;
         }
         let digest = out.checksum.told();
-        *self.sent.lock().unwrap_or_else(PoisonError::into_inner) = Some(digest.clone());
+        *self.sent.lock() = Some(digest.clone());
         out.step(Step::Whole(Whole { digest: digest.clone(), bytes: out.bytes })).await?;
         let answer = timeout(SILENCE, requests.message()).await;
         let answer =
@@ -383,12 +384,12 @@ impl Offer {
     /// Reports that a target has not got all of the state. Such a target can't ask for the release, so callers need not
     /// wait for it.
     async fn untaken(&self, error: &str) {
-        if self.sent.lock().unwrap_or_else(PoisonError::into_inner).is_none() {
+        if self.sent.lock().is_none() {
             let error = format!("{} did not take the state: {error}", self.to.node);
             // The driver may have ended.
             let _ = self
                 .events
-                .send(Event::NotReceived { module: self.module.clone(), id: self.id, move_id: self.move_id, error })
+                .send(MoveEvent::NotReceived { module: self.module.clone(), id: self.id, move_id: self.move_id, error })
                 .await;
         }
     }
@@ -469,7 +470,7 @@ pub(crate) struct StateReceiver {
     pub(crate) module: ModuleName,
     pub(crate) id: InstanceId,
     /// The driver, which gets the progress.
-    pub(crate) events: mpsc::Sender<Event>,
+    pub(crate) events: mpsc::Sender<MoveEvent>,
     pub(crate) move_id: u64,
     pub(crate) me: Incarnation,
     pub(crate) from: NodeId,
@@ -484,7 +485,7 @@ pub(crate) struct StateReceiver {
 }
 
 impl StateReceiver {
-    /// Takes the state, and waits until the source releases the module. Sends [`Event::Copied`] once it has all that can be
+    /// Takes the state, and waits until the source releases the module. Sends [`MoveEvent::Copied`] once it has all that can be
     /// had while the source serves. Returns the size of the state in bytes.
     ///
     /// # Errors
@@ -556,7 +557,7 @@ impl StateReceiver {
                 }
                 Step::Copied(Copied {}) => {
                     // The driver may have ended.
-                    let _ = self.events.send(Event::Copied { module: self.module.clone(), id: self.id }).await;
+                    let _ = self.events.send(MoveEvent::Copied { module: self.module.clone(), id: self.id }).await;
                 }
                 Step::Whole(whole) => {
                     let digest = checksum.told();
@@ -707,7 +708,7 @@ mod tests {
         let mut taken = pin!(taking.take());
         tokio::select! {
             taken = &mut taken => panic!("{taken:?}"),
-            event = told.recv() => assert!(matches!(event, Some(Event::Copied { .. })), "{event:?}"),
+            event = told.recv() => assert!(matches!(event, Some(MoveEvent::Copied { .. })), "{event:?}"),
         }
         offer.over.cancel();
         assert_eq!(taken.await, Err(ReceiveError::Over));

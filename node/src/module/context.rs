@@ -4,7 +4,7 @@ use std::{
     ops::Deref,
     panic::AssertUnwindSafe,
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
+        Arc,
         atomic::{AtomicU64, Ordering},
     },
     time::Duration,
@@ -17,6 +17,7 @@ use outpost_proto::{
     shard::HashRange,
     text::with_causes,
 };
+use parking_lot::Mutex;
 use tokio::{
     sync::watch,
     time::{sleep, timeout},
@@ -107,7 +108,7 @@ impl Context {
         let OwnershipState { claim, holder, .. } = &*self.ownership.0;
         Fence {
             shard: self.module.clone(),
-            claim: claim.lock().unwrap_or_else(PoisonError::into_inner).clone(),
+            claim: claim.lock().clone(),
             epoch: self.epoch(),
             holder: holder.clone(),
             tasks: Some(self.tasks.clone()),
@@ -116,13 +117,13 @@ impl Context {
 
     /// Sets the work that saves the instance's entities, if its node stops and no other node takes them.
     pub(super) fn on_last_save(&self, save: impl Fn() -> Work + Send + Sync + 'static) {
-        self.ownership.hooks().last_save = Some(Arc::new(save));
+        self.ownership.0.hooks.lock().last_save = Some(Arc::new(save));
     }
 
     /// Sets the work that prepares the instance's entities. It runs after all hooks of [`Context::on_activate`], since it
     /// reads the store whose fence they raise.
     pub(super) fn after_activation(&self, prepare: impl Fn(u64) -> Work + Send + Sync + 'static) {
-        self.ownership.hooks().after_activation = Some(Arc::new(prepare));
+        self.ownership.0.hooks.lock().after_activation = Some(Arc::new(prepare));
     }
 
     /// Registers a hook that runs whenever this instance becomes the one that serves. The hook gets the new epoch. It runs
@@ -142,7 +143,7 @@ impl Context {
             let run = hook(epoch);
             Box::pin(async move { run.await.map_err(Into::into) })
         };
-        self.ownership.hooks().on_activate.push(Arc::new(hook));
+        self.ownership.0.hooks.lock().on_activate.push(Arc::new(hook));
     }
 
     /// Returns the hashes of the keys that this instance owns. A module that is not split owns all.
@@ -237,7 +238,7 @@ impl Context {
     /// # fn new(ctx: Context, links: Arc<Mutex<Vec<u32>>>) {
     /// ctx.every("expire", Duration::from_secs(60), move || {
     ///     let links = Arc::clone(&links);
-    ///     async move { links.lock().unwrap().clear() }
+    ///     async move { links.lock().clear() }
     /// });
     /// # }
     /// ```
@@ -290,7 +291,7 @@ impl Context {
 /// Lets each run of a task call the same function, even after the function has panicked.
 fn shared<T>(function: impl FnMut() -> T + Send) -> impl Fn() -> T + Clone + Send {
     let function = Arc::new(Mutex::new(function));
-    move || function.lock().unwrap_or_else(PoisonError::into_inner)()
+    move || function.lock()()
 }
 
 debug_fields!(Context { module });
@@ -357,10 +358,6 @@ impl Ownership {
         }))
     }
 
-    fn hooks(&self) -> MutexGuard<'_, InstanceHooks> {
-        self.0.hooks.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     pub(crate) fn checkpoints(&self) -> &CheckpointRequests {
         &self.0.checkpoints
     }
@@ -376,16 +373,16 @@ impl Ownership {
 
     /// Returns whether the module has hooks to run before it serves.
     pub(crate) fn has_hooks(&self) -> bool {
-        !self.hooks().of_activation().is_empty()
+        !self.0.hooks.lock().of_activation().is_empty()
     }
 
     pub(crate) fn drop_hooks(&self) {
-        let _hooks = std::mem::take(&mut *self.hooks());
+        let _hooks = std::mem::take(&mut *self.0.hooks.lock());
     }
 
     /// Returns the work of [`Context::on_last_save`].
     pub(crate) fn last_save(&self) -> Option<Work> {
-        self.hooks().last_save.as_ref().map(|save| save())
+        self.0.hooks.lock().last_save.as_ref().map(|save| save())
     }
 
     /// Sets the epoch and the claim, and runs the hooks.
@@ -395,8 +392,8 @@ impl Ownership {
     pub(crate) async fn activate(&self, epoch: Epoch) -> Result<(), BoxError> {
         self.set(epoch);
         let claim = self.0.state.borrow().claim(&self.0.module);
-        *self.0.claim.lock().unwrap_or_else(PoisonError::into_inner) = claim;
-        let hooks = self.hooks().of_activation();
+        *self.0.claim.lock() = claim;
+        let hooks = self.0.hooks.lock().of_activation();
         for hook in hooks {
             let run = AssertUnwindSafe(async move { hook(epoch.0).await }).catch_unwind();
             run.await.unwrap_or_else(|panic| {

@@ -8,8 +8,9 @@ use std::{
     any::{Any, TypeId},
     cell::Cell,
     collections::BTreeMap,
-    sync::{PoisonError, RwLock},
 };
+
+use parking_lot::RwLock;
 
 use crate::host::local::Direct;
 
@@ -48,7 +49,7 @@ thread_local! {
 #[must_use]
 pub fn built<S: Reach>(server: S) -> S {
     let direct: DirectAccessor<S> = S::direct;
-    ANNOUNCED.write().unwrap_or_else(PoisonError::into_inner).insert(TypeId::of::<S>(), Box::new(direct));
+    ANNOUNCED.write().insert(TypeId::of::<S>(), Box::new(direct));
     match LIMITS.get() {
         Some(limits) => server.with_limits(&limits),
         None => server,
@@ -57,7 +58,7 @@ pub fn built<S: Reach>(server: S) -> S {
 
 /// Returns the trait in a server, if `outpost-build` generated the server and no layer wraps it.
 pub(crate) fn direct_of<S: 'static>(server: &S) -> Option<Direct> {
-    let announced = ANNOUNCED.read().unwrap_or_else(PoisonError::into_inner);
+    let announced = ANNOUNCED.read();
     let direct = announced.get(&TypeId::of::<S>())?.downcast_ref::<DirectAccessor<S>>()?;
     Some(direct(server))
 }

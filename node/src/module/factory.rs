@@ -3,12 +3,13 @@
 use std::{
     any::Any,
     future::Future,
-    sync::{Arc, Mutex, OnceLock, PoisonError},
+    sync::{Arc, OnceLock},
 };
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use outpost_placement::StateClass;
+use parking_lot::Mutex;
 use serde::{Serialize, de::DeserializeOwned};
 use tonic::{body::Body, server::NamedService};
 
@@ -95,10 +96,7 @@ where
     }
 
     fn take(supply: &mut Supply) -> Self {
-        let config = supply
-            .config
-            .as_ref()
-            .and_then(|config| config.lock().unwrap_or_else(PoisonError::into_inner).downcast_ref::<T>().cloned());
+        let config = supply.config.as_ref().and_then(|config| config.lock().downcast_ref::<T>().cloned());
         Self::new(config.expect("the configuration was read as this type"))
     }
 }

@@ -15,7 +15,7 @@ use std::{
     panic::AssertUnwindSafe,
     pin::pin,
     sync::{
-        Arc, Mutex, OnceLock, PoisonError,
+        Arc, OnceLock,
         atomic::{AtomicBool, Ordering},
     },
     task::Poll,
@@ -24,6 +24,7 @@ use std::{
 
 use futures_util::{FutureExt as _, future::BoxFuture};
 use outpost_proto::id::ModuleName;
+use parking_lot::Mutex;
 use tokio::{
     sync::watch,
     task::JoinHandle,
@@ -176,7 +177,7 @@ impl Tasks {
 
     /// Ends the supervised tasks that were started since the last call, so that hooks which run again start no task twice.
     pub(crate) fn end_late_tasks(&self) {
-        let last = self.0.late.lock().unwrap_or_else(PoisonError::into_inner).replace(self.0.end.child_token());
+        let last = self.0.late.lock().replace(self.0.end.child_token());
         if let Some(last) = last {
             last.cancel();
         }
@@ -302,7 +303,7 @@ impl Tasks {
     pub(super) fn supervise(&self, name: &'static str, restart: Restart, start: impl FnMut() -> Run + Send + 'static) {
         let this = self.clone();
         let listed = Listing::new(self, name, restart.as_str());
-        let end = self.0.late.lock().unwrap_or_else(PoisonError::into_inner).as_ref().unwrap_or(&self.0.end).clone();
+        let end = self.0.late.lock().as_ref().unwrap_or(&self.0.end).clone();
         self.0.tracker.spawn(async move { end.run_until_cancelled(this.keep(listed, restart, start)).await });
     }
 

@@ -3,13 +3,14 @@
 use std::{
     collections::BTreeMap,
     sync::{
-        Arc, Mutex,
+        Arc,
         atomic::{AtomicU32, Ordering},
     },
 };
 
 use outpost_placement::{Interface, Kind, ModuleDeclaration, Notice};
 use outpost_proto::{admin::v1::DescribeResponse, id::ModuleName};
+use parking_lot::Mutex;
 use tokio::sync::{Notify, Semaphore, mpsc};
 use tonic_health::server::HealthReporter;
 

@@ -6,7 +6,7 @@ pub(crate) mod sample;
 
 use std::{
     collections::{BTreeMap, HashMap},
-    sync::{Arc, Mutex, OnceLock, PoisonError},
+    sync::{Arc, OnceLock},
     time::Duration,
 };
 
@@ -17,6 +17,7 @@ use outpost_proto::{
     graph::{CLIENTS, PROGRAM},
     id::{ModuleName, Timestamp},
 };
+use parking_lot::Mutex;
 
 use super::counters::{Codes, Durations};
 use crate::machine::clock;
@@ -133,12 +134,12 @@ impl Stats {
         let bucket = self.durations.add(took, weight);
         if let Some(trace) = trace {
             let exemplar = Exemplar { trace, took, at: clock::wall() };
-            self.exemplars.lock().unwrap_or_else(PoisonError::into_inner).insert(bucket, exemplar);
+            self.exemplars.lock().insert(bucket, exemplar);
         }
     }
 
     /// Returns the last exemplar of each bucket that has one.
     pub(crate) fn exemplars(&self) -> BTreeMap<usize, Exemplar> {
-        self.exemplars.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.exemplars.lock().clone()
     }
 }

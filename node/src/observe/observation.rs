@@ -6,7 +6,7 @@
 
 use std::{
     panic::{AssertUnwindSafe, catch_unwind},
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::Arc,
     time::Duration,
 };
 
@@ -19,6 +19,7 @@ use outpost_proto::{
     codes,
     id::{Epoch, ModuleName},
 };
+use parking_lot::Mutex;
 use tokio::time::Instant;
 use tonic::{Code, Request, Status, metadata::MetadataMap};
 
@@ -182,13 +183,13 @@ impl Observation {
 
     /// Notes the code that the call has if it ends now.
     pub(crate) fn outcome(&self, code: Code) {
-        self.notes().code = code;
+        self.notes.lock().code = code;
     }
 
     /// Notes that the call's wait is over.
     pub(crate) fn reached(&self, place: Place<'_>) {
         let Place { locality, is_external, shard, epoch } = place;
-        self.notes().place =
+        self.notes.lock().place =
             Some(Visit { locality, is_external, shard: shard.clone(), epoch, waited: self.began.elapsed() });
     }
 
@@ -219,7 +220,7 @@ impl Observation {
     ) -> Result<Extensions, Status> {
         let mut request = Request::from_parts(MetadataMap::from_headers(std::mem::take(headers)), extensions, ());
         for interceptor in all {
-            self.notes().entered.push(Arc::clone(interceptor));
+            self.notes.lock().entered.push(Arc::clone(interceptor));
             request = self.guarded(|call| interceptor.before(call, request))??;
         }
         let (metadata, extensions, ()) = request.into_parts();
@@ -239,10 +240,6 @@ impl Observation {
             );
             CallError::Panicked
         })
-    }
-
-    fn notes(&self) -> MutexGuard<'_, Notes> {
-        self.notes.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Ends the span, with the names of OpenTelemetry's semantic conventions 1.45.
@@ -275,7 +272,7 @@ impl Observation {
 impl Drop for Observation {
     fn drop(&mut self) {
         let elapsed = self.began.elapsed();
-        let notes = self.notes();
+        let notes = self.notes.lock();
         for interceptor in notes.entered.iter().rev() {
             let after = || self.guarded(|call| interceptor.after(call, notes.code, elapsed));
             let _ = self.context(CallContext::default()).enter(after);

@@ -10,13 +10,14 @@ use std::{
     fmt, fs, io,
     path::{Path, PathBuf},
     sync::{
-        Arc, Mutex, PoisonError,
+        Arc,
         atomic::{AtomicU64, Ordering},
     },
     time::Duration,
 };
 
 use arc_swap::ArcSwap;
+use parking_lot::Mutex;
 use tokio::{
     sync::watch,
     time::{MissedTickBehavior, interval},
@@ -140,7 +141,7 @@ impl<T> FileValue<T> {
 
     /// Reads the files again.
     fn look(&self) {
-        let read = &mut *self.read.lock().unwrap_or_else(PoisonError::into_inner);
+        let read = &mut *self.read.lock();
         let contents = self.files.iter().map(File::read).collect::<Result<Vec<_>, _>>();
         let built = match contents {
             Ok(contents) if digests(&contents) == read.digests => {
@@ -197,7 +198,7 @@ impl<T: Send + Sync> FileFollower for FileValue<T> {
     fn follow(&self) {
         self.look();
         let overdue = self.overdue();
-        let told = &mut self.read.lock().unwrap_or_else(PoisonError::into_inner).overdue;
+        let told = &mut self.read.lock().overdue;
         if let Some(overdue) = overdue.as_ref().filter(|_| !*told) {
             tracing::warn!("{overdue}");
         }
@@ -205,7 +206,7 @@ impl<T: Send + Sync> FileFollower for FileValue<T> {
     }
 
     fn fault(&self) -> Option<String> {
-        self.read.lock().unwrap_or_else(PoisonError::into_inner).fault.clone()
+        self.read.lock().fault.clone()
     }
 
     fn overdue(&self) -> Option<String> {

@@ -21,10 +21,7 @@ use std::{
     collections::{BTreeMap, HashMap, hash_map::Entry},
     fmt,
     net::{IpAddr, Ipv6Addr, SocketAddr},
-    sync::{
-        Mutex, PoisonError,
-        atomic::{AtomicU64, Ordering},
-    },
+    sync::atomic::{AtomicU64, Ordering},
     time::Duration,
 };
 
@@ -33,6 +30,7 @@ use chacha20poly1305::{
     aead::{Aead as _, Payload},
 };
 use outpost_identity::keyring::{GossipKey, KeyId};
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 const MAGIC: [u8; 4] = *b"OPg1";
@@ -298,12 +296,12 @@ impl Datagrams {
 
     /// Notes that another node's clock differs from this node's.
     pub(crate) fn tell_clock(&self, difference: ClockDifference) {
-        *self.clock.lock().unwrap_or_else(PoisonError::into_inner) = Some((Instant::now(), difference));
+        *self.clock.lock() = Some((Instant::now(), difference));
     }
 
     /// Returns the last difference between clocks, if it was seen within a minute.
     pub(crate) fn clock_difference(&self) -> Option<ClockDifference> {
-        let (seen, difference) = (*self.clock.lock().unwrap_or_else(PoisonError::into_inner))?;
+        let (seen, difference) = (*self.clock.lock())?;
         (seen.elapsed() < Duration::from_secs(60)).then_some(difference)
     }
 

@@ -6,7 +6,7 @@
 use std::{
     fmt,
     num::NonZeroUsize,
-    sync::{Arc, Mutex, Once, PoisonError},
+    sync::{Arc, Once},
     time::Duration,
 };
 
@@ -18,6 +18,7 @@ use jsonwebtoken::{
     jwk::{AlgorithmParameters, EllipticCurve, Jwk, JwkSet, KeyAlgorithm, PublicKeyUse},
 };
 use lru::LruCache;
+use parking_lot::Mutex;
 use serde::{Deserialize, Deserializer, de::Error as _};
 use serde_json::{Map, Number, Value};
 
@@ -189,14 +190,14 @@ impl Tokens {
     /// The reason why the token is refused.
     pub(crate) fn check(&self, token: &str, now: Duration) -> Result<Arc<Client>, BadToken> {
         let hash = blake3::hash(token.as_bytes());
-        let known = self.seen.lock().unwrap_or_else(PoisonError::into_inner).get(&hash).cloned();
+        let known = self.seen.lock().get(&hash).cloned();
         if let Some((times, client)) = known {
             times.check(now, self.leeway)?;
             return Ok(client);
         }
         let (times, client) = self.verify(token)?;
         times.check(now, self.leeway)?;
-        self.seen.lock().unwrap_or_else(PoisonError::into_inner).put(hash, (times, Arc::clone(&client)));
+        self.seen.lock().put(hash, (times, Arc::clone(&client)));
         Ok(client)
     }
 

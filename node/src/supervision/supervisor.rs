@@ -5,7 +5,7 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
+        Arc,
         atomic::{AtomicU32, Ordering},
     },
     time::Duration,
@@ -13,6 +13,7 @@ use std::{
 
 use outpost_placement::{Budget, Hosting, Notice, RestartLimit, Spec, StateClass};
 use outpost_proto::{admin::v1 as admin, id::ModuleName};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::{
     sync::{Notify, mpsc, watch},
     time::Instant,
@@ -146,7 +147,7 @@ impl Supervisor {
 
     /// Locks the record. The time is read under the lock, so it never goes back.
     fn record(&self) -> (MutexGuard<'_, Record>, Tick) {
-        (self.record.lock().unwrap_or_else(PoisonError::into_inner), self.began.elapsed())
+        (self.record.lock(), self.began.elapsed())
     }
 
     /// Returns the terms, as they change.

@@ -7,7 +7,7 @@ use crate::{AssignmentChange, Version};
 
 /// An action of the node.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Command {
+pub enum MoveCommand {
     /// Run the module's factory.
     Start {
         module: ModuleName,
@@ -84,7 +84,7 @@ pub enum Command {
 
 /// An event that the core decides upon.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Event {
+pub enum MoveEvent {
     /// The factory succeeded. `hooks` says that the module has something to do before it serves.
     Started { module: ModuleName, id: InstanceId, hooks: bool },
     /// The factory failed, or a step after it.
@@ -118,7 +118,7 @@ pub enum Event {
     Look,
 }
 
-impl Event {
+impl MoveEvent {
     /// Returns the module or shard that the event is about, if it is about one.
     pub(super) fn module(&self) -> Option<&ModuleName> {
         match self {

@@ -5,7 +5,7 @@
 
 use outpost_proto::id::{Epoch, ModuleName};
 
-use super::{Command, Content, Core, Instance, Phase, Tick};
+use super::{Content, Core, Instance, MoveCommand, Phase, Tick};
 use crate::{Assignment, AssignmentChange, Move, State};
 
 impl Core {
@@ -15,7 +15,7 @@ impl Core {
         now: Tick,
         module: &ModuleName,
         assignment: &Assignment,
-        commands: &mut Vec<Command>,
+        commands: &mut Vec<MoveCommand>,
     ) -> bool {
         let Some(&Move { id: move_id, split: Some(count), .. }) = assignment.moving() else { return false };
         let Some(instance) = self.instances.get_mut(module) else { return false };
@@ -27,7 +27,7 @@ impl Core {
             (_, Some((kept, why))) if *kept == move_id => (AssignmentChange::AbortMove, why.clone()),
             (Phase::Serving { .. }, _) => {
                 instance.phase = Phase::Sealed { epoch: assignment.epoch, move_id, closed: None };
-                commands.push(Command::Split { module: module.clone(), id, move_id, count, term: self.lease });
+                commands.push(MoveCommand::Split { module: module.clone(), id, move_id, count, term: self.lease });
                 return true;
             }
             (Phase::Sealed { move_id: by, closed, .. }, _) if *by == move_id => {
@@ -41,7 +41,7 @@ impl Core {
             _ => return false,
         };
         if self.asked.insert(module.clone(), expect) != Some(expect) {
-            commands.push(Command::Propose { module: module.clone(), expect, change, why });
+            commands.push(MoveCommand::Propose { module: module.clone(), expect, change, why });
         }
         is_divided
     }
@@ -61,14 +61,14 @@ impl Core {
     }
 
     /// Gives the children of a module that was split to their shards. Rule 0 retires a child whose shard has been elsewhere.
-    pub(super) fn hand_to_children(&mut self, module: &ModuleName, commands: &mut Vec<Command>) {
+    pub(super) fn hand_to_children(&mut self, module: &ModuleName, commands: &mut Vec<MoveCommand>) {
         let Some(parent) = self.instances.get_mut(module) else { return };
         let Some((by, children)) = parent.children.take() else { return };
         let Phase::Sealed { epoch, move_id, .. } = parent.phase else { return };
         if by != move_id {
             return;
         }
-        commands.push(Command::Adopt { parent: parent.id, first: self.next });
+        commands.push(MoveCommand::Adopt { parent: parent.id, first: self.next });
         for (shard, hooks) in children {
             let child = Instance::new(self.next, Phase::Ready, Content::kept(epoch, move_id));
             self.instances.insert(shard, Instance { hooks, ..child });

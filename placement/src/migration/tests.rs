@@ -2,8 +2,7 @@ use outpost_proto::id::{NodeId, Timestamp};
 
 use super::*;
 use crate::{
-    Command as LogCommand, Keys, Kind, ModuleDeclaration, MoveCause, Node, Proposal, Registration, Sharding, Split,
-    StateClass,
+    Command, Keys, Kind, ModuleDeclaration, MoveCause, Node, Proposal, Registration, Sharding, Split, StateClass,
     scheduler::world::{node, node_record},
 };
 
@@ -55,7 +54,7 @@ impl World {
                 raft_id: u64::from(name.as_bytes()[0]),
                 ..node_record(1, BTreeMap::from([(cart(), declared)]))
             };
-            world.log(LogCommand::Register(Registration {
+            world.log(Command::Register(Registration {
                 node: node(name),
                 record,
                 brings: BTreeMap::new(),
@@ -63,36 +62,36 @@ impl World {
                 before: Vec::new(),
             }));
             world.cores.insert(node(name), Core::new(incarnation(name), BTreeMap::from([(cart(), class)]), SEALED_FOR));
-            world.on(name, Event::Lease { term: Some(1) });
+            world.on(name, MoveEvent::Lease { term: Some(1) });
         }
         world
     }
 
-    fn log(&mut self, command: LogCommand) {
+    fn log(&mut self, command: Command) {
         let proposal = Proposal::new(Timestamp(0), "test".to_owned(), command);
         self.state.apply(self.state.index + 1, &proposal).unwrap();
     }
 
     fn change(&mut self, change: AssignmentChange) {
         let expect = self.state.assignments.get(&cart()).map_or(0, |assignment| assignment.version);
-        self.log(LogCommand::Assignment { module: cart(), expect, change, why: String::new() });
+        self.log(Command::Assignment { module: cart(), expect, change, why: String::new() });
     }
 
     /// Returns the commands of a node upon an event.
-    fn on(&mut self, name: &str, event: Event) -> Vec<Command> {
+    fn on(&mut self, name: &str, event: MoveEvent) -> Vec<MoveCommand> {
         let commands = self.cores.get_mut(&node(name)).unwrap().on_event(self.now, event, &self.state);
         self.done.extend(commands.iter().map(|command| format!("{name}: {}", words(command))));
         commands
     }
 
-    fn look(&mut self, name: &str) -> Vec<Command> {
-        self.on(name, Event::Look)
+    fn look(&mut self, name: &str) -> Vec<MoveCommand> {
+        self.on(name, MoveEvent::Look)
     }
 
     /// Carries out the commands of all nodes, until there are none.
     fn settle(&mut self) {
         for _ in 0..50 {
-            let looked: Vec<(String, Command)> = ["a", "b"]
+            let looked: Vec<(String, MoveCommand)> = ["a", "b"]
                 .into_iter()
                 .flat_map(|name| self.look(name).into_iter().map(|it| (name.to_owned(), it)))
                 .collect();
@@ -111,29 +110,34 @@ impl World {
     }
 
     /// Carries out a command of a node. Returns the events that follow, and the node that they go to.
-    fn carry_out(&mut self, name: String, command: Command) -> (String, Vec<Event>) {
+    fn carry_out(&mut self, name: String, command: MoveCommand) -> (String, Vec<MoveEvent>) {
         let events = match command {
-            Command::Start { module, id } => vec![Event::Started { module, id, hooks: self.hooks }],
-            Command::Propose { module, expect, change, why } => {
-                let command = LogCommand::Assignment { module: module.clone(), expect, change, why };
+            MoveCommand::Start { module, id } => vec![MoveEvent::Started { module, id, hooks: self.hooks }],
+            MoveCommand::Propose { module, expect, change, why } => {
+                let command = Command::Assignment { module: module.clone(), expect, change, why };
                 let proposal = Proposal::new(Timestamp(0), name.clone(), command);
                 let _ = self.state.apply(self.state.index + 1, &proposal);
-                vec![Event::Asked { module }]
+                vec![MoveEvent::Asked { module }]
             }
-            Command::Fill { module, id, move_id, .. } => {
+            MoveCommand::Fill { module, id, move_id, .. } => {
                 self.fills.insert(move_id, (node(&name), id));
-                vec![Event::Copied { module, id }]
+                vec![MoveEvent::Copied { module, id }]
             }
-            Command::Seal { module, id, move_id, .. } => {
-                vec![Event::Closed { module: module.clone(), id }, Event::Installed { module, id, move_id }]
+            MoveCommand::Seal { module, id, move_id, .. } => {
+                vec![MoveEvent::Closed { module: module.clone(), id }, MoveEvent::Installed { module, id, move_id }]
             }
-            Command::Release { move_id, .. } => {
+            MoveCommand::Release { move_id, .. } => {
                 let (target, id) = self.fills[&move_id].clone();
                 return (target.to_string(), vec![given(id, move_id)]);
             }
-            Command::Activate { module, id, .. } => vec![Event::Activated { module, id, loss: None }],
-            Command::Split { module, id, move_id, .. } => vec![Event::Closed { module, id }, divided(id, move_id)],
-            Command::Open { .. } | Command::Close { .. } | Command::Retire { .. } | Command::Adopt { .. } => Vec::new(),
+            MoveCommand::Activate { module, id, .. } => vec![MoveEvent::Activated { module, id, loss: None }],
+            MoveCommand::Split { module, id, move_id, .. } => {
+                vec![MoveEvent::Closed { module, id }, divided(id, move_id)]
+            }
+            MoveCommand::Open { .. }
+            | MoveCommand::Close { .. }
+            | MoveCommand::Retire { .. }
+            | MoveCommand::Adopt { .. } => Vec::new(),
         };
         (name, events)
     }
@@ -156,39 +160,39 @@ impl World {
     }
 }
 
-fn words(command: &Command) -> String {
+fn words(command: &MoveCommand) -> String {
     match command {
-        Command::Start { .. } => "start".to_owned(),
-        Command::Open { epoch, own, .. } if own < epoch => format!("open {epoch}, as {own}"),
-        Command::Open { epoch, .. } => format!("open {epoch}"),
-        Command::Fill { from, .. } => format!("fill from {}", from.node),
-        Command::Activate { epoch, restore, .. } => {
+        MoveCommand::Start { .. } => "start".to_owned(),
+        MoveCommand::Open { epoch, own, .. } if own < epoch => format!("open {epoch}, as {own}"),
+        MoveCommand::Open { epoch, .. } => format!("open {epoch}"),
+        MoveCommand::Fill { from, .. } => format!("fill from {}", from.node),
+        MoveCommand::Activate { epoch, restore, .. } => {
             format!("activate {epoch}{}", if *restore { ", restore" } else { "" })
         }
-        Command::Close { .. } => "close".to_owned(),
-        Command::Seal { .. } => "seal".to_owned(),
-        Command::Split { .. } => "divide".to_owned(),
-        Command::Adopt { .. } => "adopt".to_owned(),
-        Command::Release { .. } => "release".to_owned(),
-        Command::Retire { .. } => "retire".to_owned(),
-        Command::Propose { change, .. } => change.to_string(),
+        MoveCommand::Close { .. } => "close".to_owned(),
+        MoveCommand::Seal { .. } => "seal".to_owned(),
+        MoveCommand::Split { .. } => "divide".to_owned(),
+        MoveCommand::Adopt { .. } => "adopt".to_owned(),
+        MoveCommand::Release { .. } => "release".to_owned(),
+        MoveCommand::Retire { .. } => "retire".to_owned(),
+        MoveCommand::Propose { change, .. } => change.to_string(),
     }
 }
 
-fn started(commands: &[Command]) -> (ModuleName, InstanceId) {
-    let [Command::Start { module, id }] = commands else { panic!("it starts, and that is all: {commands:?}") };
+fn started(commands: &[MoveCommand]) -> (ModuleName, InstanceId) {
+    let [MoveCommand::Start { module, id }] = commands else { panic!("it starts, and that is all: {commands:?}") };
     (module.clone(), *id)
 }
 
 const SEALED_FOR: Duration = Duration::from_secs(5);
 
 /// Returns the event that the source of a move has released the module.
-fn given(id: InstanceId, move_id: u64) -> Event {
-    Event::Given { module: cart(), id, move_id, bytes: 3, release: Release::default() }
+fn given(id: InstanceId, move_id: u64) -> MoveEvent {
+    MoveEvent::Given { module: cart(), id, move_id, bytes: 3, release: Release::default() }
 }
 
 /// Returns commands in words.
-fn said(commands: &[Command]) -> Vec<String> {
+fn said(commands: &[MoveCommand]) -> Vec<String> {
     commands.iter().map(words).collect()
 }
 
@@ -217,13 +221,13 @@ fn failed_target_start_aborts_the_move() {
     let mut world = World::owned_by_a();
     world.change(to_b());
     let (module, id) = started(&world.look("b"));
-    let commands = world.on("b", Event::Failed { module, id, error: "no disk".to_owned() });
-    let [Command::Propose { change, why, .. }] = &*commands else { panic!("{commands:?}") };
+    let commands = world.on("b", MoveEvent::Failed { module, id, error: "no disk".to_owned() });
+    let [MoveCommand::Propose { change, why, .. }] = &*commands else { panic!("{commands:?}") };
     assert_eq!((change, why.as_str()), (&AssignmentChange::AbortMove, "it can't be on b: no disk"));
 
     // The failure is reported for a while, so that the leader does not plan the same move again at once.
     world.change(AssignmentChange::AbortMove);
-    world.on("b", Event::Asked { module: cart() });
+    world.on("b", MoveEvent::Asked { module: cart() });
     assert_eq!(world.stage("b"), Some(Stage::Failed));
     // An operator may have removed the cause, so a move that an operator asks for is tried at once.
     world.change(to_b());
@@ -236,14 +240,14 @@ fn target_stays_eligible_after_losing_its_source() {
     let mut world = World::owned_by_a_of(StateClass::Ephemeral);
     world.change(to_b());
     let (module, id) = started(&world.look("b"));
-    assert_eq!(said(&world.on("b", Event::Started { module: module.clone(), id, hooks: false })), ["fill from a"]);
-    let commands = world.on("b", Event::Lost { module, id, error: "connection reset".to_owned() });
-    let [Command::Propose { change, why, .. }] = &*commands else { panic!("{commands:?}") };
+    assert_eq!(said(&world.on("b", MoveEvent::Started { module: module.clone(), id, hooks: false })), ["fill from a"]);
+    let commands = world.on("b", MoveEvent::Lost { module, id, error: "connection reset".to_owned() });
+    let [MoveCommand::Propose { change, why, .. }] = &*commands else { panic!("{commands:?}") };
     assert_eq!((change, why.as_str()), (&AssignmentChange::AbortMove, "it can't be on b: connection reset"));
     assert_eq!(world.stage("b"), Some(Stage::Ready), "or no move would come here for a while");
     // Node a has ended, and b takes over at once.
     world.change(AssignmentChange::Assign(incarnation("b")));
-    assert_eq!(said(&world.on("b", Event::Asked { module: cart() })), ["retire", "start"]);
+    assert_eq!(said(&world.on("b", MoveEvent::Asked { module: cart() })), ["retire", "start"]);
 }
 
 #[test]
@@ -253,8 +257,8 @@ fn instance_that_starts_after_aborted_move_is_retired() {
     let (module, id) = started(&world.look("b"));
     world.change(AssignmentChange::AbortMove);
     assert_eq!(world.look("b").iter().map(words).collect::<Vec<_>>(), ["retire"]);
-    let commands = world.on("b", Event::Started { module, id, hooks: false });
-    assert!(matches!(&*commands, [Command::Retire { id: ended, .. }] if *ended == id), "{commands:?}");
+    let commands = world.on("b", MoveEvent::Started { module, id, hooks: false });
+    assert!(matches!(&*commands, [MoveCommand::Retire { id: ended, .. }] if *ended == id), "{commands:?}");
 }
 
 #[test]
@@ -270,9 +274,9 @@ fn module_returning_at_higher_epoch_gets_new_instance() {
 #[test]
 fn exclusive_module_is_closed_without_a_lease() {
     let mut world = World::owned_by_a();
-    let commands: Vec<String> = world.on("a", Event::Lease { term: None }).iter().map(words).collect();
+    let commands: Vec<String> = world.on("a", MoveEvent::Lease { term: None }).iter().map(words).collect();
     assert_eq!(commands, ["close"]);
-    let commands: Vec<String> = world.on("a", Event::Lease { term: Some(2) }).iter().map(words).collect();
+    let commands: Vec<String> = world.on("a", MoveEvent::Lease { term: Some(2) }).iter().map(words).collect();
     assert_eq!(commands, ["open 1"]);
 }
 
@@ -282,7 +286,7 @@ fn replica_needs_no_lease_and_survives_epoch_changes() {
     world.change(AssignmentChange::Replicate([node("a")].into()));
     world.settle();
     world.done.clear();
-    assert!(world.on("a", Event::Lease { term: None }).is_empty());
+    assert!(world.on("a", MoveEvent::Lease { term: None }).is_empty());
     world.change(AssignmentChange::Replicate([node("a"), node("b")].into()));
     world.settle();
     assert_eq!(world.done, ["a: open 2", "b: start", "b: open 2"]);
@@ -295,12 +299,12 @@ fn failed_factory_is_retried_with_growing_pauses() {
     let (module, mut id) = started(&world.look("a"));
     let mut pauses = Vec::new();
     for _ in 0..7 {
-        let failed = Event::Failed { module: module.clone(), id, error: "no disk".to_owned() };
+        let failed = MoveEvent::Failed { module: module.clone(), id, error: "no disk".to_owned() };
         assert!(world.on("a", failed).is_empty());
         let began = world.now;
         id = loop {
             world.now += Duration::from_millis(500);
-            if let [Command::Start { id, .. }] = &*world.look("a") {
+            if let [MoveCommand::Start { id, .. }] = &*world.look("a") {
                 break *id;
             }
         };
@@ -308,7 +312,8 @@ fn failed_factory_is_retried_with_growing_pauses() {
     }
     assert_eq!(pauses, [1, 2, 4, 8, 16, 30, 30]);
     // The module may have been assigned to another node meanwhile. So the log must confirm it before it is served here.
-    let commands: Vec<String> = world.on("a", Event::Started { module, id, hooks: false }).iter().map(words).collect();
+    let commands: Vec<String> =
+        world.on("a", MoveEvent::Started { module, id, hooks: false }).iter().map(words).collect();
     assert_eq!(commands, ["activated"]);
     world.change(AssignmentChange::Activated);
     let commands: Vec<String> = world.look("a").iter().map(words).collect();
@@ -322,19 +327,19 @@ fn sealed() -> (World, InstanceId, InstanceId, u64) {
     world.change(to_b());
     let move_id = world.state.assignments[&cart()].moving().unwrap().id;
     let (module, target) = started(&world.look("b"));
-    world.on("b", Event::Started { module: module.clone(), id: target, hooks: false });
-    assert_eq!(said(&world.on("b", Event::Copied { module: module.clone(), id: target })), ["hand over"]);
+    world.on("b", MoveEvent::Started { module: module.clone(), id: target, hooks: false });
+    assert_eq!(said(&world.on("b", MoveEvent::Copied { module: module.clone(), id: target })), ["hand over"]);
     world.change(AssignmentChange::Handover);
     let commands = world.look("a");
-    let [Command::Seal { id: source, .. }] = &*commands else { panic!("{commands:?}") };
+    let [MoveCommand::Seal { id: source, .. }] = &*commands else { panic!("{commands:?}") };
     let source = *source;
-    assert!(world.on("a", Event::Closed { module: module.clone(), id: source }).is_empty());
-    assert!(world.on("b", Event::Asked { module }).is_empty(), "it has not got the release");
+    assert!(world.on("a", MoveEvent::Closed { module: module.clone(), id: source }).is_empty());
+    assert!(world.on("b", MoveEvent::Asked { module }).is_empty(), "it has not got the release");
     (world, source, target, move_id)
 }
 
-fn installed(id: InstanceId, move_id: u64) -> Event {
-    Event::Installed { module: cart(), id, move_id }
+fn installed(id: InstanceId, move_id: u64) -> MoveEvent {
+    MoveEvent::Installed { module: cart(), id, move_id }
 }
 
 #[test]
@@ -346,7 +351,7 @@ fn source_resumes_and_never_releases_if_target_stalls() {
     // The source need not wait for the log: nobody else serves without the release.
     assert_eq!(said(&world.look("a")), ["take back", "open 1"]);
     assert!(world.on("a", installed(source, move_id)).is_empty(), "too late");
-    assert_eq!(said(&world.on("a", Event::Asked { module: cart() })), ["take back"], "until the record says so");
+    assert_eq!(said(&world.on("a", MoveEvent::Asked { module: cart() })), ["take back"], "until the record says so");
     world.change(AssignmentChange::TakeBack);
     // Nobody else has written to the module's store, whose fence is the epoch that the module knows.
     assert_eq!(said(&world.look("a")), ["open 3, as 1", "activated"]);
@@ -356,10 +361,10 @@ fn source_resumes_and_never_releases_if_target_stalls() {
 #[test]
 fn source_resumes_at_once_if_target_is_gone() {
     let (mut world, source, _, move_id) = sealed();
-    let untaken = Event::NotReceived { module: cart(), id: source, move_id, error: "b has gone".to_owned() };
+    let untaken = MoveEvent::NotReceived { module: cart(), id: source, move_id, error: "b has gone".to_owned() };
     let commands = world.on("a", untaken.clone());
     assert_eq!(said(&commands), ["take back", "open 1"]);
-    let Command::Propose { why, .. } = &commands[0] else { panic!("{commands:?}") };
+    let MoveCommand::Propose { why, .. } = &commands[0] else { panic!("{commands:?}") };
     assert_eq!(why, "b has gone");
     assert!(world.on("a", installed(source, move_id)).is_empty());
 
@@ -386,11 +391,11 @@ fn aborted_move_is_undone_only_before_release() {
 #[test]
 fn take_back_without_lease_still_prevents_release() {
     let (mut world, source, _, move_id) = sealed();
-    world.on("a", Event::Lease { term: None });
+    world.on("a", MoveEvent::Lease { term: None });
     world.now += SEALED_FOR;
     assert_eq!(said(&world.look("a")), ["take back"]);
     assert!(world.on("a", installed(source, move_id)).is_empty());
-    assert_eq!(said(&world.on("a", Event::Lease { term: Some(2) })), ["open 1"]);
+    assert_eq!(said(&world.on("a", MoveEvent::Lease { term: Some(2) })), ["open 1"]);
 }
 
 #[test]
@@ -417,7 +422,7 @@ fn early_release_counts_once_target_sees_its_assignment() {
     world.state = before.state;
     assert!(!said(&world.on("b", given(target, move_id))).iter().any(|done| done.starts_with("open")));
     world.state = now;
-    assert_eq!(said(&world.on("b", Event::Asked { module: cart() })), ["open 2", "moved"]);
+    assert_eq!(said(&world.on("b", MoveEvent::Asked { module: cart() })), ["open 2", "moved"]);
 }
 
 #[test]
@@ -427,9 +432,9 @@ fn target_failing_activation_returns_module_to_source() {
     // The module has something to do before it serves, and fails at that.
     world.cores.get_mut(&node("b")).unwrap().instance(&cart(), target).unwrap().hooks = true;
     assert_eq!(said(&world.on("b", given(target, move_id))), ["activate 2"]);
-    let failed = Event::Failed { module: cart(), id: target, error: "no database".to_owned() };
+    let failed = MoveEvent::Failed { module: cart(), id: target, error: "no database".to_owned() };
     let commands = world.on("b", failed);
-    let [.., Command::Propose { change: AssignmentChange::TakeBack, why, .. }] = &*commands else {
+    let [.., MoveCommand::Propose { change: AssignmentChange::TakeBack, why, .. }] = &*commands else {
         panic!("{commands:?}")
     };
     assert_eq!(why, "it can't be on b: no database");
@@ -449,7 +454,7 @@ fn source_retries_activation_of_returned_module() {
         world.cores.get_mut(&node(name)).unwrap().instance(&cart(), id).unwrap().hooks = true;
     }
     world.on("b", given(target, move_id));
-    let failed = |id| Event::Failed { module: cart(), id, error: "no database".to_owned() };
+    let failed = |id| MoveEvent::Failed { module: cart(), id, error: "no database".to_owned() };
     assert_eq!(said(&world.on("b", failed(target))), ["take back"]);
     world.change(AssignmentChange::TakeBack);
     assert_eq!(said(&world.look("a")), ["activate 3"]);
@@ -463,7 +468,7 @@ fn source_retries_activation_of_returned_module() {
         assert_eq!(said(&world.look("a")), ["activate 3"]);
     }
     assert_eq!(
-        said(&world.on("a", Event::Activated { module: cart(), id: source, loss: None })),
+        said(&world.on("a", MoveEvent::Activated { module: cart(), id: source, loss: None })),
         ["open 3", "activated"]
     );
 }
@@ -474,10 +479,10 @@ fn failure_count_resets_when_module_is_served() {
     for _ in 0..2 {
         world.change(to_b());
         let (module, id) = started(&world.look("b"));
-        world.on("b", Event::Failed { module, id, error: "no disk".to_owned() });
+        world.on("b", MoveEvent::Failed { module, id, error: "no disk".to_owned() });
         assert_eq!(world.cores[&node("b")].failures[&cart()], 1);
         world.change(AssignmentChange::AbortMove);
-        world.on("b", Event::Asked { module: cart() });
+        world.on("b", MoveEvent::Asked { module: cart() });
         world.now += MAX_PAUSE;
         world.look("b");
         for to in ["b", "a"] {
@@ -503,7 +508,7 @@ fn target_without_source_keeps_state_only_after_release() {
     world.on("a", installed(source, move_id));
     assert_eq!(said(&world.on("b", given(target, move_id))), ["open 2", "moved"]);
     world.change(AssignmentChange::Assign(incarnation("b")));
-    assert_eq!(said(&world.on("b", Event::Asked { module: cart() })), ["open 3, as 2", "activated"]);
+    assert_eq!(said(&world.on("b", MoveEvent::Asked { module: cart() })), ["open 3, as 2", "activated"]);
 
     let (mut world, ..) = sealed();
     world.change(AssignmentChange::Assign(incarnation("b")));
@@ -515,8 +520,8 @@ fn target_discards_state_copied_for_an_earlier_move() {
     let mut world = World::owned_by_a_of(StateClass::Ephemeral);
     world.change(to_b());
     let (module, id) = started(&world.look("b"));
-    world.on("b", Event::Started { module: module.clone(), id, hooks: false });
-    world.on("b", Event::Copied { module, id });
+    world.on("b", MoveEvent::Started { module: module.clone(), id, hooks: false });
+    world.on("b", MoveEvent::Copied { module, id });
     world.change(AssignmentChange::AbortMove);
     world.change(to_b());
     assert_eq!(said(&world.look("b")), ["retire", "start"]);
@@ -526,16 +531,16 @@ fn target_discards_state_copied_for_an_earlier_move() {
 fn source_seals_and_target_opens_only_with_a_lease() {
     let (mut world, source, target, move_id) = sealed();
     world.on("a", installed(source, move_id));
-    world.on("b", Event::Lease { term: None });
+    world.on("b", MoveEvent::Lease { term: None });
     assert!(world.on("b", given(target, move_id)).is_empty());
-    assert_eq!(said(&world.on("b", Event::Lease { term: Some(2) })), ["open 2", "moved"]);
+    assert_eq!(said(&world.on("b", MoveEvent::Lease { term: Some(2) })), ["open 2", "moved"]);
 
     let mut world = World::owned_by_a_of(StateClass::Ephemeral);
-    world.on("a", Event::Lease { term: None });
+    world.on("a", MoveEvent::Lease { term: None });
     world.change(to_b());
     world.change(AssignmentChange::Handover);
     assert!(world.look("a").is_empty());
-    assert_eq!(said(&world.on("a", Event::Lease { term: Some(2) })), ["seal"]);
+    assert_eq!(said(&world.on("a", MoveEvent::Lease { term: Some(2) })), ["seal"]);
 }
 
 #[test]
@@ -543,8 +548,8 @@ fn takeover_discards_unreleased_copy() {
     let mut world = World::owned_by_a_of(StateClass::Ephemeral);
     world.change(to_b());
     let (module, id) = started(&world.look("b"));
-    world.on("b", Event::Started { module: module.clone(), id, hooks: false });
-    world.on("b", Event::Copied { module, id });
+    world.on("b", MoveEvent::Started { module: module.clone(), id, hooks: false });
+    world.on("b", MoveEvent::Copied { module, id });
     world.change(AssignmentChange::Assign(incarnation("b")));
     let commands: Vec<String> = world.look("b").iter().map(words).collect();
     assert_eq!(commands, ["retire", "start"]);
@@ -565,9 +570,9 @@ fn checkpoint_is_restored_only_without_handed_over_state() {
 #[test]
 fn new_lease_term_reopens_gates() {
     let mut world = World::owned_by_a();
-    let commands: Vec<String> = world.on("a", Event::Lease { term: Some(2) }).iter().map(words).collect();
+    let commands: Vec<String> = world.on("a", MoveEvent::Lease { term: Some(2) }).iter().map(words).collect();
     assert_eq!(commands, ["close", "open 1"]);
-    assert!(world.on("a", Event::Lease { term: Some(2) }).is_empty());
+    assert!(world.on("a", MoveEvent::Lease { term: Some(2) }).is_empty());
 }
 
 #[test]
@@ -575,24 +580,24 @@ fn failed_activation_counts_as_failed_start() {
     let mut world = World::new();
     world.change(AssignmentChange::Assign(incarnation("a")));
     let (module, id) = started(&world.look("a"));
-    let commands = world.on("a", Event::Started { module: module.clone(), id, hooks: true });
+    let commands = world.on("a", MoveEvent::Started { module: module.clone(), id, hooks: true });
     assert_eq!(commands.iter().map(words).collect::<Vec<_>>(), ["activate 1"]);
-    let failed = Event::Failed { module, id, error: "the database does not answer".to_owned() };
+    let failed = MoveEvent::Failed { module, id, error: "the database does not answer".to_owned() };
     assert_eq!(world.on("a", failed).iter().map(words).collect::<Vec<_>>(), ["retire"]);
     assert_eq!(world.stage("a"), Some(Stage::Failed));
 }
 
-fn divided(id: InstanceId, move_id: u64) -> Event {
-    Event::Divided { module: cart(), id, move_id, shards: cart().shards(2).map(|shard| (shard, false)).collect() }
+fn divided(id: InstanceId, move_id: u64) -> MoveEvent {
+    MoveEvent::Divided { module: cart(), id, move_id, shards: cart().shards(2).map(|shard| (shard, false)).collect() }
 }
 
 /// Returns a world in which node a has closed the gate for a split, with the instance and the id of the split.
 fn sealed_for_split() -> (World, InstanceId, u64) {
     let mut world = World::owned_by_a_of(StateClass::Ephemeral);
     let expect = world.state.assignments[&cart()].version;
-    world.log(LogCommand::Split(Split { module: cart(), expect, count: 2 }));
-    let [Command::Split { id, move_id, .. }] = *world.look("a") else { panic!("{:?}", world.done) };
-    world.on("a", Event::Closed { module: cart(), id });
+    world.log(Command::Split(Split { module: cart(), expect, count: 2 }));
+    let [MoveCommand::Split { id, move_id, .. }] = *world.look("a") else { panic!("{:?}", world.done) };
+    world.on("a", MoveEvent::Closed { module: cart(), id });
     (world, id, move_id)
 }
 
@@ -601,7 +606,7 @@ fn parent_stays_sealed_once_it_has_proposed_the_split() {
     let (mut world, id, move_id) = sealed_for_split();
     assert_eq!(said(&world.on("a", divided(id, move_id))), ["split"]);
     world.now += SEALED_FOR * 2;
-    assert_eq!(said(&world.on("a", Event::Asked { module: cart() })), ["split"]);
+    assert_eq!(said(&world.on("a", MoveEvent::Asked { module: cart() })), ["split"]);
     world.change(AssignmentChange::Split);
     assert_eq!(said(&world.look("a")), ["adopt", "retire", "open 2", "activated", "open 2", "activated"]);
 }
@@ -612,5 +617,5 @@ fn slow_split_is_aborted_and_its_late_heirs_are_ignored() {
     world.now += SEALED_FOR;
     assert_eq!(said(&world.look("a")), [&AssignmentChange::AbortMove.to_string(), "open 1"]);
     world.on("a", divided(id, move_id));
-    assert_eq!(said(&world.on("a", Event::Asked { module: cart() })), [AssignmentChange::AbortMove.to_string()]);
+    assert_eq!(said(&world.on("a", MoveEvent::Asked { module: cart() })), [AssignmentChange::AbortMove.to_string()]);
 }

@@ -180,7 +180,7 @@ fn change_for_an_old_version_of_an_assignment_is_refused() {
     let current = world.0.assignments[&module("cart")].version;
     let change = AssignmentChange::Assign(world.0.incarnation(&node("b")).unwrap());
     let outcome = world.apply(Command::Assignment { module: module("cart"), expect: old, change, why: String::new() });
-    assert_eq!(outcome, Err(CommandRejected::AssignmentChanged { module: module("cart"), expected: old, current }));
+    assert_eq!(outcome, Err(Rejection::AssignmentChanged { module: module("cart"), expected: old, current }));
     assert_eq!(world.0.assignments[&module("cart")].version, current);
 }
 

@@ -148,8 +148,10 @@ fn only_transition_tables_are_long_functions() {
 fn no_type_name_has_two_meanings_in_one_room() {
     let mut places: BTreeMap<(String, String), Vec<String>> = BTreeMap::new();
     for file in files(&[".rs"]).into_iter().filter(|file| !file.contains("/tests")) {
-        let Some(inside) = file.strip_prefix("node/src/") else { continue };
-        let room = inside.split(['/', '.']).next().unwrap();
+        let room = match file.split(['/', '.']).collect::<Vec<_>>()[..] {
+            ["node", "src", room, ..] | [room @ ("placement" | "json"), "src", ..] => room,
+            _ => continue,
+        };
         for item in syn::parse_file(&read(&file)).unwrap().items {
             let (name, attributes) = match item {
                 syn::Item::Struct(item) => (item.ident, item.attrs),

@@ -17,7 +17,7 @@ use foldhash::fast::FixedState;
 use indexmap::IndexMap;
 use outpost_placement::{
     Assignment, AssignmentChange, Hosting, MoveCause, State, StateClass, assignment,
-    migration::{Command, Core, Event, Release},
+    migration::{Core, MoveCommand, MoveEvent, Release},
     scheduler::world,
 };
 use outpost_proto::id::{self, ModuleName, Timestamp};
@@ -45,7 +45,7 @@ pub struct CoreState {
 
 /// An event for a core.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-#[expect(missing_docs, reason = "`migration::Event` describes each")]
+#[expect(missing_docs, reason = "`migration::MoveEvent` describes each")]
 pub enum Input {
     Look,
     /// The core looks when its time limits have passed.
@@ -189,39 +189,39 @@ impl Answers {
     }
 }
 
-fn event(input: Input, term: u64) -> Event {
+fn event(input: Input, term: u64) -> MoveEvent {
     let module = module();
     let id = 0;
     let error = String::new();
     match input {
-        Input::Look | Input::LookLate => Event::Look,
-        Input::NewLease => Event::Lease { term: Some(term) },
-        Input::NoLease => Event::Lease { term: None },
-        Input::Started { hooks } => Event::Started { module, id, hooks },
-        Input::Failed => Event::Failed { module, id, error },
-        Input::Lost => Event::Lost { module, id, error },
-        Input::Copied => Event::Copied { module, id },
-        Input::Given(of) => Event::Given { module, id, move_id: of.into(), bytes: 0, release: Release::default() },
-        Input::Activated => Event::Activated { module, id, loss: None },
-        Input::Closed => Event::Closed { module, id },
-        Input::NotReceived(of) => Event::NotReceived { module, id, move_id: of.into(), error },
-        Input::Installed(of) => Event::Installed { module, id, move_id: of.into() },
+        Input::Look | Input::LookLate => MoveEvent::Look,
+        Input::NewLease => MoveEvent::Lease { term: Some(term) },
+        Input::NoLease => MoveEvent::Lease { term: None },
+        Input::Started { hooks } => MoveEvent::Started { module, id, hooks },
+        Input::Failed => MoveEvent::Failed { module, id, error },
+        Input::Lost => MoveEvent::Lost { module, id, error },
+        Input::Copied => MoveEvent::Copied { module, id },
+        Input::Given(of) => MoveEvent::Given { module, id, move_id: of.into(), bytes: 0, release: Release::default() },
+        Input::Activated => MoveEvent::Activated { module, id, loss: None },
+        Input::Closed => MoveEvent::Closed { module, id },
+        Input::NotReceived(of) => MoveEvent::NotReceived { module, id, move_id: of.into(), error },
+        Input::Installed(of) => MoveEvent::Installed { module, id, move_id: of.into() },
     }
 }
 
-fn order(command: Command, last_term: u64) -> Order {
+fn order(command: MoveCommand, last_term: u64) -> Order {
     match command {
-        Command::Start { .. } => Order::Start,
-        Command::Fill { move_id, .. } => Order::Fill(rank(move_id)),
-        Command::Activate { epoch, .. } => Order::Activate(rank(epoch.0)),
-        Command::Open { epoch, own, term, .. } => {
+        MoveCommand::Start { .. } => Order::Start,
+        MoveCommand::Fill { move_id, .. } => Order::Fill(rank(move_id)),
+        MoveCommand::Activate { epoch, .. } => Order::Activate(rank(epoch.0)),
+        MoveCommand::Open { epoch, own, term, .. } => {
             Order::Open { epoch: rank(epoch.0), own: rank(own.0), in_term: term.map(|term| term == last_term) }
         }
-        Command::Close { .. } => Order::Close,
-        Command::Seal { move_id, .. } => Order::Seal(rank(move_id)),
-        Command::Release { .. } => Order::Release,
-        Command::Retire { .. } => Order::Retire,
-        Command::Propose { expect, change, .. } => {
+        MoveCommand::Close { .. } => Order::Close,
+        MoveCommand::Seal { move_id, .. } => Order::Seal(rank(move_id)),
+        MoveCommand::Release { .. } => Order::Release,
+        MoveCommand::Retire { .. } => Order::Retire,
+        MoveCommand::Propose { expect, change, .. } => {
             let change = match change {
                 AssignmentChange::AbortMove => Change::AbortMove,
                 AssignmentChange::Handover => Change::Handover,
@@ -232,7 +232,7 @@ fn order(command: Command, last_term: u64) -> Order {
             };
             Order::Propose { expect: rank(expect), change }
         }
-        Command::Split { .. } | Command::Adopt { .. } => {
+        MoveCommand::Split { .. } | MoveCommand::Adopt { .. } => {
             panic!("the core splits a module that nobody has asked to split")
         }
     }

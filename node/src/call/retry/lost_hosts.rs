@@ -1,9 +1,8 @@
 //! Stops a call that may end the process that runs it. Each further try would end another host.
 
-use std::sync::{Mutex, PoisonError};
-
 use http::{HeaderMap, HeaderValue};
 use outpost_proto::keys::metadata as keys;
+use parking_lot::Mutex;
 
 use crate::{call::slot::Slot, context::error::CallError};
 
@@ -51,10 +50,10 @@ pub(crate) struct Suspect(Mutex<Option<Suspicion>>);
 
 impl Suspect {
     fn set(&self, suspicion: Suspicion) {
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Some(suspicion);
+        *self.0.lock() = Some(suspicion);
     }
 
     pub(crate) fn take(&self) -> Option<Suspicion> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).take()
+        self.0.lock().take()
     }
 }

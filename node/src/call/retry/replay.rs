@@ -10,12 +10,13 @@
 use std::{
     panic::{AssertUnwindSafe, catch_unwind},
     pin::Pin,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::Arc,
     task::{Context, Poll},
 };
 
 use bytes::Bytes;
 use http_body::Frame;
+use parking_lot::Mutex;
 use tonic::{Status, body::Body};
 
 use crate::context::{error::CallError, message::broken_off};
@@ -49,7 +50,7 @@ impl Replay {
 
     /// Returns the body from its beginning; `None` if that was forgotten. Ends the bodies that were returned before.
     pub(crate) fn body(&self) -> Option<Body> {
-        let mut inner = self.lock();
+        let mut inner = self.0.lock();
         if inner.forgotten {
             return None;
         }
@@ -63,7 +64,7 @@ impl Replay {
     /// Reads what has arrived, as far as it can be remembered. Returns how many bytes are held. Wakes the task when
     /// there are more.
     pub(crate) fn read_ahead(&self, cx: &mut Context<'_>) -> usize {
-        let mut inner = self.lock();
+        let mut inner = self.0.lock();
         while !inner.forgotten && inner.ahead.is_none() && inner.size < MAX_REMEMBERED {
             match inner.poll_rest(cx) {
                 Poll::Ready(Some(Ok(frame))) => match frame.into_data() {
@@ -85,10 +86,6 @@ impl Replay {
         }
         let ahead = inner.ahead.as_ref().and_then(|frame| frame.as_ref().ok()?.data_ref());
         inner.size + ahead.map_or(0, Bytes::len)
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Inner> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -118,7 +115,7 @@ impl http_body::Body for ReplayBody {
 
     fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
         let this = &mut *self;
-        let mut inner = this.replay.lock();
+        let mut inner = this.replay.0.lock();
         if inner.sending != this.sending {
             return Poll::Ready(Some(Err(broken_off("the request is sent elsewhere: what has come is not whole"))));
         }
@@ -149,7 +146,7 @@ impl http_body::Body for ReplayBody {
     }
 
     fn is_end_stream(&self) -> bool {
-        let inner = self.replay.lock();
+        let inner = self.replay.0.lock();
         self.sending == inner.sending
             && self.next >= inner.sent.len()
             && inner.ahead.is_none()

@@ -5,13 +5,11 @@
 
 use std::{
     collections::BTreeMap,
-    sync::{
-        Mutex, MutexGuard, PoisonError,
-        atomic::{AtomicBool, Ordering},
-    },
+    sync::atomic::{AtomicBool, Ordering},
 };
 
 use outpost_proto::shard::Key;
+use parking_lot::Mutex;
 use slab::Slab;
 
 /// The counters of a sketch.
@@ -37,7 +35,7 @@ impl HotKeys {
 
     #[cold]
     fn add(&self, key: &Key) {
-        for (_, sketch) in self.sketches().iter_mut() {
+        for (_, sketch) in self.sketches.lock().iter_mut() {
             *sketch.entry(key.clone()).or_default() += 1;
             if sketch.len() > COUNTERS {
                 sketch.retain(|_, count| {
@@ -50,13 +48,9 @@ impl HotKeys {
 
     /// Counts calls until the watch is dropped.
     pub(crate) fn watch(&self) -> Watch<'_> {
-        let mut sketches = self.sketches();
+        let mut sketches = self.sketches.lock();
         self.is_watched.store(true, Ordering::Relaxed);
         Watch { keys: self, index: sketches.insert(Sketch::new()) }
-    }
-
-    fn sketches(&self) -> MutexGuard<'_, Slab<Sketch>> {
-        self.sketches.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -67,13 +61,13 @@ pub(crate) struct Watch<'a> {
 
 impl Watch<'_> {
     pub(crate) fn end(self) -> Sketch {
-        std::mem::take(&mut self.keys.sketches()[self.index])
+        std::mem::take(&mut self.keys.sketches.lock()[self.index])
     }
 }
 
 impl Drop for Watch<'_> {
     fn drop(&mut self) {
-        let mut sketches = self.keys.sketches();
+        let mut sketches = self.keys.sketches.lock();
         sketches.remove(self.index);
         self.keys.is_watched.store(!sketches.is_empty(), Ordering::Relaxed);
     }

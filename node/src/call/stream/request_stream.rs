@@ -7,12 +7,13 @@
 
 use std::{
     pin::Pin,
-    sync::{Arc, Mutex, PoisonError},
+    sync::Arc,
     task::{Context, Poll},
 };
 
 use bytes::Bytes;
 use http_body::{Body, Frame};
+use parking_lot::Mutex;
 use pin_project_lite::pin_project;
 use tokio::sync::oneshot;
 use tonic::{
@@ -91,7 +92,7 @@ impl<S: Stream> Body for PassingBody<S> {
         }
         this.messages.poll_next(cx).map(|message| {
             // The place is free: tonic asks for a frame only after it has decoded all earlier ones.
-            *this.place.lock().unwrap_or_else(PoisonError::into_inner) = Some(message?);
+            *this.place.lock() = Some(message?);
             Some(Ok(Frame::data(Bytes::from_static(EMPTY_MESSAGE))))
         })
     }
@@ -106,7 +107,7 @@ impl<M: Send + 'static> Decoder for TakingDecoder<M> {
     type Error = Status;
 
     fn decode(&mut self, _: &mut DecodeBuf<'_>) -> Result<Option<M>, Status> {
-        Ok(self.place.lock().unwrap_or_else(PoisonError::into_inner).take())
+        Ok(self.place.lock().take())
     }
 
     fn buffer_settings(&self) -> BufferSettings {

@@ -7,11 +7,9 @@
 //! **Invariant:** the time here is never too early. It is noted before the leader gets its answer. A process that starts
 //! knows nothing of the one before it, so its start counts as a contact.
 
-use std::{
-    sync::{Mutex, PoisonError},
-    time::Duration,
-};
+use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 /// The last time at which this node, or a voter that has voted for it, may have confirmed a leader.
@@ -24,7 +22,7 @@ impl LeaderContact {
     }
 
     pub(super) fn note(&self, at: Instant) {
-        let mut last = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut last = self.0.lock();
         *last = at.max(*last);
     }
 
@@ -37,6 +35,6 @@ impl LeaderContact {
     }
 
     pub(super) fn last(&self) -> Instant {
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        *self.0.lock()
     }
 }

@@ -1,16 +1,12 @@
 //! Connects to other nodes, at the addresses that gossip has.
 
-use std::{
-    collections::HashMap,
-    net::SocketAddr,
-    sync::{Arc, Mutex, PoisonError},
-    time::Duration,
-};
+use std::{collections::HashMap, net::SocketAddr, sync::Arc, time::Duration};
 
 use outpost_proto::{
     cluster::v1::{consensus_client::ConsensusClient, placement_client::PlacementClient},
     id::{NodeId, RaftId},
 };
+use parking_lot::Mutex;
 use tokio::{sync::watch, time::timeout};
 use tonic::{
     Response, Status,
@@ -82,7 +78,7 @@ impl Peers {
     }
 
     pub(crate) fn channel(&self, address: SocketAddr, node: Option<&NodeId>) -> Channel {
-        let mut channels = self.channels.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut channels = self.channels.lock();
         let changes = self.trust.changes();
         if channels.made_at != changes {
             *channels = Channels { made_at: changes, ..Channels::default() };

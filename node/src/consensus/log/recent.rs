@@ -1,12 +1,10 @@
 //! Keeps the entries that were applied last, so that a watcher can catch up without the whole state.
 
-use std::{
-    collections::VecDeque,
-    sync::{Mutex, MutexGuard, PoisonError},
-};
+use std::collections::VecDeque;
 
 use outpost_placement::{Proposal, State};
 use outpost_proto::cluster::v1 as wire;
+use parking_lot::Mutex;
 
 /// The most entries that are kept.
 const MAX_ENTRIES: usize = 1024;
@@ -44,12 +42,8 @@ struct Ring {
 }
 
 impl RecentEntries {
-    fn ring(&self) -> MutexGuard<'_, Ring> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     pub(super) fn push(&self, entry: WatchEntry) {
-        let mut ring = self.ring();
+        let mut ring = self.0.lock();
         if ring.entries.back().is_some_and(|last| last.0.index + 1 != entry.0.index) {
             *ring = Ring::default();
         }
@@ -62,12 +56,12 @@ impl RecentEntries {
     }
 
     pub(super) fn clear(&self) {
-        *self.ring() = Ring::default();
+        *self.0.lock() = Ring::default();
     }
 
     /// Returns the entries after `index`; `None` if some of them are gone.
     pub(super) fn after(&self, index: u64) -> Option<Vec<WatchEntry>> {
-        let ring = self.ring();
+        let ring = self.0.lock();
         let skip = (index + 1).checked_sub(ring.entries.front()?.0.index)?;
         let skip = usize::try_from(skip).ok()?;
         (skip <= ring.entries.len()).then(|| ring.entries.iter().skip(skip).cloned().collect())

@@ -3,7 +3,7 @@
 use std::{
     net::SocketAddr,
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
+        Arc,
         atomic::{AtomicBool, AtomicU64},
     },
 };
@@ -11,6 +11,7 @@ use std::{
 use openraft::{Raft, RaftMetrics, async_runtime::WatchReceiver as _};
 use outpost_placement::{Command, Proposal, State};
 use outpost_proto::id::{NodeId, RaftId};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::{
     sync::{Mutex as AsyncMutex, watch},
     time::Instant,
@@ -121,7 +122,7 @@ impl SharedState {
     }
 
     pub(crate) fn leases(&self) -> MutexGuard<'_, Leases> {
-        self.leases.lock().unwrap_or_else(PoisonError::into_inner)
+        self.leases.lock()
     }
 
     /// Binds the store to a cluster before the first message of its members is accepted.

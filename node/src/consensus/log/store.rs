@@ -19,7 +19,7 @@ use std::{
     io,
     ops::RangeBounds,
     path::{Path, PathBuf},
-    sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock},
+    sync::Arc,
 };
 
 use openraft::{
@@ -27,6 +27,7 @@ use openraft::{
     storage::{IOFlushed, RaftLogStorage},
 };
 use outpost_proto::id::RaftId;
+use parking_lot::{Mutex, RwLock};
 use redb::{Builder, Database, DatabaseError, ReadableDatabase, ReadableTable, TableDefinition};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
@@ -202,19 +203,15 @@ impl Store {
     /// Closes the file, once current reads and writes are done. After that, nothing can be read or written.
     pub(crate) async fn close(&self) {
         let file = self.file.clone();
-        let closing = disk::blocking(move || *file.database.write().unwrap_or_else(PoisonError::into_inner) = None);
+        let closing = disk::blocking(move || *file.database.write() = None);
         // An error means that the runtime is ending, and the file with it.
         let _ = closing.await;
-    }
-
-    fn tail(&self) -> MutexGuard<'_, Tail> {
-        self.tail.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Returns the entries of a range: from memory if they are there, or else from disk. From disk come at most `limit`
     /// bytes, but always the first entry.
     async fn entries(&self, range: impl RangeBounds<u64> + Send + 'static, limit: usize) -> io::Result<Vec<Entry>> {
-        if let Some(entries) = self.tail().read(&range) {
+        if let Some(entries) = self.tail.lock().read(&range) {
             return Ok(entries);
         }
         self.run(move |file| file.entries(range, limit)).await.map_err(io::Error::from)
@@ -308,7 +305,7 @@ impl File {
     }
 
     fn with<T>(&self, work: impl FnOnce(&Database) -> Result<T, Problem>) -> Result<T, StoreError> {
-        let database = self.database.read().unwrap_or_else(PoisonError::into_inner);
+        let database = self.database.read();
         let worked = match &*database {
             Some(database) => work(database),
             None => Err(Problem { damaged: false, text: "it was closed".to_owned() }),
@@ -409,12 +406,12 @@ impl RaftLogStorage<Types> for Store {
     // The last committed entry is written down with the next entry, at no extra cost. After a start, the state is only as
     // new as that, until a leader is heard.
     async fn save_committed(&mut self, committed: Option<LogId>) -> io::Result<()> {
-        *self.committed.lock().unwrap_or_else(PoisonError::into_inner) = committed;
+        *self.committed.lock() = committed;
         Ok(())
     }
 
     async fn read_committed(&mut self) -> io::Result<Option<LogId>> {
-        let known = *self.committed.lock().unwrap_or_else(PoisonError::into_inner);
+        let known = *self.committed.lock();
         match known {
             Some(committed) => Ok(Some(committed)),
             None => self.run(|file| file.get("committed")).await.map_err(io::Error::from),
@@ -427,7 +424,7 @@ impl RaftLogStorage<Types> for Store {
         I::IntoIter: OptionalSend,
     {
         let entries: Vec<Entry> = entries.into_iter().collect();
-        let committed = *self.committed.lock().unwrap_or_else(PoisonError::into_inner);
+        let committed = *self.committed.lock();
         let appended = self
             .run(move |file| {
                 let mut written = Vec::with_capacity(entries.len());
@@ -446,7 +443,7 @@ impl RaftLogStorage<Types> for Store {
             .await;
         // An error ends Raft, which then waits for no callback.
         let written = appended?;
-        let mut tail = self.tail();
+        let mut tail = self.tail.lock();
         for (entry, size) in written {
             tail.push(entry, size);
         }
@@ -456,7 +453,7 @@ impl RaftLogStorage<Types> for Store {
 
     async fn truncate_after(&mut self, last: Option<LogId>) -> io::Result<()> {
         let from = last.next_index();
-        self.tail().truncate(from);
+        self.tail.lock().truncate(from);
         self.run(move |file| {
             file.write(|transaction| Ok(transaction.open_table(ENTRIES)?.retain_in(from.., |_, _| false)?))
         })
@@ -465,7 +462,7 @@ impl RaftLogStorage<Types> for Store {
     }
 
     async fn purge(&mut self, log_id: LogId) -> io::Result<()> {
-        self.tail().purge(log_id.index);
+        self.tail.lock().purge(log_id.index);
         self.run(move |file| {
             file.write(|transaction| {
                 put(transaction, "purged", &log_id)?;

@@ -5,11 +5,9 @@
 //! itself. So late calls are refused only while the queue stands, as in CoDel (K. Nichols, V. Jacobson: Controlling Queue
 //! Delay, 2012).
 
-use std::{
-    sync::{Mutex, PoisonError},
-    time::Duration,
-};
+use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 /// A shorter wait is normal, whatever the deadline.
@@ -33,7 +31,7 @@ impl Shedder {
         if waited < timeout / 6 {
             return false;
         }
-        let mut late = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut late = self.0.lock();
         let first = late.filter(|(_, last)| now - *last <= timeout.max(INTERVAL)).map_or(now, |(first, _)| first);
         *late = Some((first, now));
         now - first >= INTERVAL.max(timeout / 2)

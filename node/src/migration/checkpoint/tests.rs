@@ -1,7 +1,8 @@
-use std::{future::pending, sync::Mutex};
+use std::future::pending;
 
 use object_store::throttle::{ThrottleConfig, ThrottledStore};
 use outpost_proto::id::{Incarnation, NodeId};
+use parking_lot::Mutex;
 
 use super::*;
 use crate::{

@@ -1,7 +1,7 @@
 //! Writes the checkpoints of one instance, and reports to its supervisor how that goes.
 
 use std::{
-    sync::{Arc, Mutex, PoisonError, atomic::Ordering},
+    sync::{Arc, atomic::Ordering},
     time::Duration,
 };
 
@@ -9,6 +9,7 @@ use bytes::Bytes;
 use futures_util::FutureExt as _;
 use object_store::{ObjectStoreExt as _, PutPayload};
 use outpost_proto::id::{Epoch, ModuleName};
+use parking_lot::Mutex;
 use tokio::{
     task::JoinSet,
     time::{Instant, sleep, timeout, timeout_at},
@@ -115,11 +116,11 @@ impl Writer {
     }
 
     fn stored(&self) -> Option<blake3::Hash> {
-        *self.stored.lock().unwrap_or_else(PoisonError::into_inner)
+        *self.stored.lock()
     }
 
     fn set_stored(&self, digest: Option<blake3::Hash>) {
-        *self.stored.lock().unwrap_or_else(PoisonError::into_inner) = digest;
+        *self.stored.lock() = digest;
     }
 
     async fn content(&self) -> Result<Content, BoxError> {

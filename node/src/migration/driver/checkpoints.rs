@@ -1,10 +1,11 @@
 //! Connects a driver's instances to their checkpoints.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use futures_util::FutureExt as _;
 use outpost_placement::{Assignment, Hosting, StateClass, migration::InstanceId};
 use outpost_proto::id::Epoch;
+use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use tokio_util::task::AbortOnDropHandle;
 

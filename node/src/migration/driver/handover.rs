@@ -9,7 +9,7 @@ use futures_util::{FutureExt as _, future::BoxFuture};
 use outpost_placement::{
     Assignment, Hosting, MoveCause, State,
     destination::LocalState,
-    migration::{Event, InstanceId, Release},
+    migration::{InstanceId, MoveEvent, Release},
 };
 use outpost_proto::{
     id::{Epoch, Incarnation, ModuleName},
@@ -35,7 +35,7 @@ impl Driver {
         let source = self.members.borrow().get(&from.node).cloned();
         let Some(source) = source.filter(|member| member.generation == from.generation) else {
             let error = format!("the address of node `{}` is not known here", from.node);
-            return self.work(module.clone(), id, async move { Event::Lost { module, id, error } });
+            return self.work(module.clone(), id, async move { MoveEvent::Lost { module, id, error } });
         };
         let taking = StateReceiver {
             cluster: self.state.borrow().cluster.clone(),
@@ -60,17 +60,17 @@ impl Driver {
                 Ok((bytes, release)) => {
                     let elapsed_ms = began.elapsed().as_millis() as u64;
                     tracing::debug!(%module, move_id, bytes, elapsed_ms, "the module is this node's");
-                    Event::Given { module, id, move_id, bytes, release }
+                    MoveEvent::Given { module, id, move_id, bytes, release }
                 }
                 // The log will tell this node what becomes of the instance.
-                Err(ReceiveError::Over) => Event::Look,
+                Err(ReceiveError::Over) => MoveEvent::Look,
                 Err(ReceiveError::Lost(error)) => {
                     tracing::warn!(%module, from = %taking.from, error, "can't receive the module's state");
-                    Event::Lost { module, id, error }
+                    MoveEvent::Lost { module, id, error }
                 }
                 Err(ReceiveError::Refused(error)) => {
                     tracing::warn!(%module, from = %taking.from, error, "the module did not accept its state");
-                    Event::Failed { module, id, error }
+                    MoveEvent::Failed { module, id, error }
                 }
             }
         });
@@ -80,7 +80,7 @@ impl Driver {
         let Some(instance) = self.instances.get(&id) else { return };
         if instance.down.is_some() {
             // The restart runs the hooks, on an instance that works.
-            return self.work(module.clone(), id, async move { Event::Activated { module, id, loss: None } });
+            return self.work(module.clone(), id, async move { MoveEvent::Activated { module, id, loss: None } });
         }
         let hooks = instance.running.activate(epoch);
         let recovery = self.recovery(instance, epoch).filter(|_| restore);
@@ -101,14 +101,14 @@ impl Driver {
                 hooks.await.map(|()| loss)
             });
             let error = match activated.await {
-                Ok(Ok(loss)) => return Event::Activated { module, id, loss },
+                Ok(Ok(loss)) => return MoveEvent::Activated { module, id, loss },
                 Ok(Err(error)) => with_causes(&*error),
                 Err(_) => {
                     format!("it was not activated within {} (node.start_timeout)", humantime::format_duration(limit))
                 }
             };
             tracing::error!(%module, %epoch, error, "module was not activated");
-            Event::Failed { module, id, error }
+            MoveEvent::Failed { module, id, error }
         });
     }
 
@@ -160,7 +160,7 @@ impl Driver {
 
     pub(super) fn seal(&mut self, module: ModuleName, id: InstanceId, move_id: u64, term: Option<u64>) {
         if let Some(sealing) = self.sealing(module.clone(), id, move_id, term) {
-            self.work(module, id, sealing.map(|()| Event::Look));
+            self.work(module, id, sealing.map(|()| MoveEvent::Look));
         }
     }
 
@@ -195,7 +195,7 @@ impl Driver {
             gate.during(opening, || tasks.interrupt());
             if !travels {
                 // The driver must hear of the closed gate before the target asks for the release.
-                let _ = events.send(Event::Closed { module, id }).await;
+                let _ = events.send(MoveEvent::Closed { module, id }).await;
                 // Calls inside finish here, while others begin at the target.
                 gate.during(opening, || {
                     gate.close();
@@ -214,7 +214,7 @@ impl Driver {
             });
             tracing::debug!(%module, move_id, "sealing");
             // The driver may have ended.
-            let _ = events.send(Event::Closed { module: module.clone(), id }).await;
+            let _ = events.send(MoveEvent::Closed { module: module.clone(), id }).await;
             if probes::is_broken(Rule::SealWaitsForCalls) {
                 empty.send_replace(move_id);
                 return;
@@ -224,7 +224,7 @@ impl Driver {
                     let error =
                         "calls have not ended within cluster.seal_timeout, and a move for balance cuts none off";
                     // The driver may have ended.
-                    let _ = events.send(Event::NotReceived { module, id, move_id, error: error.to_owned() }).await;
+                    let _ = events.send(MoveEvent::NotReceived { module, id, move_id, error: error.to_owned() }).await;
                     return;
                 }
                 let calls = gate.inside();

@@ -60,7 +60,7 @@ pub(super) struct Instance {
     pub(super) children: Vec<Child>,
 }
 
-/// The values of [`Command::Open`](outpost_placement::migration::Command::Open).
+/// The values of [`MoveCommand::Open`](outpost_placement::migration::MoveCommand::Open).
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Opening {
     pub(super) epoch: Epoch,

@@ -13,7 +13,7 @@ use bytes::Bytes;
 use futures_util::{FutureExt as _, future::try_join_all};
 use outpost_placement::{
     State,
-    migration::{Event, InstanceId},
+    migration::{InstanceId, MoveEvent},
 };
 use outpost_proto::{id::ModuleName, shard::HashRange, text::with_causes};
 
@@ -77,20 +77,28 @@ impl Driver {
         let job = self.jobs.spawn(AssertUnwindSafe(split.boxed()).catch_unwind().map(move |split| {
             match split.unwrap_or_else(|_| Err("the module panicked".into())) {
                 Ok(children) => JobResult::Divided { module, id, move_id, children },
-                Err(error) => JobResult::With(Event::NotReceived { module, id, move_id, error: with_causes(&*error) }),
+                Err(error) => {
+                    JobResult::With(MoveEvent::NotReceived { module, id, move_id, error: with_causes(&*error) })
+                }
             }
         }));
         self.doing.entry(id).or_default().push(job);
     }
 
     /// Keeps the instances of new shards with their parent, unless the parent has opened its gate again.
-    pub(super) fn divided(&mut self, module: ModuleName, id: InstanceId, move_id: u64, children: Vec<Child>) -> Event {
+    pub(super) fn divided(
+        &mut self,
+        module: ModuleName,
+        id: InstanceId,
+        move_id: u64,
+        children: Vec<Child>,
+    ) -> MoveEvent {
         let Some(parent) = self.instances.get_mut(&id).filter(|it| *it.empty.borrow() == move_id) else {
-            return Event::Look;
+            return MoveEvent::Look;
         };
         let shards = children.iter().map(|child| (child.name.clone(), child.running.ownership.has_hooks())).collect();
         parent.children = children;
-        Event::Divided { module, id, move_id, shards }
+        MoveEvent::Divided { module, id, move_id, shards }
     }
 
     /// Makes the children of a parent instances of their own, with the ids from `first` on.

@@ -9,16 +9,14 @@
 //! crash, and a reminder that ends its process ends no more than two. A checkpoint is too dear for each attempt. So there, each
 //! reminder that was due at a crash counts as under way at it, and only the attempts of these reminders wait for one.
 
-use std::{
-    sync::{Arc, Mutex, PoisonError},
-    time::Duration,
-};
+use std::{sync::Arc, time::Duration};
 
 use bytes::BytesMut;
 use futures_util::{FutureExt as _, StreamExt as _, future::BoxFuture, stream};
 use http_body_util::Full;
 use outpost_placement::StateClass;
 use outpost_proto::{keys::metadata::CALL_ID, shard::Key};
+use parking_lot::Mutex;
 use tokio::time::{Instant, sleep_until, timeout};
 use tonic::{Status, body::Body};
 use tower::ServiceExt as _;
@@ -57,7 +55,7 @@ impl Pace {
     async fn turn(&self) {
         let now = Instant::now();
         let turn = {
-            let mut next = self.next.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut next = self.next.lock();
             *next = now.max(*next) + self.gap;
             *next - self.gap
         };

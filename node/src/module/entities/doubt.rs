@@ -8,11 +8,11 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    sync::{Mutex, MutexGuard, PoisonError},
     time::Duration,
 };
 
 use outpost_proto::{id::ModuleName, shard::Key};
+use parking_lot::Mutex;
 use tokio::{
     sync::Notify,
     time::{Instant, sleep, sleep_until},
@@ -33,17 +33,13 @@ pub(super) struct Doubts {
 }
 
 impl Doubts {
-    fn keys(&self) -> MutexGuard<'_, BTreeSet<Key>> {
-        self.keys.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     pub(super) fn has(&self, key: &Key) -> bool {
-        self.keys().contains(key)
+        self.keys.lock().contains(key)
     }
 
     /// Notes that the fence is raised, so that no earlier save can reach the database.
     pub(super) fn end(&self) {
-        self.keys().clear();
+        self.keys.lock().clear();
     }
 
     pub(super) fn save_begins<'a>(&'a self, key: &'a Key) -> PendingSave<'a> {
@@ -66,7 +62,7 @@ impl PendingSave<'_> {
 impl Drop for PendingSave<'_> {
     fn drop(&mut self) {
         if let Some(key) = self.key {
-            self.doubts.keys().insert(key.clone());
+            self.doubts.keys.lock().insert(key.clone());
             self.doubts.added.notify_one();
         }
     }
@@ -79,7 +75,7 @@ pub(super) struct Gaps(Mutex<BTreeMap<ModuleName, (Instant, Duration)>>);
 impl Gaps {
     /// Returns the time of a shard's next restart.
     fn book(&self, shard: &ModuleName, now: Instant) -> Instant {
-        let mut gaps = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut gaps = self.0.lock();
         let next = match gaps.get(shard) {
             Some(&(last, gap)) if now < last + MAX_GAP => (now.max(last + gap), MAX_GAP.min(gap * 2)),
             _ => (now, FIRST_GAP),
@@ -95,7 +91,7 @@ impl<T: EntityState> Entities<T> {
         loop {
             self.until_store_answers_for_a_doubt().await;
             sleep_until(self.throttles().gaps.book(self.context.module(), Instant::now())).await;
-            if !self.doubts.keys().is_empty() {
+            if !self.doubts.keys.lock().is_empty() {
                 self.context.tasks.renew("a new epoch must fence off a save that may still reach the store");
                 // The restart ends this task.
                 std::future::pending::<()>().await;
@@ -106,7 +102,7 @@ impl<T: EntityState> Entities<T> {
     /// A shard can't restart without its store. Until that is back, the entities in memory still answer reads.
     async fn until_store_answers_for_a_doubt(&self) {
         loop {
-            let keys = self.doubts.keys().clone();
+            let keys = self.doubts.keys.lock().clone();
             for key in &keys {
                 if self.is_loadable(key).await {
                     return;

@@ -1,7 +1,6 @@
 //! Hands the orders of operators from the admin API to a shard's own task.
 
-use std::sync::{Mutex, PoisonError};
-
+use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use crate::host::census::UnparkOrder;
@@ -15,7 +14,7 @@ pub(super) struct Orders {
 
 impl Orders {
     pub(super) fn add(&self, order: UnparkOrder) {
-        let mut waiting = self.waiting.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut waiting = self.waiting.lock();
         waiting.retain(|order| !order.done.is_closed());
         waiting.push(order);
         self.added.notify_one();
@@ -23,7 +22,7 @@ impl Orders {
 
     /// Takes the orders whose operators still wait.
     pub(super) fn take(&self) -> impl Iterator<Item = UnparkOrder> + use<> {
-        let waiting = std::mem::take(&mut *self.waiting.lock().unwrap_or_else(PoisonError::into_inner));
+        let waiting = std::mem::take(&mut *self.waiting.lock());
         waiting.into_iter().filter(|order| !order.done.is_closed())
     }
 }

@@ -3,12 +3,10 @@
 //! **Invariant:** the schedule has each reminder of each entity. It may have more: an entity checks a firing against its
 //! own reminders, and corrects the schedule.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    sync::{Mutex, MutexGuard, PoisonError},
-};
+use std::collections::{BTreeMap, BTreeSet};
 
 use outpost_proto::{admin::v1 as admin, shard::Key};
+use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use super::reminder::SavedReminder;
@@ -114,13 +112,9 @@ impl Alarms {
 }
 
 impl Schedule {
-    fn alarms(&self) -> MutexGuard<'_, Alarms> {
-        self.alarms.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Replaces the reminders of a key.
     pub(super) fn set(&self, key: &Key, reminders: &[SavedReminder]) {
-        self.alarms().change(key, |alarms| {
+        self.alarms.lock().change(key, |alarms| {
             alarms.retain_mut(|alarm| {
                 let kept = reminders.iter().find(|reminder| reminder.is_same_firing(&alarm.reminder));
                 kept.inspect(|kept| alarm.reminder.progress.clone_from(&kept.progress)).is_some()
@@ -134,7 +128,7 @@ impl Schedule {
         if reminders.is_empty() {
             return;
         }
-        self.alarms().change(key, |alarms| {
+        self.alarms.lock().change(key, |alarms| {
             for reminder in reminders {
                 if !alarms.iter().any(|alarm| alarm.reminder.is_same_firing(reminder)) {
                     alarms.push(Alarm::new(reminder.clone()));
@@ -145,15 +139,15 @@ impl Schedule {
     }
 
     pub(super) fn of(&self, key: &Key) -> Vec<SavedReminder> {
-        self.alarms().by_key.get(key).into_iter().flatten().map(|alarm| alarm.reminder.clone()).collect()
+        self.alarms.lock().by_key.get(key).into_iter().flatten().map(|alarm| alarm.reminder.clone()).collect()
     }
 
     pub(super) fn keys(&self) -> Vec<Key> {
-        self.alarms().by_key.keys().cloned().collect()
+        self.alarms.lock().by_key.keys().cloned().collect()
     }
 
     pub(super) fn retain(&self, keep: impl Fn(&Key) -> bool) {
-        let mut alarms = self.alarms();
+        let mut alarms = self.alarms.lock();
         alarms.by_key.retain(|key, _| keep(key));
         alarms.queue.retain(|(_, key)| keep(key));
         alarms.parked = alarms.by_key.values().map(|alarms| parked(alarms)).sum();
@@ -161,22 +155,22 @@ impl Schedule {
 
     /// Returns the number of parked reminders.
     pub(super) fn parked(&self) -> usize {
-        self.alarms().parked
+        self.alarms.lock().parked
     }
 
     /// Returns the keys that have a parked reminder.
     pub(super) fn parked_keys(&self) -> Vec<Key> {
-        self.alarms().by_key.iter().filter(|(_, alarms)| parked(alarms) > 0).map(|(key, _)| key.clone()).collect()
+        self.alarms.lock().by_key.iter().filter(|(_, alarms)| parked(alarms) > 0).map(|(key, _)| key.clone()).collect()
     }
 
     /// Returns the time of the next try.
     pub(super) fn next(&self) -> Option<u64> {
-        self.alarms().queue.first().map(|(at, _)| *at)
+        self.alarms.lock().queue.first().map(|(at, _)| *at)
     }
 
     /// Begins a try of the first alarm that is due. [`Schedule::tried`] must end the try.
     pub(super) fn take_due(&self, now_ms: u64) -> Option<(Key, Alarm)> {
-        let mut alarms = self.alarms();
+        let mut alarms = self.alarms.lock();
         let (at, key) = alarms.queue.first().filter(|(at, _)| *at <= now_ms)?.clone();
         alarms.change(&key, |alarms| {
             let alarm = alarms.iter_mut().find(|alarm| alarm.at() == Some(at))?;
@@ -188,12 +182,12 @@ impl Schedule {
 
     /// Returns whether a call id is that of the attempt that is under way for a key.
     pub(super) fn is_ringing(&self, key: &Key, call_id: &str) -> bool {
-        self.alarms().by_key.get(key).into_iter().flatten().any(|alarm| alarm.ringing.as_deref() == Some(call_id))
+        self.alarms.lock().by_key.get(key).into_iter().flatten().any(|alarm| alarm.ringing.as_deref() == Some(call_id))
     }
 
     /// Ends a try. If the entity has not ended the firing, another try follows after a pause.
     pub(super) fn tried(&self, key: &Key, tried: &Alarm, obstacle: Option<String>, now_ms: u64) {
-        self.alarms().change(key, |alarms| {
+        self.alarms.lock().change(key, |alarms| {
             if let Some(alarm) = alarms.iter_mut().find(|alarm| alarm.ringing == tried.ringing) {
                 alarm.ringing = None;
                 alarm.has_begun = tried.has_begun;
@@ -207,7 +201,7 @@ impl Schedule {
 
     /// Describes the next reminders that match, and counts all that match.
     pub(super) fn list(&self, selection: &Selection, limit: usize) -> (Vec<admin::Reminder>, u64) {
-        let alarms = self.alarms();
+        let alarms = self.alarms.lock();
         let all = alarms.by_key.iter().flat_map(|(key, alarms)| alarms.iter().map(move |alarm| (key, alarm)));
         let mut all: Vec<_> = all.filter(|(key, alarm)| alarm.reminder.matches(key, selection)).collect();
         all.sort_by_key(|(_, alarm)| alarm.reminder.due_ms);

@@ -3,14 +3,11 @@
 //! An outage and one damaged row look the same from here: some keys fail. Each is dropped from the list when it works again,
 //! in a call or in a probe. So a problem ends even if nobody calls.
 
-use std::{
-    collections::BTreeMap,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-    time::Duration,
-};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use futures_util::FutureExt as _;
 use outpost_proto::shard::Key;
+use parking_lot::Mutex;
 use tokio::{sync::Notify, time::sleep};
 
 use super::{Entities, EntityState};
@@ -65,14 +62,10 @@ impl StoreHealth {
         Self { context, failures: Mutex::default(), has_failed: Notify::new() }
     }
 
-    fn failures(&self) -> MutexGuard<'_, BTreeMap<Key, Failure>> {
-        self.failures.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Reports a failure. Callers do not get its text, which may tell of the database.
     pub(super) fn failed(&self, key: &Key, access: Access, error: &str) {
         let text = access.describe(key, error);
-        let mut failures = self.failures();
+        let mut failures = self.failures.lock();
         if failures.get(key).is_none_or(|known| known.text != text) {
             tracing::error!(module = %self.context.module(), "{text}");
         }
@@ -86,7 +79,7 @@ impl StoreHealth {
 
     /// Notes a success. A load does not prove that a save would work.
     pub(super) fn worked(&self, key: &Key, access: Access) {
-        let mut failures = self.failures();
+        let mut failures = self.failures.lock();
         if failures.get(key).is_some_and(|failure| access == Access::Save || failure.access != Access::Save) {
             failures.remove(key);
             self.report(&failures);
@@ -114,12 +107,12 @@ impl<T: EntityState> Entities<T> {
     pub(super) async fn probe_for_ever(self: &Arc<Self>) {
         let mut last: Option<Key> = None;
         loop {
-            if self.health.failures().is_empty() {
+            if self.health.failures.lock().is_empty() {
                 self.health.has_failed.notified().await;
             }
             sleep(PROBE_PAUSE).await;
             // A round ends at its first failure, and the next one begins behind that key.
-            let mut keys: Vec<Key> = self.health.failures().keys().cloned().collect();
+            let mut keys: Vec<Key> = self.health.failures.lock().keys().cloned().collect();
             let tried = keys.partition_point(|key| Some(key) <= last.as_ref());
             keys.rotate_left(tried);
             for key in keys {
@@ -136,7 +129,7 @@ impl<T: EntityState> Entities<T> {
         let cell = self.open_cell(key.clone()).await.ok()?;
         let mut entity = cell.entity.try_write().ok()?;
         self.load(&cell, &mut entity).await.ok()?;
-        if self.health.failures().contains_key(&key) {
+        if self.health.failures.lock().contains_key(&key) {
             self.context.tasks.gate().may_answer().ok()?;
             self.save(&mut entity).await.ok()?;
         }

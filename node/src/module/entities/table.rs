@@ -9,13 +9,14 @@ use std::{
     fmt,
     hash::{Hash, Hasher},
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
+        Arc,
         atomic::{AtomicBool, AtomicU16, AtomicU32, AtomicU64, Ordering::Relaxed},
     },
 };
 
 use foldhash::fast::FixedState;
 use outpost_proto::{admin::v1 as admin, shard::Key};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::RwLock;
 
 use super::{
@@ -108,7 +109,7 @@ impl<T> Default for Table<T> {
 impl<T: EntityState> Table<T> {
     #[inline]
     pub(super) fn cells(&self) -> MutexGuard<'_, Cells<T>> {
-        self.cells.lock().unwrap_or_else(PoisonError::into_inner)
+        self.cells.lock()
     }
 
     /// Returns the cell of a key for a call. Returns `None` if the key is new, and the node has no room for it.

@@ -1,11 +1,12 @@
 //! Checks who asks, and whether the request is allowed, before any of the request is read.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use futures_util::future::{BoxFuture, FutureExt as _};
 use http::header::AUTHORIZATION;
 use outpost_identity::Role;
 use outpost_proto::id::ModuleName;
+use parking_lot::Mutex;
 use tokio_util::task::TaskTracker;
 use tonic::{
     Status,
@@ -131,7 +132,7 @@ impl GrpcService for GuardedService {
                 self.service.call(request)
             }
             Err(forbidden) => {
-                let seldom = || self.strangers.lock().unwrap_or_else(PoisonError::into_inner).may_log();
+                let seldom = || self.strangers.lock().may_log();
                 if !matches!(forbidden, OperatorDenial::Stranger(_)) || seldom() {
                     tracing::warn!(from, method, error = %forbidden, "refused an operator");
                 }

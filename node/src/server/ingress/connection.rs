@@ -6,7 +6,7 @@
 use std::{
     future::poll_fn,
     io,
-    sync::{Arc, Mutex, PoisonError, atomic::AtomicUsize},
+    sync::{Arc, atomic::AtomicUsize},
     time::Duration,
 };
 
@@ -15,6 +15,7 @@ use hyper_util::{
     rt::{TokioIo, TokioTimer},
     server::conn::auto,
 };
+use parking_lot::Mutex;
 use tokio::{
     io::{AsyncRead, AsyncWrite},
     time::{Instant, sleep_until},
@@ -115,7 +116,7 @@ impl Connection {
         match self.cut.run_until_cancelled(handshake).await {
             Some(Ok(Ok((stream, accepted, until)))) => self.serve_http(stream, streams, accepted, until).await,
             Some(Ok(Err(error))) if error.kind() == io::ErrorKind::PermissionDenied => {
-                let may_log = self.refusals.lock().unwrap_or_else(PoisonError::into_inner).may_log();
+                let may_log = self.refusals.lock().may_log();
                 let peer = peer_address.map(tracing::field::display);
                 if may_log {
                     tracing::warn!(peer, %error, "refused a connection");

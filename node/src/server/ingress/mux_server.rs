@@ -9,7 +9,7 @@ use std::{
     panic::{AssertUnwindSafe, catch_unwind},
     pin::Pin,
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
+        Arc,
         atomic::{AtomicBool, Ordering},
     },
     task::{Context, Poll, Waker},
@@ -21,6 +21,7 @@ use futures_util::{FutureExt as _, future::BoxFuture};
 use http::{HeaderValue, StatusCode, header};
 use http_body::Frame;
 use outpost_proto::cluster::v1::{CarryRequest, MuxCall, MuxParcel, carry_request, carry_response, link_server};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::{
     sync::oneshot,
     time::{Instant, timeout},
@@ -99,7 +100,7 @@ impl LargeResponses {
     }
 
     fn lock(&self) -> MutexGuard<'_, HashMap<u64, LargeResponse>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 
@@ -218,7 +219,7 @@ impl AnswerQueue {
     }
 
     fn lock(&self) -> MutexGuard<'_, Queue> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 
@@ -393,7 +394,7 @@ impl SlowMethods {
     }
 
     fn lock(&self) -> MutexGuard<'_, HashMap<Box<[u8]>, u64>> {
-        self.0.spared.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.spared.lock()
     }
 }
 
