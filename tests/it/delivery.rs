@@ -438,6 +438,22 @@ async fn deduplicated_call_cut_off_by_a_move_is_not_rerun() {
 }
 
 #[tokio::test]
+async fn repeat_does_not_wait_for_the_permit_of_its_earlier_try() {
+    let (cluster, ledger) = cluster(nodes(2).set("cluster.seal_timeout", "100ms")).await;
+    cluster.try_apply("[module.deliveries]\nconcurrency = 1\nqueue_timeout = \"1h\"").await.unwrap();
+    let target = cluster.node_without("deliveries").await;
+    let mut client = DeliveriesClient::new(cluster.client(&target));
+    let moved = async {
+        ledger.begun("cut", 1).await;
+        cluster.move_module("deliveries", &target).await;
+    };
+    // Each repeat gets the kept error of the cut, at the node where the call has begun.
+    let call = within("the end of the call", client.dedupe(work("cut", Deed::Hold)));
+    let (ended, ()) = tokio::join!(call, moved);
+    assert_cut_off("cut", &ended.map(Response::into_inner));
+}
+
+#[tokio::test]
 async fn stream_resumes_over_moves_without_gap_or_duplicate() {
     let (cluster, ledger) = cluster(nodes(2).set("cluster.stream_grace", "100ms")).await;
     let mut readers = tokio::task::JoinSet::new();

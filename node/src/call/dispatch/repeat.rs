@@ -2,7 +2,7 @@
 
 use outpost_proto::v1::Delivery;
 use tokio::time::Instant;
-use tonic::Status;
+use tonic::{Status, body::Body};
 
 use super::{Dispatch, Search};
 use crate::{
@@ -65,7 +65,8 @@ impl Dispatch<'_> {
             };
             match pause {
                 Some(pause) if self.context.deadline.is_none_or(|deadline| Instant::now() + pause < deadline) => {
-                    lost = Some(ended);
+                    // The error is in the headers. The rest may hold a permit or a seat, which the next try needs.
+                    lost = Some(ended.map(|answer| Answer::of(answer.response.map(|_| Body::empty()))));
                     tokio::time::sleep(pause).await;
                 }
                 _ => return ended,
