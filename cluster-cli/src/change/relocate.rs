@@ -154,7 +154,12 @@ async fn follow_external(
     if (now.kind == TARGET) != (to == TARGET) {
         return course.has_failed(output, "failed", "somebody has changed the placement meanwhile", out).await;
     }
-    let course = Course::new(before, &host_names(before), &host_names(now), changed);
+    let hosts = host_names(now);
+    if now.kind == "exclusive" && hosts != to {
+        let why = format!("{to} did not take it, and it is on {hosts} now; `outpost events` tells why");
+        return course.has_failed(output, "failed", &why, out).await;
+    }
+    let course = Course::new(before, &host_names(before), &hosts, changed);
     course
         .has_moved(
             output,
