@@ -2,7 +2,12 @@
 
 use std::time::Duration;
 
-use outpost_tests::processes::{Fleet, START};
+use outpost_testkit::until;
+use outpost_tests::{
+    ports,
+    processes::{Fleet, START},
+    scrape::probe,
+};
 use tokio::time::sleep;
 
 const PROGRAM: &str = env!("CARGO_BIN_EXE_node");
@@ -39,6 +44,49 @@ async fn two_of_three_voters_that_stop_through_a_pause_leave_a_majority() {
     }
     let view = fleet.settled(stays, 1, START).await;
     assert_eq!(view.voters.len(), 1, "{:?}", view.voters);
+}
+
+#[tokio::test]
+#[ignore = "slow"]
+async fn disks_can_be_replaced_as_fast_as_nodes_are_ready() {
+    let mut fleet = Fleet::of(PROGRAM, 3, &[]);
+    let health = [(); 3].map(|()| ports::reserve());
+    for (index, address) in health.iter().enumerate() {
+        fleet.node_mut(index).settings.push(format!("health.listen={address}"));
+    }
+    fleet.start_all().await;
+    let before = fleet.settled(0, 3, START).await;
+    for (index, address) in health.into_iter().enumerate() {
+        fleet.kill(index).await;
+        fleet.wipe(index);
+        fleet.start(index);
+        let ready = async || match probe(address, "/readyz").await {
+            Ok((200, _)) => Ok(()),
+            other => Err(format!("{other:?}")),
+        };
+        until("the node to be ready", ready).await;
+    }
+    assert_eq!(fleet.settled(0, 3, START).await.id, before.id);
+}
+
+/// The operator does not wait for readiness. The second node must stay until the new member of the first one votes.
+#[tokio::test]
+#[ignore = "slow"]
+async fn voter_that_stops_does_not_count_on_a_wiped_one() {
+    let mut fleet = Fleet::started(PROGRAM, 3, &[]).await;
+    let before = fleet.settled(0, 3, START).await;
+    let leader = fleet.index(&before.leader);
+    let wiped = (leader + 1) % 3;
+    let stops = (leader + 2) % 3;
+    fleet.kill(wiped).await;
+    fleet.wipe(wiped);
+    fleet.start(wiped);
+    fleet.settled(stops, 3, START).await;
+    fleet.terminate(stops);
+    assert!(fleet.ended(stops, START).await.success());
+    fleet.wipe(stops);
+    fleet.start(stops);
+    assert_eq!(fleet.settled(stops, 3, START).await.id, before.id);
 }
 
 #[tokio::test]

@@ -3,7 +3,7 @@
 use std::{collections::BTreeSet, sync::Arc};
 
 use outpost_placement::State;
-use outpost_proto::id::NodeId;
+use outpost_proto::id::{NodeId, RaftId};
 use tokio::sync::watch;
 
 use super::log::{Log, leadership::Leadership};
@@ -46,7 +46,11 @@ impl Departure {
             return false;
         }
         let voters = &leadership.voters;
-        let remaining = voters.values().filter(stays).filter(|node| may_vote(&members[*node])).count();
+        // A node whose disk was wiped has its old name, but not the vote of its old id.
+        let remains = |(raft_id, node): &(&RaftId, &NodeId)| {
+            stays(node) && may_vote(&members[*node]) && members[*node].raft_id == **raft_id
+        };
+        let remaining = voters.iter().filter(remains).count();
         let votes = voters.values().any(|voter| *voter == self.me);
         let leads = leadership.leader.as_ref().is_some_and(|(_, leader)| *leader == self.me);
         leadership.is_in_change || (votes && (leads || remaining <= voters.len() / 2))

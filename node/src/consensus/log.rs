@@ -103,6 +103,8 @@ pub(crate) struct Options {
     pub(crate) initial_voters: Vec<NodeId>,
     /// The most nodes that vote: 1, 3 or 5.
     pub(crate) max_voters: u32,
+    /// The label that names the zone of a node. Voters are spread over zones.
+    pub(crate) zone_label: String,
     /// The count of encrypted gossip, which knows whether nodes' clocks differ; `None` for plain gossip.
     pub(crate) datagrams: Option<Arc<Datagrams>>,
     /// The clock that the log compares with those of other nodes.
@@ -173,6 +175,7 @@ impl Log {
             seeds,
             mut initial_voters,
             max_voters,
+            zone_label,
             datagrams,
             clock,
             timing,
@@ -229,6 +232,7 @@ impl Log {
             initial_voters,
             seeds,
             max_voters,
+            zone_label,
             datagrams,
             clock,
             clock_problem: watch::Sender::default(),

@@ -13,7 +13,7 @@ use std::{
 
 use futures_util::FutureExt as _;
 use outpost_placement::{Command, Node as Record, State, StateClass};
-use outpost_proto::id::{Incarnation, ModuleName, NodeId};
+use outpost_proto::id::{Incarnation, ModuleName, NodeId, RaftId};
 use tokio::{
     sync::watch,
     task::JoinSet,
@@ -24,7 +24,7 @@ use tokio_util::{sync::CancellationToken, task::TaskTracker};
 use super::credentials::Credentials;
 use crate::{
     consensus::{
-        Departure, Log, LogLoss,
+        Departure, Leadership, Log, LogLoss,
         log::autopilot::{odd, usual_voters},
     },
     machine::{LeaseEnd, latch::first_value},
@@ -288,7 +288,7 @@ impl Cluster {
         Departure::begin(self.me.node.clone(), &self.membership.members().borrow())
     }
 
-    /// Waits until as many nodes vote as should in a cluster of this size.
+    /// Waits until as many nodes vote as should in a cluster of this size. An orchestrator takes the next node down then.
     pub(crate) fn enough_voters(&self, most: u32) -> impl Future<Output = ()> + Send + 'static {
         let mut members = self.membership.members();
         let mut leadership = self.log.leadership();
@@ -310,7 +310,12 @@ impl Cluster {
                     0 => usual_voters(nodes).min(most as usize),
                     set => odd((set as usize).min(nodes)),
                 };
-                if leadership.borrow_and_update().voters.len() >= wanted {
+                let Leadership { voters, is_in_change, .. } = leadership.borrow_and_update().clone();
+                // After a wipe, this node's old id still counts as a voter, and never votes again.
+                let is_former_self = |(raft_id, node): (&RaftId, &NodeId)| {
+                    *node == me && state.nodes.get(node).is_some_and(|record| record.raft_id != *raft_id)
+                };
+                if voters.len() >= wanted && !is_in_change && !voters.iter().any(is_former_self) {
                     return;
                 }
                 // Both channels end with the node.

@@ -93,7 +93,7 @@ struct NodeFacts {
     alive: bool,
     /// The node may begin to vote: it is of this cluster, alive and persistent, and has been ready for some time.
     spare: bool,
-    /// The node will be a spare if it stays ready. It may vote at once if too few voters would be left.
+    /// The node will be a spare if it stays ready. It may vote at once if too few voters would be left, or if one is retired.
     ready: bool,
     /// The node is about to end, or is drained.
     going: bool,
@@ -167,7 +167,9 @@ fn next(facts: &VoterFacts) -> Option<Step> {
     let mut keep: Vec<RaftId> = current.iter().copied().filter(stays).collect();
     keep.sort_by_key(|raft_id| (*raft_id != facts.me, !facet(raft_id).alive, !facet(raft_id).close, *raft_id));
     let zones: BTreeSet<&str> = keep.iter().filter_map(|raft_id| facet(raft_id).zone.as_deref()).collect();
-    let spare = |facet: &NodeFacts| facet.spare || (facet.ready && !enough);
+    // A vote whose log is gone never comes back, so its successor has no time to prove itself.
+    let is_pressing = !enough || current.iter().any(|raft_id| facet(raft_id).retired);
+    let spare = |facet: &NodeFacts| facet.spare || (facet.ready && is_pressing);
     let mut spares: Vec<RaftId> =
         facts.nodes.iter().filter(|(id, facet)| spare(facet) && !current.contains(id)).map(|(id, _)| *id).collect();
     spares.sort_by_key(|raft_id| {
@@ -327,7 +329,7 @@ fn look(shared: &SharedState, since: &mut FactAges, now: Instant) -> VoterFacts 
         let answers = answered.is_some_and(|at| at.elapsed() < shared.timing.election_min);
         let facet = NodeFacts {
             name: node.as_ref().map(NodeId::to_string).unwrap_or_default(),
-            zone: member.as_ref().and_then(|member| member.labels.get("zone").cloned()),
+            zone: member.as_ref().and_then(|member| member.labels.get(&shared.zone_label).cloned()),
             persistent,
             alive,
             spare: fit && ready.is_some_and(|ready| ready >= shared.timing.settled),

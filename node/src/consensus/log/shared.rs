@@ -53,6 +53,7 @@ pub(crate) struct SharedState {
     pub(super) initial_voters: Vec<NodeId>,
     pub(super) seeds: Option<watch::Receiver<Vec<SocketAddr>>>,
     pub(super) max_voters: u32,
+    pub(super) zone_label: String,
     pub(super) datagrams: Option<Arc<Datagrams>>,
     pub(super) clock: ClusterClock,
     /// The reason why the clock is not trusted, as a text for people.

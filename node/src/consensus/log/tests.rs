@@ -152,6 +152,7 @@ impl<'a> Setup<'a> {
             seeds: self.seeds.then(|| seeds.subscribe()),
             initial_voters: self.initial_voters.iter().map(|node| name(node)).collect(),
             max_voters: self.max_voters,
+            zone_label: "zone".to_owned(),
             datagrams: None,
             timing: self.timing,
         };

@@ -211,6 +211,7 @@ impl Applicant<'_> {
             seeds: membership.seeds(),
             initial_voters: cluster.initial_voters.clone(),
             max_voters: cluster.max_voters,
+            zone_label: cluster.zone_label.clone(),
             datagrams: self.credentials.for_gossip.as_ref().map(|keys| Arc::clone(&keys.datagrams)),
             clock: self.clock.clone(),
             timing: Timing { lease: cluster.lease.get(), ..Timing::default() },

@@ -137,7 +137,8 @@ fn wiped_voter_is_replaced_by_its_new_raft_id() {
     let mut facts = facts(&[1, 2, 3], 1..=3);
     *facts.nodes.get_mut(&3).unwrap() = NodeFacts { name: "n3".to_owned(), retired: true, ..NodeFacts::default() };
     assert_eq!(next(&facts), None);
-    facts.nodes.insert(33, NodeFacts { name: "n3".to_owned(), ..good(33) });
+    // It has only just become ready.
+    facts.nodes.insert(33, NodeFacts { name: "n3".to_owned(), spare: false, ready: true, ..good(33) });
     assert_eq!(settle(&mut facts), [Step::Learn(33), Step::Vote(set(&[1, 2, 33])), Step::Drop(3)]);
 }
 
