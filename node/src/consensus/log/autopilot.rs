@@ -166,17 +166,9 @@ fn next(facts: &VoterFacts) -> Option<Step> {
     };
     let mut keep: Vec<RaftId> = current.iter().copied().filter(stays).collect();
     keep.sort_by_key(|raft_id| (*raft_id != facts.me, !facet(raft_id).alive, !facet(raft_id).close, *raft_id));
-    let zones: BTreeSet<&str> = keep.iter().filter_map(|raft_id| facet(raft_id).zone.as_deref()).collect();
     // A vote whose log is gone never comes back, so its successor has no time to prove itself.
     let is_pressing = !enough || current.iter().any(|raft_id| facet(raft_id).retired);
-    let spare = |facet: &NodeFacts| facet.spare || (facet.ready && is_pressing);
-    let mut spares: Vec<RaftId> =
-        facts.nodes.iter().filter(|(id, facet)| spare(facet) && !current.contains(id)).map(|(id, _)| *id).collect();
-    spares.sort_by_key(|raft_id| {
-        let facet = facet(raft_id);
-        let crowded = facet.zone.as_deref().is_some_and(|zone| zones.contains(zone));
-        (crowded, !facts.learners.contains(raft_id), facet.name.clone(), *raft_id)
-    });
+    let spares = spares(facts, current, &keep, is_pressing);
     // Drained voters keep their vote if nobody can take their place. Voters that may never be back come last.
     let drained = current.iter().copied().filter(|id| enough && !stays(id) && facet(id).going && lasts(facet(id)));
     let poor = current.iter().copied().filter(|raft_id| !stays(raft_id) && !facet(raft_id).going);
@@ -240,6 +232,18 @@ fn next(facts: &VoterFacts) -> Option<Step> {
         });
     }
     Some(Step::Vote(wanted))
+}
+
+/// Returns the nodes that could join the voters that are kept, the best first. If the need is pressing, any ready node will do.
+fn spares(facts: &VoterFacts, current: &BTreeSet<RaftId>, keep: &[RaftId], is_pressing: bool) -> Vec<RaftId> {
+    let zones: BTreeSet<&str> = keep.iter().filter_map(|raft_id| facts.nodes.get(raft_id)?.zone.as_deref()).collect();
+    let others = facts.nodes.iter().filter(|(raft_id, _)| !current.contains(raft_id));
+    let mut spares: Vec<_> = others.filter(|(_, facet)| facet.spare || (facet.ready && is_pressing)).collect();
+    spares.sort_by_key(|(raft_id, facet)| {
+        let crowded = facet.zone.as_deref().is_some_and(|zone| zones.contains(zone));
+        (crowded, !facts.learners.contains(raft_id), &facet.name, **raft_id)
+    });
+    spares.into_iter().map(|(raft_id, _)| *raft_id).collect()
 }
 
 /// Returns the voters, with a spare in place of one if the spare's zone has at least two voters less.
