@@ -136,7 +136,7 @@ impl Shard {
 
     /// Returns the shard as the place that a call has reached.
     pub(crate) fn place(&self, locality: Locality) -> Place<'_> {
-        Place { locality, is_external: false, shard: &self.name, epoch: self.known_epoch() }
+        Place { locality, route: locality.as_str(), shard: &self.name, epoch: self.known_epoch() }
     }
 
     /// Checks whether the answer of a call in this process counts: see [`Gate::may_answer`].

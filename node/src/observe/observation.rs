@@ -67,7 +67,7 @@ struct Notes {
 #[derive(Debug)]
 struct Visit {
     locality: Locality,
-    is_external: bool,
+    route: &'static str,
     shard: ModuleName,
     epoch: Option<Epoch>,
     /// The time until the gate admitted the call, or until the call was sent.
@@ -78,8 +78,8 @@ struct Visit {
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Place<'a> {
     pub(crate) locality: Locality,
-    /// Whether a server outside the program serves the call.
-    pub(crate) is_external: bool,
+    /// The way as a span names it. Unlike metrics, spans tell a server outside the program from a node.
+    pub(crate) route: &'static str,
     pub(crate) shard: &'a ModuleName,
     pub(crate) epoch: Option<Epoch>,
 }
@@ -188,9 +188,9 @@ impl Observation {
 
     /// Notes that the call's wait is over.
     pub(crate) fn reached(&self, place: Place<'_>) {
-        let Place { locality, is_external, shard, epoch } = place;
+        let Place { locality, route, shard, epoch } = place;
         self.notes.lock().place =
-            Some(Visit { locality, is_external, shard: shard.clone(), epoch, waited: self.began.elapsed() });
+            Some(Visit { locality, route, shard: shard.clone(), epoch, waited: self.began.elapsed() });
     }
 
     /// Notes that a module here has admitted the call, and runs the application's layers.
@@ -260,8 +260,8 @@ impl Observation {
         text("outpost.module", self.module.name.as_str());
         let waited = place.as_ref().map_or_else(|| self.began.elapsed(), |place| place.waited);
         span.set_attribute(KeyValue::new("outpost.wait_us", waited.as_micros() as i64));
-        if let Some(Visit { locality, is_external, shard, epoch, .. }) = place {
-            text("outpost.route", if *is_external { "external" } else { locality.as_str() });
+        if let Some(Visit { route, shard, epoch, .. }) = place {
+            text("outpost.route", route);
             span.set_attributes(epoch.map(|epoch| KeyValue::new("outpost.epoch", epoch.0.cast_signed())));
             span.set_attributes(shard.is_shard().then(|| KeyValue::new("outpost.shard", shard.to_string())));
         }

@@ -43,7 +43,7 @@ impl Dispatch<'_> {
                 );
             }
             request.headers_mut().append(VIA, upstream.via.clone());
-            let place = Place { is_external: true, ..self.slot.shard().place(Locality::Remote) };
+            let place = Place { route: "external", ..self.slot.shard().place(Locality::Remote) };
             self.location.elsewhere(place);
             // The application's layers guard a module wherever it is.
             if let Some(observation) = &self.location.observation {
