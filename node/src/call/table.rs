@@ -18,13 +18,15 @@ impl Table {
 
     /// Returns the slot for a path `/package.Service/Method`.
     pub(crate) fn find(&self, path: &str) -> Result<&Arc<Slot>, CallError> {
-        // The search begins at the end, since the name of a method is shorter than that of its service.
-        let (service, method) = path.strip_prefix('/').and_then(|path| path.rsplit_once('/')).unwrap_or_default();
-        match self.slots.get(service) {
-            Some(slot) if !method.is_empty() => Ok(slot),
-            None if !method.is_empty() && !service.contains('/') => Err(CallError::UnknownService(service.to_owned())),
-            _ => Err(CallError::NotAMethod(path.to_owned())),
-        }
+        // Each call comes here, and `rsplit_once` takes more instructions than this search.
+        let slash = path.bytes().rposition(|byte| byte == b'/').unwrap_or_default();
+        let (service, method) = path.split_at(slash);
+        let service = service.strip_prefix('/').filter(|_| method != "/");
+        let service = service.ok_or_else(|| CallError::NotAMethod(path.to_owned()))?;
+        self.service(service).map_err(|unknown| match service.contains('/') {
+            true => CallError::NotAMethod(path.to_owned()),
+            false => unknown,
+        })
     }
 
     /// Returns the slot of a service, by the service's full name.

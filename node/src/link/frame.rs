@@ -131,6 +131,9 @@ const CALL: u8 = 1 << 3 | 2;
 /// The Protobuf tag of the body in a `MuxCall`.
 const BODY: u8 = 4 << 3 | 2;
 
+/// The bytes that most calls have beside their body: a path, a head and a few fields.
+const USUAL_HEAD: usize = 256;
+
 /// An encoded call without its id, which it gets when it is queued.
 #[derive(Debug)]
 pub(crate) struct EncodedCall(Vec<u8>);
@@ -145,7 +148,7 @@ impl EncodedCall {
     pub(crate) fn with(message: &impl Message, call: &MuxCall) -> Self {
         let size = message.encoded_len();
         let body = PREFIX + size;
-        let mut bytes = Vec::with_capacity(call.encoded_len() + 1 + length_delimiter_len(body) + body);
+        let mut bytes = Vec::with_capacity(USUAL_HEAD + body);
         call.encode(&mut bytes).expect(ROOM);
         bytes.put_u8(BODY);
         encode_length_delimiter(body, &mut bytes).expect(ROOM);
@@ -180,11 +183,13 @@ pub(crate) fn put_response(frame: carry_response::Frame, to: &mut BytesMut) {
     put_message(&CarryResponse { frame: Some(frame) }, to);
 }
 
+/// Writes the prefix last. prost measures the message anyhow, and a second measurement would be wasted.
 fn put_message(message: &impl Message, to: &mut BytesMut) {
-    let size = message.encoded_len();
-    to.reserve(PREFIX + size);
-    put_prefix(size, to);
+    let start = to.len();
+    to.put_slice(&[0; PREFIX]);
     message.encode(to).expect(ROOM);
+    let size = to.len() - start - PREFIX;
+    put_prefix(size, &mut &mut to[start..]);
 }
 
 /// Returns the head of a call that no node has forwarded before this one.
