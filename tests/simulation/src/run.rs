@@ -298,7 +298,8 @@ impl World {
         if differs {
             return Some(format!("nodes have applied different placements: {placements:?}"));
         }
-        if let Some(missing) = replicas::missing(&placements[0], &live) {
+        // A call that begins at a host before that has heard of the pool takes no seat.
+        if let Some(missing) = placements.iter().find_map(|placement| replicas::missing(placement, &live)) {
             return Some(missing);
         }
         for (module, record) in exclusive(&placements[0]) {

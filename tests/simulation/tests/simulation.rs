@@ -68,7 +68,8 @@ fn simulation_detects_each_broken_rule() {
         // A call is let in, or one that was already inside is answered.
         ("early-take-over", SEEDS, ["INV-1", "I5"]),
         ("no-lease-check", SEEDS, ["INV-1", "I5"]),
-        ("late-answer", MANY, ["I5"; 2]),
+        // The same check stops the tasks of a module.
+        ("late-answer", MANY, ["INV-1", "I5"]),
         // Usually nobody waits for an answer for so long that somebody else has taken over.
         ("no-caller-fence --with mute", SEEDS, ["I5"; 2]),
         // Which call is seen first to be made again: one that has an answer by then, or one that was said not to have run.
