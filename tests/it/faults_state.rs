@@ -36,7 +36,7 @@ const SHORT_LEASE: &str = "cluster.lease=2s";
 const TAKE_OVER: Duration = Duration::from_secs(6);
 /// How long it may take with the default lease, whatever else the node was.
 const PROMISED: Duration = Duration::from_secs(12);
-/// Of a call: longer than anything that calls wait for.
+/// The limit of a call: longer than any take-over.
 const LIMIT: Duration = Duration::from_secs(15);
 /// Modules go where the tests have them go.
 const STAY: &str = "cluster.max_rebalancing=0";

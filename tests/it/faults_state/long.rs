@@ -48,7 +48,7 @@ async fn thousand_moves_lose_none_of_a_million_calls() {
     let at = |all: &[Duration], percent: usize| all[(all.len() - 1) * percent / 100];
     println!("{moves} moves: {counts}");
     println!(
-        "longest call about a move: p50 {:?}, p99 {:?}, at most {:?}",
+        "longest call about a move (0 if below 20 ms): p50 {:?}, p99 {:?}, at most {:?}",
         at(&stalls, 50),
         at(&stalls, 99),
         at(&stalls, 100)
