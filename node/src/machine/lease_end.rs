@@ -67,7 +67,20 @@ impl LeaseEnd {
         let end = self.end.load(Ordering::SeqCst);
         let wall_end = self.wall_end.load(Ordering::SeqCst);
         let now = CoarseInstant::now();
+        if now.monotonic < end && now.wall >= wall_end {
+            self.lapse(end);
+        }
         now.monotonic < end && now.wall < wall_end
+    }
+
+    /// Ends a lease that the wall clock has ended. Otherwise a clock that is set back would revive the
+    /// lease in its old term, and nothing would wake the calls and tasks that wait for a new term.
+    #[cold]
+    fn lapse(&self, end: u64) {
+        // A lease that was granted meanwhile stays.
+        if self.end.compare_exchange(end, 0, Ordering::SeqCst, Ordering::SeqCst).is_ok() {
+            self.revoked.notify_one();
+        }
     }
 
     /// Whether the lease holds, and has held without a gap since this term began.
@@ -77,5 +90,25 @@ impl LeaseEnd {
             return true;
         }
         self.holds_now() && self.term.load(Ordering::SeqCst) == term
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+
+    #[test]
+    fn lease_that_was_seen_to_end_needs_a_new_term() {
+        let lease = LeaseEnd::default();
+        let end = CoarseInstant::now() + Duration::from_secs(3600);
+        let term = lease.grant(end, 0).unwrap();
+        // The wall clock jumps beyond the end, and back.
+        lease.wall_end.store(0, Ordering::SeqCst);
+        assert!(!lease.holds(term));
+        lease.wall_end.store(end.wall, Ordering::SeqCst);
+        assert!(!lease.holds(term));
+        assert_eq!(lease.grant(end, 0), Some(term + 1));
     }
 }
