@@ -238,7 +238,7 @@ impl Context {
     /// # fn new(ctx: Context, links: Arc<Mutex<Vec<u32>>>) {
     /// ctx.every("expire", Duration::from_secs(60), move || {
     ///     let links = Arc::clone(&links);
-    ///     async move { links.lock().clear() }
+    ///     async move { links.lock().unwrap().clear() }
     /// });
     /// # }
     /// ```
