@@ -301,8 +301,8 @@ impl Datagrams {
 
     /// Returns the last difference between clocks, if it was seen within a minute.
     pub(crate) fn clock_difference(&self) -> Option<ClockDifference> {
-        let (seen, difference) = (*self.clock.lock())?;
-        (seen.elapsed() < Duration::from_secs(60)).then_some(difference)
+        let recent = self.clock.lock().filter(|(seen, _)| seen.elapsed() < Duration::from_secs(60));
+        recent.map(|(_, difference)| difference)
     }
 
     pub(crate) fn dropped(&self, why: DropReason) -> u64 {

@@ -68,7 +68,7 @@ fn simulation_detects_each_broken_rule() {
         // A call is let in, or one that was already inside is answered.
         ("early-take-over", SEEDS, ["INV-1", "I5"]),
         ("no-lease-check", SEEDS, ["INV-1", "I5"]),
-        // The same check stops the tasks of a module.
+        // A node also stops the tasks of a module by this check, so the simulation may notice a task first.
         ("late-answer", MANY, ["INV-1", "I5"]),
         // Usually nobody waits for an answer for so long that somebody else has taken over.
         ("no-caller-fence --with mute", SEEDS, ["I5"; 2]),
