@@ -5,13 +5,16 @@ use std::{
     sync::Arc,
 };
 
+use prost::Message as _;
 use prost_reflect::{DescriptorPool, MethodDescriptor};
-use prost_types::method_options::IdempotencyLevel;
+use prost_types::{Any, method_options::IdempotencyLevel};
 
 use crate::{
+    http_body::{self, HttpBody},
     http_rule::{self, HttpRule},
     method::Method,
-    reader::{Part, Reader, UnknownNames},
+    query::Target,
+    reader::{Part, ReadOptions, Reader, UnknownNames},
     schema::{MessageId, Schema},
     writer::{self, WriteOptions},
 };
@@ -50,6 +53,11 @@ impl Api {
         api
     }
 
+    /// Makes more messages known, which an `Any` may hold.
+    pub fn add_messages(&mut self, pool: &DescriptorPool) {
+        self.schema.add(pool);
+    }
+
     fn add(&mut self, described: &MethodDescriptor, ids: &HashMap<String, MessageId>) {
         let options = described.method_descriptor_proto().options.as_ref();
         let method = Arc::new(Method {
@@ -86,13 +94,14 @@ impl Api {
         self.methods.get(path)
     }
 
-    /// Returns the rule for a request.
+    /// Returns the rule for a request. A HEAD without a rule of its own has that of GET.
     ///
     /// # Errors
     /// The HTTP methods that have a rule for the path.
     pub fn rule(&self, verb: &str, path: &str) -> Result<&Arc<HttpRule>, Vec<&str>> {
         let matching = || self.rules.iter().filter(|rule| rule.template.matches(path).is_some());
-        let found = matching().find(|rule| rule.verb == verb || rule.verb == "*");
+        let of = |verb| matching().find(|rule| rule.verb == verb || rule.verb == "*");
+        let found = of(verb).or_else(|| of("GET").filter(|_| verb == "HEAD"));
         found.ok_or_else(|| matching().map(|rule| rule.verb.as_str()).collect())
     }
 
@@ -100,17 +109,53 @@ impl Api {
     ///
     /// # Errors
     /// A text for the client, which names the fault and its field.
-    pub fn read(&self, method: &Method, json: &[u8], out: &mut Vec<u8>) -> Result<(), String> {
+    pub fn read(&self, method: &Method, options: ReadOptions, json: &[u8], out: &mut Vec<u8>) -> Result<(), String> {
         let input = Part::Message(self.schema.get(method.input));
-        Reader::new(&self.schema, UnknownNames::Ignore, out).read(input, json).map_err(|error| error.to_string())
+        Reader::new(&self.schema, options, out).read(input, json).map_err(|error| error.to_string())
+    }
+
+    /// Checks a parameter in the URL of a Connect call, which has all fields in its message.
+    ///
+    /// # Errors
+    /// A text for the client, if the name begins with a field of the request.
+    pub fn check_parameter(&self, method: &Method, name: &str) -> Result<(), String> {
+        match Target::of(&self.schema, self.schema.get(method.input), name, UnknownNames::Ignore) {
+            Ok(None) => Ok(()),
+            _ => Err(http_rule::wrong(name, &"this URL takes no fields; set the field in the message")),
+        }
     }
 
     /// Appends the wire bytes of a request that has come by a rule.
     ///
     /// # Errors
     /// A text for the client, which names the fault and its field.
-    pub fn read_by(&self, rule: &HttpRule, url: &http::Uri, body: &[u8], out: &mut Vec<u8>) -> Result<(), String> {
-        rule.read(&self.schema, url, body, out)
+    pub fn read_by(
+        &self,
+        rule: &HttpRule,
+        options: ReadOptions,
+        url: &http::Uri,
+        body: &HttpBody<&[u8]>,
+        out: &mut Vec<u8>,
+    ) -> Result<(), String> {
+        rule.read(&self.schema, options, url, body, out)
+    }
+
+    /// Returns the body in the response of a rule that [gives bytes](HttpRule::gives_bytes).
+    ///
+    /// # Errors
+    /// The bytes are no response of the method.
+    pub fn body_of<'a>(&self, rule: &HttpRule, bytes: &'a [u8]) -> Result<HttpBody<&'a [u8]>, String> {
+        let output = self.schema.get(rule.method.output);
+        let field = rule.response_field.map(|field| output.fields[field].number);
+        http_body::decode(bytes, field).ok_or_else(|| format!("the bytes are no `{}`", output.name))
+    }
+
+    /// Returns the JSON of a detail of an error, or `None` if the program lacks its type.
+    pub fn detail(&self, detail: &Any) -> Option<serde_json::Value> {
+        let any = self.schema.of_url("google.protobuf.Any").ok()?;
+        let mut json = Vec::new();
+        writer::write(&self.schema, any, None, &detail.encode_to_vec(), WriteOptions::default(), &mut json).ok()?;
+        serde_json::from_slice(&json).ok()
     }
 
     /// Appends the JSON of a response, or `only` that of one field.

@@ -7,10 +7,13 @@ use std::sync::Arc;
 use prost_reflect::{DynamicMessage, MethodDescriptor, Value};
 
 use crate::{
+    http_body::{self, HttpBody},
     method::Method,
-    reader::{Part, Reader, UnknownNames},
-    schema::{Schema, Shape},
+    query::{self, Claims, Source, Target},
+    reader::{Part, ReadOptions, Reader, UnknownNames},
+    schema::{Field, Form, Message, Schema, Shape},
     template::Template,
+    update_mask,
 };
 
 /// A URL of a method.
@@ -24,6 +27,10 @@ pub struct HttpRule {
     pub(crate) body: Body,
     /// The index of the response's field that is sent in place of the whole response.
     pub response_field: Option<usize>,
+    /// Whether the body of the request is a `google.api.HttpBody`, and not JSON.
+    pub takes_bytes: bool,
+    /// Whether the body of the response is a `google.api.HttpBody`, and not JSON.
+    pub gives_bytes: bool,
 }
 
 /// The part of the request that the body has.
@@ -81,37 +88,109 @@ impl HttpRule {
             Some(name) => Body::Field(field(method.input, name)?),
         };
         let response_field = text(option, "response_body").map(|name| field(method.output, &name)).transpose()?;
-        Ok(Self { method: Arc::clone(method), verb, template, body, response_field })
+        let is_bytes = |of, field: Option<usize>| {
+            let message = schema.get(of);
+            field.map_or(Some(message), |field| schema.single(&message.fields[field])).is_some_and(http_body::is_one)
+        };
+        let takes_bytes = match body {
+            Body::Nothing => false,
+            Body::All => is_bytes(method.input, None),
+            Body::Field(field) => is_bytes(method.input, Some(field)),
+        };
+        let gives_bytes = is_bytes(method.output, response_field);
+        Ok(Self { method: Arc::clone(method), verb, template, body, response_field, takes_bytes, gives_bytes })
     }
 
-    /// Appends the request. The path's variables come last, so they replace what the body or the query says.
-    pub(crate) fn read(&self, schema: &Schema, url: &http::Uri, body: &[u8], out: &mut Vec<u8>) -> Result<(), String> {
-        let mut reader = Reader::new(schema, UnknownNames::Ignore, out);
+    /// Appends the request. The path's variables come after the body, so they replace what the body says.
+    pub(crate) fn read(
+        &self,
+        schema: &Schema,
+        options: ReadOptions,
+        url: &http::Uri,
+        body: &HttpBody<&[u8]>,
+        out: &mut Vec<u8>,
+    ) -> Result<(), String> {
         let input = schema.get(self.method.input);
-        let part = match self.body {
-            Body::Nothing => None,
-            Body::All => Some(Part::Message(input)),
-            Body::Field(field) => Some(Part::Field(&input.fields[field])),
-        };
-        if let Some(part) = part.filter(|_| !body.is_empty()) {
-            reader.read(part, body).map_err(|error| error.to_string())?;
+        self.read_body(input, body, &mut Reader::new(schema, options, out))?;
+
+        // An unknown value in a URL is an error, whatever the options say.
+        let mut reader = Reader::new(schema, ReadOptions { unknown: UnknownNames::Refuse, ..options }, out);
+        let mut claims = Claims::default();
+        let mut variables = Vec::new();
+        let values = self.template.matches(url.path()).unwrap_or_default();
+        for ((name, _), text) in self.template.variables.iter().zip(values) {
+            let target = Target { path: schema.path(self.method.input, name).unwrap_or_default(), key: None };
+            claims.add(schema, &target, Source::Path).map_err(|problem| wrong(name, &problem))?;
+            reader.parameter(&target.path, None, &text).map_err(|error| wrong(name, &error))?;
+            variables.push((numbers(&target.path), text));
         }
-        let wrong = |name: &str, error| format!("parameter `{name}`: {error}");
-        let query = url.query().filter(|_| self.body != Body::All).unwrap_or_default();
-        for (name, text) in url::form_urlencoded::parse(query.as_bytes()) {
-            let Some(path) = schema.path(self.method.input, &name) else { continue };
-            if !matches!(self.body, Body::Field(field) if input.fields[field].number == path[0].number) {
-                reader.parameter(&path, &text).map_err(|error| wrong(&name, error.to_string()))?;
-            }
+        if let Body::Field(field) = self.body {
+            claims.add(schema, &Target { path: vec![&input.fields[field]], key: None }, Source::Body)?;
         }
-        for ((name, _), text) in
-            self.template.variables.iter().zip(self.template.matches(url.path()).unwrap_or_default())
-        {
-            let path = schema.path(self.method.input, name).unwrap_or_default();
-            if !reader.parameter(&path, &text).map_err(|error| wrong(name, error.to_string()))? {
-                return Err(wrong(name, format!("its enum has no value `{text}`")));
+        let mask = self.mask(schema);
+        for (name, text) in query::parameters(url.query().unwrap_or_default()) {
+            let name = String::from_utf8_lossy(&name);
+            let mut set = || {
+                let Some(target) = Target::of(schema, input, &name, options.unknown)? else { return Ok(()) };
+                let text = str::from_utf8(&text).ok().filter(|_| !name.contains(char::REPLACEMENT_CHARACTER));
+                let text = text.ok_or("it is not UTF-8")?;
+                let numbers = numbers(&target.path);
+                let repeats_path = variables.iter().any(|(known, value)| *known == numbers && value == text);
+                let is_no_mask = text.is_empty() && mask.is_some_and(|(mask, _)| numbers == [mask.number]);
+                if repeats_path || is_no_mask {
+                    return Ok(());
+                }
+                if self.body == Body::All {
+                    return Err(query::IN_THE_BODY.to_owned());
+                }
+                claims.add(schema, &target, Source::Query)?;
+                reader.parameter(&target.path, target.key, text).map(drop).map_err(|error| error.to_string())
+            };
+            set().map_err(|problem| wrong(&name, &problem))?;
+        }
+        if let Some((mask, resource)) = mask.filter(|(mask, _)| !claims.has(mask)) {
+            let paths = update_mask::paths(schema, resource, body.data).map_err(|error| error.to_string())?;
+            if paths.is_empty() {
+                return Err(format!("the body names no field to change; name some, or set `{}`", mask.json_name));
             }
+            reader.mask(mask, &paths).map_err(|error| error.to_string())?;
         }
         Ok(())
     }
+
+    fn read_body<'s>(&self, input: &'s Message, body: &HttpBody<&[u8]>, reader: &mut Reader<'s>) -> Result<(), String> {
+        let field = match self.body {
+            // Some clients send an empty object with each request.
+            Body::Nothing if matches!(body.data.trim_ascii(), b"" | b"{}") => return Ok(()),
+            Body::Nothing => return Err("this URL takes no body; set the fields in the query".to_owned()),
+            Body::All => None,
+            Body::Field(field) => Some(&input.fields[field]),
+        };
+        if self.takes_bytes {
+            reader.encoded(field, &http_body::encode(body));
+        } else if !body.data.is_empty() {
+            reader
+                .read(field.map_or(Part::Message(input), Part::Field), body.data)
+                .map_err(|error| error.to_string())?;
+        }
+        Ok(())
+    }
+
+    /// Returns the mask of a PATCH, and the message of the body, whose fields the mask names.
+    fn mask<'s>(&self, schema: &'s Schema) -> Option<(&'s Field, &'s Message)> {
+        let input = schema.get(self.method.input);
+        let (Body::Field(field), "PATCH", false) = (self.body, self.verb.as_str(), self.takes_bytes) else {
+            return None;
+        };
+        let resource = schema.single(&input.fields[field]).filter(|message| message.form == Form::Object)?;
+        Some((update_mask::field(schema, input)?, resource))
+    }
+}
+
+fn numbers(path: &[&Field]) -> Vec<u32> {
+    path.iter().map(|field| field.number).collect()
+}
+
+pub(crate) fn wrong(name: &str, problem: &dyn std::fmt::Display) -> String {
+    format!("parameter `{name:.80}`: {problem}")
 }

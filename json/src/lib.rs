@@ -13,27 +13,34 @@
 
 mod api;
 mod code;
+mod comments;
 mod error;
+mod http_body;
 mod http_rule;
 mod mapping;
 mod method;
 mod openapi;
+mod query;
 mod reader;
 mod scalar;
 mod schema;
 mod template;
 #[cfg(test)]
 mod tests;
+mod update_mask;
 mod well_known;
 mod writer;
 
 pub use api::Api;
 pub use code::CODE_NAMES;
+pub use comments::Comments;
 pub use error::ReadError;
+pub use http_body::HttpBody;
 pub use http_rule::HttpRule;
 pub use mapping::{JsonText, Mapping};
 pub use method::Method;
 pub use openapi::openapi;
-pub use reader::UnknownNames;
+pub use query::parameters;
+pub use reader::{ReadOptions, UnknownNames};
 pub use scalar::from_base64;
 pub use writer::WriteOptions;

@@ -50,7 +50,8 @@ impl Mapping {
     /// The text is no JSON, or no message of this type.
     pub fn read(&self, json: &[u8], unknown: UnknownNames) -> Result<Vec<u8>, ReadError> {
         let mut bytes = Vec::new();
-        Reader::new(&self.schema, unknown, &mut bytes).read(Part::Message(self.schema.get(self.message)), json)?;
+        Reader::new(&self.schema, unknown.into(), &mut bytes)
+            .read(Part::Message(self.schema.get(self.message)), json)?;
         Ok(bytes)
     }
 

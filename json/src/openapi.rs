@@ -1,4 +1,7 @@
 //! Describes a program's JSON API in OpenAPI 3.1.
+//!
+//! **Invariant:** a generated client can call each listed operation. So the document lacks streams, Connect's GET, and
+//! maps in a query: OpenAPI has no words for the first two, and generators disagree about the third.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -7,45 +10,95 @@ use serde_json::{Map, Value, json};
 use crate::{
     api::Api,
     code::CODE_NAMES,
+    comments::Comments,
     http_rule::{Body, HttpRule},
     method::Method,
-    schema::{Field, Form, Integer, Kind, MessageId, Schema, Shape},
+    schema::{Field, Form, Integer, Kind, Message, MessageId, Schema, Shape},
     template::Segment,
 };
 
 const JSON: &str = "application/json";
-const ERROR: &str = "connect.Error";
+const BYTES: &str = "application/octet-stream";
+const CONNECT_ERROR: &str = "connect.Error";
+const RULE_ERROR: &str = "rule.Error";
 /// The most fields in the name of a listed query parameter. Messages may contain themselves.
 const QUERY_DEPTH: usize = 3;
 
-/// Returns the document with each method that takes a single request.
-pub fn openapi(api: &Api, title: &str, version: &str) -> Value {
-    let mut document = Document { schema: &api.schema, paths: json!({}), components: Map::new(), ids: BTreeSet::new() };
+/// Returns the document with each unary method.
+pub fn openapi(api: &Api, comments: &Comments, title: &str, version: &str) -> Value {
+    let mut document =
+        Document { schema: &api.schema, comments, paths: json!({}), components: Map::new(), ids: BTreeSet::new() };
     // Rules come first, and so get the plain names in generated clients.
     let mut shapes = BTreeMap::new();
-    for rule in api.rules.iter() {
+    for rule in api.rules.iter().filter(|rule| rule.method.is_unary()) {
         document.rule(rule, &mut shapes);
     }
-    for method in api.methods.values().filter(|method| !method.streams_requests) {
+    let methods = || api.methods.values().filter(|method| method.is_unary());
+    for method in methods() {
         document.connect(method);
     }
-    let detail = json!({"type": "object", "properties": {"type": {"type": "string"}, "value": bytes()}});
-    let error = json!({"type": "object", "required": ["code"], "properties": {
-        "code": {"type": "string", "enum": CODE_NAMES[1..]},
-        "message": {"type": "string"},
-        "details": {"type": "array", "items": detail},
-    }});
-    document.components.insert(ERROR.to_owned(), error);
+    let services: BTreeSet<&str> = methods().map(|method| names(method).0).collect();
+    let tags: Vec<_> = services.into_iter().map(|name| described(json!({"name": name}), comments.of(name))).collect();
     json!({
         "openapi": "3.1.0",
         "info": {"title": title, "version": version},
+        "tags": tags,
         "paths": document.paths,
         "components": {"schemas": document.components},
     })
 }
 
+/// Returns the full name of a method's service, and the method's own name.
+fn names(method: &Method) -> (&str, &str) {
+    method.path[1..].split_once('/').unwrap_or_default()
+}
+
+/// Adds paragraphs to the description of an item.
+fn described<'a>(mut item: Value, paragraphs: impl IntoIterator<Item = &'a str>) -> Value {
+    let paragraphs: Vec<&str> = paragraphs.into_iter().filter(|text| !text.is_empty()).collect();
+    if !paragraphs.is_empty() {
+        item["description"] = paragraphs.join("\n\n").into();
+    }
+    item
+}
+
+fn connect_error() -> Value {
+    let detail = json!({"type": "object", "properties": {"type": {"type": "string"}, "value": bytes()}});
+    json!({"type": "object", "required": ["code"], "properties": {
+        "code": {"type": "string", "enum": CODE_NAMES[1..]},
+        "message": {"type": "string"},
+        "details": {"type": "array", "items": detail},
+    }})
+}
+
+fn rule_error() -> Value {
+    json!({"type": "object", "description": "A google.rpc.Status.", "required": ["code"], "properties": {
+        "code": {"type": "integer", "minimum": 1, "maximum": CODE_NAMES.len() - 1},
+        "message": {"type": "string"},
+        "details": {"type": "array", "items": any()},
+    }})
+}
+
+fn any() -> Value {
+    json!({"type": "object", "properties": {"@type": {"type": "string"}}, "additionalProperties": true})
+}
+
+/// Returns the schema of an integer. One of 64 bits is a string, which has a pattern in place of bounds.
+fn integer(integer: Integer) -> Value {
+    let range = integer.range();
+    let format = format!("{}int{}", if integer.signed { "" } else { "u" }, integer.bits);
+    match (integer.bits, integer.signed) {
+        (64, true) => json!({"type": "string", "format": format, "pattern": "^-?[0-9]{1,19}$"}),
+        (64, false) => json!({"type": "string", "format": format, "pattern": "^[0-9]{1,20}$"}),
+        _ => {
+            json!({"type": "integer", "format": format, "minimum": *range.start() as i64, "maximum": *range.end() as i64})
+        }
+    }
+}
+
 struct Document<'s> {
     schema: &'s Schema,
+    comments: &'s Comments,
     paths: Value,
     components: Map<String, Value>,
     ids: BTreeSet<String>,
@@ -59,37 +112,39 @@ fn content(media_type: &str, schema: &Value) -> Value {
     json!({media_type: {"schema": schema}})
 }
 
+fn binary() -> Value {
+    content(BYTES, &json!({"type": "string", "format": "binary"}))
+}
+
 fn bytes() -> Value {
     json!({"type": "string", "contentEncoding": "base64"})
 }
 
-impl Document<'_> {
-    fn operation(&mut self, method: &Method, response: &Value) -> Value {
-        let (service, name) = method.path[1..].split_once('/').unwrap_or_default();
+impl<'s> Document<'s> {
+    /// Returns an operation without its request. `error` is the name of the schema of its errors.
+    fn operation(&mut self, method: &Method, response: &Value, error: &str) -> Value {
+        let (service, name) = names(method);
         let mut numbered = std::iter::once(String::new()).chain((2..).map(|number| format!("_{number}")));
         let id = numbered
             .find_map(|suffix| Some(format!("{service}.{name}{suffix}")).filter(|id| self.ids.insert(id.clone())));
-        let description = if method.streams_responses { "A stream of responses." } else { "The response." };
-        json!({"operationId": id, "summary": name, "tags": [service], "responses": {
-            "200": {"description": description, "content": response},
-            "default": {"description": "An error.", "content": content(JSON, &reference(ERROR))},
-        }})
+        let operation = json!({"operationId": id, "summary": name, "tags": [service], "responses": {
+            "200": {"description": "The response.", "content": response},
+            "default": {"description": "An error.", "content": content(JSON, &reference(error))},
+        }});
+        described(operation, self.comments.of(&format!("{service}.{name}")))
     }
 
     fn connect(&mut self, method: &Method) {
-        let media_type = if method.is_unary() { JSON } else { "application/connect+json" };
-        let [request, response] = [method.input, method.output].map(|id| content(media_type, &self.message(id)));
-        let mut post = self.operation(method, &response);
+        self.components.entry(CONNECT_ERROR).or_insert_with(connect_error);
+        let request = content(JSON, &self.message(method.input));
+        let response = content(JSON, &self.message(method.output));
+        let mut post = self.operation(method, &response, CONNECT_ERROR);
         post["requestBody"] = json!({"required": true, "content": request});
         self.paths[&method.path]["post"] = post;
-        if method.is_safe && method.is_unary() {
-            let mut get = self.operation(method, &response);
-            get["parameters"] = json!([
-                {"name": "encoding", "in": "query", "required": true, "schema": {"type": "string", "enum": ["json"]}},
-                {"name": "message", "in": "query", "required": true, "content": request},
-            ]);
-            self.paths[&method.path]["get"] = get;
-        }
+    }
+
+    fn comment(&self, message: &Message, field: &Field) -> Option<&'s str> {
+        self.comments.of(&format!("{}.{}", message.name, field.name))
     }
 
     /// Adds a rule. OpenAPI forbids paths that differ only in names, so `shapes` has the first names of each path.
@@ -112,13 +167,19 @@ impl Document<'_> {
             let whole = template.variables.iter().find(|(_, range)| *range == (index..index + 1)).map(|(name, _)| name);
             if names.len() == parameters.len() {
                 let collection = path.rsplit('/').next().filter(|last| !last.contains('{')).unwrap_or_default();
+                // Generators take a dot for the way into an object.
                 let name = whole.cloned().unwrap_or_else(|| format!("{collection}Id"));
+                let name = name.replace(|sign: char| !sign.is_ascii_alphanumeric(), "_");
                 names.push(if names.contains(&name) { format!("{name}{index}") } else { name });
             }
             let field = whole.and_then(|name| schema.path(method.input, name)?.pop());
             let name = &names[parameters.len()];
             let value = field.map_or(json!({"type": "string"}), |field| self.field(field));
-            parameters.push(json!({"name": name, "in": "path", "required": true, "schema": value}));
+            let parameter = json!({"name": name, "in": "path", "required": true, "schema": value});
+            let comment = field.and_then(|field| self.comment(schema.get(method.input), field));
+            let many =
+                (*segment == Segment::Many).then_some("It may have several segments. An escaped `/` stays escaped.");
+            parameters.push(described(parameter, comment.into_iter().chain(many)));
             path += &format!("/{{{name}}}");
         }
         let input = schema.get(method.input);
@@ -128,26 +189,26 @@ impl Document<'_> {
             template.variables.iter().filter_map(|(name, _)| schema.path(method.input, name)).map(dotted).collect();
         let body = match rule.body {
             Body::Nothing => None,
-            Body::All => Some(self.message(method.input)),
-            Body::Field(field) => {
-                bound.push(input.fields[field].json_name.clone());
-                Some(self.field(&input.fields[field]))
-            }
+            _ if rule.takes_bytes => Some(binary()),
+            Body::All => Some(content(JSON, &self.message(method.input))),
+            Body::Field(field) => Some(content(JSON, &self.field(&input.fields[field]))),
         };
+        if let Body::Field(field) = rule.body {
+            bound.push(input.fields[field].json_name.clone());
+        }
         if rule.body != Body::All {
             self.query(method.input, "", &bound, &mut parameters);
         }
         let response = match rule.response_field {
-            Some(field) => self.field(&schema.get(method.output).fields[field]),
-            None => self.message(method.output),
+            _ if rule.gives_bytes => binary(),
+            Some(field) => content(JSON, &self.field(&schema.get(method.output).fields[field])),
+            None => content(JSON, &self.message(method.output)),
         };
-        let line = json!({"type": "object", "properties": {"result": response, "error": reference(ERROR)}});
-        let response =
-            if method.is_unary() { content(JSON, &response) } else { content("application/x-ndjson", &line) };
-        let mut operation = self.operation(method, &response);
+        self.components.entry(RULE_ERROR).or_insert_with(rule_error);
+        let mut operation = self.operation(method, &response, RULE_ERROR);
         operation["parameters"] = parameters.into();
         if let Some(body) = body {
-            operation["requestBody"] = json!({"required": true, "content": content(JSON, &body)});
+            operation["requestBody"] = json!({"required": true, "content": body});
         }
         self.paths[path + &template.verb][verb] = operation;
     }
@@ -171,7 +232,10 @@ impl Document<'_> {
                 Kind::Group(_) | Kind::Null => false,
                 _ => true,
             };
-            parameters.extend(is_text.then(|| json!({"name": name, "in": "query", "schema": self.field(field)})));
+            if is_text {
+                let parameter = json!({"name": name, "in": "query", "schema": self.field(field)});
+                parameters.push(described(parameter, self.comment(schema.get(of), field)));
+            }
         }
     }
 
@@ -181,9 +245,7 @@ impl Document<'_> {
             Form::Object => {}
             Form::Unwrapped => return self.field(&message.fields[0]),
             Form::Value => return json!({}),
-            Form::Any => {
-                return json!({"type": "object", "properties": {"@type": {"type": "string"}}, "additionalProperties": true});
-            }
+            Form::Any => return any(),
             Form::Timestamp => return json!({"type": "string", "format": "date-time"}),
             Form::Duration => return json!({"type": "string", "pattern": r"^-?[0-9]+(\.[0-9]{1,9})?s$"}),
             Form::FieldMask => return json!({"type": "string", "format": "field-mask"}),
@@ -192,17 +254,15 @@ impl Document<'_> {
             // The name is taken first, since a message may contain itself.
             self.components.insert(message.name.clone(), Value::Null);
             let property = |field: &Field| {
-                let mut property = self.field(field);
-                if field.oneof.is_some() {
-                    let all =
-                        message.fields.iter().filter(|it| it.oneof == field.oneof).map(|it| it.json_name.as_str());
-                    property["description"] =
-                        format!("At most one of {} is set.", all.collect::<Vec<_>>().join(", ")).into();
-                }
-                (field.json_name.clone(), property)
+                let rivals = message.fields.iter().filter(|it| it.oneof == field.oneof).map(|it| it.json_name.as_str());
+                let oneof =
+                    field.oneof.map(|_| format!("At most one of {} is set.", rivals.collect::<Vec<_>>().join(", ")));
+                let paragraphs = self.comment(message, field).into_iter().chain(oneof.as_deref());
+                (field.json_name.clone(), described(self.field(field), paragraphs))
             };
             let properties: Map<_, _> = message.fields.iter().map(property).collect();
-            self.components[&message.name] = json!({"type": "object", "properties": properties});
+            let object = json!({"type": "object", "properties": properties});
+            self.components[&message.name] = described(object, self.comments.of(&message.name));
         }
         reference(&message.name)
     }
@@ -222,17 +282,21 @@ impl Document<'_> {
         match kind {
             Kind::Double => float("double"),
             Kind::Float => float("float"),
-            Kind::Integer(Integer { bits, signed, .. }) => {
-                json!({"type": if *bits == 64 { "string" } else { "integer" }, "format": format!("{}int{bits}", if *signed { "" } else { "u" })})
-            }
+            Kind::Integer(kind) => integer(*kind),
             Kind::Bool => json!({"type": "boolean"}),
             Kind::String => json!({"type": "string"}),
             Kind::Bytes => bytes(),
             Kind::Null => json!({"type": "null"}),
             Kind::Enum(values) => {
                 let names: Vec<String> = values.values().map(|value| value.name().to_owned()).collect();
-                self.components.insert(values.full_name().to_owned(), json!({"type": "string", "enum": names}));
-                reference(values.full_name())
+                let name = values.full_name();
+                let line =
+                    |value: &String| Some(format!("- `{value}`: {}\n", self.comments.of(&format!("{name}.{value}"))?));
+                let list: String = names.iter().filter_map(line).collect();
+                let paragraphs = self.comments.of(name).into_iter().chain([list.trim_end()]);
+                self.components
+                    .insert(name.to_owned(), described(json!({"type": "string", "enum": names}), paragraphs));
+                reference(name)
             }
             Kind::Message(id) | Kind::Group(id) => self.message(*id),
         }

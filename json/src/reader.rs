@@ -8,7 +8,7 @@ use std::{
 
 use prost::encoding::{WireType, encode_key, encode_varint};
 use serde::{
-    Deserialize,
+    Deserialize, Serialize,
     de::{DeserializeSeed, Deserializer, Error, IgnoredAny, MapAccess, SeqAccess, Unexpected, Visitor},
 };
 use serde_json::value::RawValue;
@@ -24,12 +24,31 @@ use crate::{
 const MAX_ANYS: usize = 16;
 
 /// The treatment of a field or an enum's value whose name the schema lacks.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
 pub enum UnknownNames {
-    /// Leave it out, as Connect's servers do: the client may be newer than the server.
+    /// Leave both out, as Connect's servers do. An enum then has its first value, which nobody has asked for.
     Ignore,
-    /// Fail: a person has typed the name, so it is a typo.
+    /// Leave a field out, since the client may be newer than the server. Fail at a value of an enum.
+    #[default]
+    IgnoreFields,
+    /// Fail at both.
     Refuse,
+}
+
+/// The rules for reading a request.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct ReadOptions {
+    /// The treatment of names that the schema lacks.
+    pub unknown: UnknownNames,
+    /// The size in bytes at which the output is given up. A short JSON can stand for a long message.
+    pub most: usize,
+}
+
+impl From<UnknownNames> for ReadOptions {
+    fn from(unknown: UnknownNames) -> Self {
+        Self { unknown, most: usize::MAX }
+    }
 }
 
 /// The part of a message that a JSON value stands for.
@@ -48,7 +67,7 @@ pub(crate) enum Part<'s> {
 /// The reader of one message. It appends to `out`.
 pub(crate) struct Reader<'s> {
     schema: &'s Schema,
-    unknown: UnknownNames,
+    options: ReadOptions,
     out: &'s mut Vec<u8>,
     depth: usize,
     anys: usize,
@@ -59,8 +78,8 @@ pub(crate) struct Reader<'s> {
 }
 
 impl<'s> Reader<'s> {
-    pub(crate) fn new(schema: &'s Schema, unknown: UnknownNames, out: &'s mut Vec<u8>) -> Self {
-        Self { schema, unknown, out, depth: 0, anys: 0, fault: Vec::new(), faulty: None }
+    pub(crate) fn new(schema: &'s Schema, options: ReadOptions, out: &'s mut Vec<u8>) -> Self {
+        Self { schema, options, out, depth: 0, anys: 0, fault: Vec::new(), faulty: None }
     }
 
     /// Reads a JSON text.
@@ -86,31 +105,78 @@ impl<'s> Reader<'s> {
         Seed(self, part).deserialize(&mut json).and_then(|_| json.end())
     }
 
-    /// Sets the last field of a path from a text of a URL.
-    pub(crate) fn parameter(&mut self, path: &[&'s Field], text: &str) -> serde_json::Result<bool> {
+    /// Sets the last field of a path from a text of a URL. A map gets an entry with that `key`.
+    pub(crate) fn parameter(&mut self, path: &[&'s Field], key: Option<&str>, text: &str) -> serde_json::Result<bool> {
         let Some((field, rest)) = path.split_first() else { return Ok(false) };
-        let Kind::Message(id) = field.kind else { return self.scalar(field, text) };
+        let (Kind::Message(id) | Kind::Group(id)) = field.kind else {
+            // People write URLs, and Python writes `True`.
+            return match (&field.kind, text) {
+                (Kind::Bool, "1" | "True" | "TRUE") => self.scalar(field, "true"),
+                (Kind::Bool, "0" | "False" | "FALSE") => self.scalar(field, "false"),
+                _ => self.scalar(field, text),
+            };
+        };
         let message = self.schema.get(id);
-        self.nest(field, |reader| match (rest, message.form) {
-            ([], Form::Unwrapped) => reader.scalar(&message.fields[0], text),
-            ([], _) => Seed(reader, Part::Message(message)).visit_str(text),
-            _ => reader.parameter(rest, text),
+        self.nest(field, |reader| match (rest, key, message.form) {
+            ([_, ..], ..) => reader.parameter(rest, key, text),
+            ([], Some(key), _) => {
+                reader.scalar(&message.fields[0], key)?;
+                reader.parameter(&[&message.fields[1]], None, text)
+            }
+            ([], None, Form::Unwrapped) if message.fields[0].shape == Shape::Implicit => {
+                reader.parameter(&[&message.fields[0]], None, text)
+            }
+            ([], None, Form::Object | Form::Unwrapped | Form::Any) => {
+                Err(Error::custom(format!("a `{}` has no form as a text; name one of its fields", message.name)))
+            }
+            ([], None, Form::FieldMask) => {
+                // A URL may have the names of the `.proto` file, which JSON forbids.
+                let path =
+                    |path: &str| if path.contains('_') { Some(path.to_owned()) } else { well_known::read_path(path) };
+                let paths: Option<Vec<_>> = text.split_terminator(',').map(path).collect();
+                reader.put_paths(&paths.ok_or_else(|| serde_json::Error::custom("one of its paths is empty"))?)
+            }
+            ([], None, _) => Seed(reader, Part::Message(message)).visit_str(text),
         })
+    }
+
+    /// Sets a field of the type `google.protobuf.FieldMask`.
+    pub(crate) fn mask(&mut self, field: &Field, paths: &[String]) -> serde_json::Result<bool> {
+        self.nest(field, |reader| reader.put_paths(paths))
+    }
+
+    fn put_paths(&mut self, paths: &[String]) -> serde_json::Result<bool> {
+        for path in paths {
+            put_bytes(1, path.as_bytes(), self.out);
+        }
+        Ok(true)
+    }
+
+    /// Appends the wire bytes of a message, as a field or as the whole.
+    pub(crate) fn encoded(&mut self, field: Option<&Field>, message: &[u8]) {
+        match field {
+            Some(field) => put_bytes(field.number, message, self.out),
+            None => self.out.extend_from_slice(message),
+        }
     }
 
     fn scalar<E: Error>(&mut self, field: &Field, text: &str) -> Result<bool, E> {
         let is_known = scalar::read(field, text, self.out).map_err(E::custom)?;
-        if !is_known && self.unknown == UnknownNames::Refuse {
-            return Err(E::custom(format!("its enum has no value `{text:.40}`")));
+        if !is_known && self.options.unknown != UnknownNames::Ignore {
+            return Err(E::custom(scalar::no_value(&field.kind, text)));
         }
-        Ok(is_known)
+        self.has_room().map(|()| is_known)
+    }
+
+    fn has_room<E: Error>(&self) -> Result<(), E> {
+        if self.out.len() > self.options.most { Err(E::custom("the message is too large")) } else { Ok(()) }
     }
 
     /// Skips the value of a name that is no field of the message.
     fn skip<'de, A: MapAccess<'de>>(&self, message: &Message, name: &str, map: &mut A) -> Result<(), A::Error> {
         // Go writes an `Any` that holds an `Empty` with `"value": {}`.
         let is_of_any = self.anys > 0 && (name == "@type" || name == "value" && message.fields.is_empty());
-        if self.unknown == UnknownNames::Refuse && !is_of_any {
+        if self.options.unknown == UnknownNames::Refuse && !is_of_any {
             return Err(Error::custom("there is no such field"));
         }
         map.next_value::<IgnoredAny>().map(drop)
@@ -121,6 +187,7 @@ impl<'s> Reader<'s> {
         if self.depth == MAX_DEPTH {
             return Err(E::custom(format!("messages are nested more than {MAX_DEPTH} deep")));
         }
+        self.has_room()?;
         let before = self.out.len();
         let is_group = matches!(field.kind, Kind::Group(_));
         encode_key(field.number, field.kind.wire_type(), self.out);
@@ -232,7 +299,7 @@ impl<'s> Reader<'s> {
 /// A string that is copied only if it has escapes.
 #[derive(Deserialize)]
 #[serde(transparent)]
-struct Text<'a>(#[serde(borrow)] Cow<'a, str>);
+pub(crate) struct Text<'a>(#[serde(borrow)] pub(crate) Cow<'a, str>);
 
 /// A set of indexes, of which the first 64 need no allocation.
 #[derive(Default)]

@@ -1,6 +1,6 @@
 //! Translates single values that are no messages: numbers, texts, bytes and enums.
 
-use std::{str::FromStr, sync::LazyLock};
+use std::{ops::RangeInclusive, str::FromStr, sync::LazyLock};
 
 use data_encoding::{BASE64, BASE64_NOPAD};
 use prost::encoding::{WireType, encode_key, encode_varint};
@@ -49,6 +49,15 @@ pub(crate) fn read(field: &Field, text: &str, out: &mut Vec<u8>) -> Result<bool,
     };
     put_number(field, number, out);
     Ok(true)
+}
+
+/// Describes a name that an enum lacks, with the first names that it has.
+pub(crate) fn no_value(kind: &Kind, text: &str) -> String {
+    const LISTED: usize = 8;
+    let Kind::Enum(values) = kind else { return format!("`{text:.40}` is not null") };
+    let names: Vec<&str> = values.enum_descriptor_proto().value.iter().take(LISTED).map(|value| value.name()).collect();
+    let more = if values.values().len() > LISTED { ", ..." } else { "" };
+    format!("its enum has no value `{text:.40}` (it has {}{more})", names.join(", "))
 }
 
 pub(crate) fn put_bytes(field: u32, bytes: &[u8], out: &mut Vec<u8>) {
@@ -150,13 +159,18 @@ fn whole(text: &str) -> Option<i128> {
 }
 
 impl Integer {
-    fn read(self, text: &str) -> Result<u64, String> {
+    /// Returns the values of the type.
+    pub(crate) fn range(self) -> RangeInclusive<i128> {
         let least = if self.signed { -(1_i128 << (self.bits - 1)) } else { 0 };
-        let most = least + (1 << self.bits) - 1;
-        match whole(text).filter(|value| (least..=most).contains(value)) {
+        least..=least + (1 << self.bits) - 1
+    }
+
+    fn read(self, text: &str) -> Result<u64, String> {
+        let range = self.range();
+        match whole(text).filter(|value| range.contains(value)) {
             Some(value) if self.encoding == Encoding::ZigZag => Ok(((value << 1) ^ (value >> 127)) as u64),
             Some(value) => Ok(value as u64),
-            None => Err(format!("`{text:.40}` is not a whole number from {least} to {most}")),
+            None => Err(format!("`{text:.40}` is not a whole number from {} to {}", range.start(), range.end())),
         }
     }
 

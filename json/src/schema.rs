@@ -45,6 +45,8 @@ pub(crate) enum Form {
 
 #[derive(Debug, Clone)]
 pub(crate) struct Field {
+    /// The name in the `.proto` file.
+    pub(crate) name: String,
     pub(crate) json_name: String,
     /// The JSON name in quotes, with a colon.
     pub(crate) key: String,
@@ -110,6 +112,14 @@ impl Schema {
         &self.messages[id]
     }
 
+    /// Returns the message of a field that holds a single one.
+    pub(crate) fn single(&self, field: &Field) -> Option<&Message> {
+        match (&field.kind, field.shape) {
+            (Kind::Message(id) | Kind::Group(id), Shape::Optional) => Some(self.get(*id)),
+            _ => None,
+        }
+    }
+
     /// Returns the message of an `Any`. Its name follows the last slash of the URL, or is all of it.
     pub(crate) fn of_url(&self, url: &str) -> Result<&Message, String> {
         let id = url.rsplit('/').next().and_then(|name| self.named.get(name));
@@ -141,11 +151,17 @@ impl Message {
             };
             let shared = field.containing_oneof().filter(|oneof| oneof.fields().len() > 1);
             let oneof = shared.and_then(|shared| message.oneofs().position(|oneof| oneof == shared));
-            Field { oneof, ..Field::new(field.json_name(), field.number(), kind, shape) }
+            Field { oneof, ..Field::new(field.name(), field.json_name(), field.number(), kind, shape) }
         });
         let extensions = message.extensions().map(|field| {
             let shape = if field.is_list() { Shape::List } else { Shape::Optional };
-            Field::new(field.json_name(), field.number(), Kind::of(field.kind(), field.is_group(), ids), shape)
+            Field::new(
+                field.full_name(),
+                field.json_name(),
+                field.number(),
+                Kind::of(field.kind(), field.is_group(), ids),
+                shape,
+            )
         });
         let mut fields: Vec<Field> = own.chain(extensions).collect();
         fields.sort_by_key(|field| field.number);
@@ -172,9 +188,9 @@ impl Message {
 }
 
 impl Field {
-    fn new(json_name: &str, number: u32, kind: Kind, shape: Shape) -> Self {
+    fn new(name: &str, json_name: &str, number: u32, kind: Kind, shape: Shape) -> Self {
         let key = format!("{}:", serde_json::Value::from(json_name));
-        Self { json_name: json_name.to_owned(), key, number, kind, shape, oneof: None }
+        Self { name: name.to_owned(), json_name: json_name.to_owned(), key, number, kind, shape, oneof: None }
     }
 }
 

@@ -4,7 +4,15 @@ use proptest::prelude::*;
 use prost_reflect::DescriptorPool;
 
 use crate::{
-    api::Api, mapping::Mapping, method::Method, reader::UnknownNames, template::Template, writer::WriteOptions,
+    api::Api,
+    comments::Comments,
+    http_body::HttpBody,
+    mapping::Mapping,
+    method::Method,
+    openapi::openapi,
+    reader::{ReadOptions, UnknownNames},
+    template::Template,
+    writer::WriteOptions,
 };
 
 const PROTOS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../tests/proto");
@@ -33,7 +41,7 @@ fn get() -> &'static Method {
 
 fn read(json: &str) -> Result<Vec<u8>, String> {
     let mut out = Vec::new();
-    API.read(get(), json.as_bytes(), &mut out).map(|()| out)
+    API.read(get(), UnknownNames::default().into(), json.as_bytes(), &mut out).map(|()| out)
 }
 
 fn write(bytes: &[u8]) -> Result<String, String> {
@@ -58,8 +66,8 @@ fn json_comes_back_in_its_canonical_form() {
         {"name":"","int32":0,"color":0,"edition":0,"tags":[],"sequel":null} => {"edition":0}
         {"in_print":true,"renamed":"x","unknown":[{}],"empty":{"x":1}} => {"inPrint":true,"other name":"x","empty":{}}
         {"cover":"-_8"} => {"cover":"+/8="}
-        {"color":1.0,"colors":["CRIMSON","NEW",9,-1],"nothing":0} => {"color":"RED","colors":["RED",9,"INFRARED"],"nothing":null}
-        {"byName":{"b":0,"c":"NEW","a":1}} => {"byName":{"a":"RED","b":"COLOR_UNSPECIFIED"}}
+        {"color":1.0,"colors":["CRIMSON",9,-1],"nothing":0} => {"color":"RED","colors":["RED",9,"INFRARED"],"nothing":null}
+        {"byName":{"b":0,"a":1}} => {"byName":{"a":"RED","b":"COLOR_UNSPECIFIED"}}
         {"byNumber":{"-2":{},"3":{},"10":{}},"byTruth":{"false":""}}
         {"isbn":"","original":null} => {"isbn":""}
         {"struct":{"a":[null,true,1.5,"x",{}]},"value":null,"values":[null]}
@@ -92,6 +100,8 @@ fn a_fault_names_its_field() {
         {"single":1e39} => field `single`
         {"inPrint":"true"} => field `inPrint`
         {"color":true} => field `color`
+        {"color":"red"} => field `color`: its enum has no value `red` (it has COLOR_UNSPECIFIED, RED, CRIMSON, INFRARED)
+        {"byName":{"c":"NEW"}} => field `byName["c"]`: its enum has no value `NEW`
         {"name":1} => field `name`: invalid type: integer `1`, expected a string
         {"tags":[null]} => field `tags[0]`
         {"cover":"!"} => field `cover`: `!` is not base64
@@ -181,28 +191,113 @@ fn a_mask_whose_path_would_change_is_refused() {
 }
 
 #[test]
-fn a_rule_builds_the_request_from_path_query_and_body() {
-    let table = r#"
-        GET /v1/shelves/a%20b/books/c%2Fd => Get {"name":"shelves/a b/books/c%2Fd"}
-        GET /v1/books/7?int64=8&tags=a&tags=b+c&sequel.in_print=true&x=1 => Get {"sequel":{"inPrint":true},"tags":["a","b c"],"int64":"7"}
-        GET /v1/files/a/b?color=RED&sold=3&duration=2s => Get {"name":"a/b","color":"RED","duration":"2s","sold":"3"}
-        GET /v1/books/tags => Tags {}
-        GET /v1/books/a%2Fb:watch => Watch {"name":"a/b"}
-        GET /v1/books/x => Get parameter `int64`: `x` is not a whole number
-        POST /v1/books/a:publish?uint32=1 {"name":"b","int32":2} => Publish {"name":"a","int32":2}
-        PATCH /v1/shelves/1/books/2?mask=int32 {"int32":3} => Update {"sequel":{"name":"shelves/1/books/2","int32":3},"mask":"int32"}"#;
+fn a_message_that_grows_too_large_is_given_up_early() {
+    let options = ReadOptions { unknown: UnknownNames::default(), most: 100 };
+    for field in ["values", "ratings"] {
+        let mut out = Vec::new();
+        let json = format!(r#"{{"{field}":[{}0]}}"#, "0,".repeat(1000));
+        assert!(API.read(get(), options, json.as_bytes(), &mut out).is_err());
+        assert!((101..120).contains(&out.len()), "{field}: {}", out.len());
+    }
+}
+
+/// Checks each line `VERB URL BODY => METHOD TEXT`. The text is the start of the request's JSON, or of the error.
+fn check_rules(unknown: UnknownNames, table: &str) {
     for (request, expected) in rows(table) {
         let parts: Vec<&str> = request.split(' ').chain([""]).collect();
         let url = parts[1].parse::<http::Uri>().unwrap();
+        let body = HttpBody { content_type: String::new(), data: parts[2].as_bytes() };
         let mut bytes = Vec::new();
         let rule = API.rule(parts[0], url.path()).unwrap();
-        let (Ok(text) | Err(text)) =
-            API.read_by(rule, &url, parts[2].as_bytes(), &mut bytes).and_then(|()| write(&bytes));
+        let read = API.read_by(rule, unknown.into(), &url, &body, &mut bytes);
+        let (Ok(text) | Err(text)) = read.and_then(|()| write(&bytes));
         let found = format!("{} {text}", rule.method.path.rsplit('/').next().unwrap());
         assert!(found.starts_with(expected), "{request}: {found}");
     }
+}
+
+#[test]
+fn a_rule_builds_the_request_from_path_query_and_body() {
+    let table = r#"
+        GET /v1/shelves/a%20b/books/c%2Fd => Get {"name":"shelves/a b/books/c%2Fd"}
+        GET /v1/books/7?int64=7&tags=a&tags=b+c&sequel.in_print=True&x=1 => Get {"sequel":{"inPrint":true},"tags":["a","b c"],"int64":"7"}
+        GET /v1/files/a/b?color=RED&sold=3&duration=2s => Get {"name":"a/b","color":"RED","duration":"2s","sold":"3"}
+        GET /v1/books/tags?by_name[a.b]=RED&byName.c=-1&byTruth%5Btrue%5D=AA => Tags {"byName":{"a.b":"RED","c":"INFRARED"},"byTruth":{"true":"AA=="}}
+        GET /v1/books/tags?mask=in_print,sequel.byName => Tags {"mask":"inPrint,sequel.byName"}
+        GET /v1/books/tags?original.name=a&original.int32=1&_=5 => Tags {"original":{"name":"a","int32":1}}
+        HEAD /v1/books/tags {} => Tags {}
+        GET /v1/books/a%2Fb:watch => Watch {"name":"a/b"}
+        POST /v1/books/a:publish?$alt=json {"name":"b","int32":2} => Publish {"name":"a","int32":2}"#;
+    check_rules(UnknownNames::default(), table);
     assert_eq!(API.rule("PUT", "/v1/shelves/1/books/2").unwrap_err(), ["GET", "PATCH"]);
     assert!(API.rule("GET", "/v1/shelves//books/2").unwrap_err().is_empty());
+}
+
+#[test]
+fn a_parameter_that_names_a_field_is_used_or_refused() {
+    let table = r#"
+        GET /v1/books/x => Get parameter `int64`: `x` is not a whole number
+        GET /v1/books/7?int64=8 => Get parameter `int64`: the path gives this field another value
+        GET /v1/books/7?color=REDD => Get parameter `color`: its enum has no value `REDD`
+        GET /v1/books/7?colors=RED&colors=X => Get parameter `colors`: its enum has no value `X`
+        GET /v1/books/7?byName[a]=X => Get parameter `byName[a]`: its enum has no value `X`
+        GET /v1/books/7?in_print=true&inPrint=false => Get parameter `inPrint`: it is given twice
+        GET /v1/books/7?sold=1&sold.value=2 => Get parameter `sold.value`: it is given twice
+        GET /v1/books/7?sold.value=1&sold=2 => Get parameter `sold`: it is given twice
+        GET /v1/books/7?byName[a]=RED&by_name.a=0 => Get parameter `by_name.a`: it is given twice
+        GET /v1/books/7?isbn=1&original.name=a => Get parameter `original.name`: `isbn` is set, another field of its oneof
+        GET /v1/books/7?sequel.nmae=a => Get parameter `sequel.nmae`: `library.v1.Book` has no field `nmae`
+        GET /v1/books/7?In-Print=true => Get parameter `In-Print`: `library.v1.Book` has no field `In-Print`; write `inPrint`
+        GET /v1/books/7?byName=a => Get parameter `byName`: it is a map; write `byName[KEY]=VALUE`
+        GET /v1/books/7?byNumber[x]=a => Get parameter `byNumber[x]`: `x` is not a whole number
+        GET /v1/books/7?tags[]=a => Get parameter `tags[]`: a URL can't name a part of a list
+        GET /v1/books/7?parts.name=a => Get parameter `parts.name`: a URL can't name a part of a list
+        GET /v1/books/7?name.first=a => Get parameter `name.first`: `name` has no part `.first`
+        GET /v1/books/7?sequel=a => Get parameter `sequel`: a `library.v1.Book` has no form as a text
+        GET /v1/books/7?name=%FF => Get parameter `name`: it is not UTF-8
+        GET /v1/books/7 {"name":"a"} => Get this URL takes no body
+        POST /v1/books/a:publish?uint32=1 {} => Publish parameter `uint32`: the body has this field
+        PUT /v1/sequels/a?sequel.int32=1 {} => Update parameter `sequel.int32`: the body has this field"#;
+    check_rules(UnknownNames::Ignore, table);
+    let strict = r#"
+        GET /v1/books/7?x=1 => Get parameter `x`: `library.v1.Book` has no field `x`
+        GET /v1/books/7?$alt=json => Get {"int64":"7"}"#;
+    check_rules(UnknownNames::Refuse, strict);
+}
+
+#[test]
+fn a_patch_without_a_mask_gets_one_from_its_body() {
+    let patch = "PATCH /v1/shelves/1/books/2";
+    let sequel = r#"Update {"sequel":{"name":"shelves/1/books/2""#;
+    let table = format!(
+        r#"
+        {patch}?mask=in_print {{"int32":3}} => {sequel},"int32":3}},"mask":"inPrint"}}
+        {patch}?mask= {{"int32":3}} => {sequel},"int32":3}},"mask":"int32"}}
+        {patch} {{"tags":[],"in_print":false,"x":1,"time":null}} => {sequel}}},"mask":"inPrint,tags,time"}}
+        {patch} {{"sequel":{{"sequel":{{}},"byName":{{}}}}}} => {sequel},"sequel":{{"sequel":{{}}}}}},"mask":"sequel.byName,sequel.sequel"}}
+        {patch} {{"sequel":{{"nmae":"a"}}}} => Update the body names no field to change; name some, or set `mask`
+        {patch} => Update the body names no field to change
+        PUT /v1/sequels/a {{"int32":3}} => Update {{"sequel":{{"name":"a","int32":3}}}}"#
+    );
+    check_rules(UnknownNames::default(), &table);
+}
+
+#[test]
+fn openapi_has_the_comments_and_only_unary_operations() {
+    let mut compiler = protox::Compiler::new([PROTOS]).unwrap();
+    let mut comments = Comments::default();
+    comments.add(
+        &compiler.include_source_info(true).open_file("library/v1/library.proto").unwrap().encode_file_descriptor_set(),
+    );
+    let document = openapi(&API, &comments, "library", "1");
+    let book = &document["components"]["schemas"]["library.v1.Book"];
+    assert_eq!(book["description"], "A message with a field of each type.");
+    assert_eq!(document["tags"][0]["description"], "Each method answers with the bytes of its request.");
+    assert_eq!(book["properties"]["uint32"]["maximum"], u32::MAX);
+    let paths = document["paths"].as_object().unwrap();
+    assert!(paths.contains_key("/v1/sequels/{sequel_name}"));
+    assert!(!paths.keys().any(|path| path.to_lowercase().contains("watch")));
+    assert!(paths["/library.v1.Library/Get"].get("get").is_none());
 }
 
 #[test]

@@ -318,6 +318,19 @@ impl<'a> Writer<'a> {
     }
 }
 
+/// Returns the bytes of each record of one field. `None` if the bytes are no message.
+pub(crate) fn occurrences(mut message: &[u8], field: u32) -> Option<Vec<&[u8]>> {
+    let mut found = Vec::new();
+    while !message.is_empty() {
+        let (number, wire_type) = decode_key(&mut message).ok()?;
+        let record = take(number, wire_type, &mut message)?;
+        if number == field {
+            found.push(record.bytes);
+        }
+    }
+    Some(found)
+}
+
 /// Takes the value of a record whose key was read.
 fn take<'a>(number: u32, wire_type: WireType, rest: &mut &'a [u8]) -> Option<Record<'a>> {
     let mut record = Record::default();

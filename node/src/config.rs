@@ -18,6 +18,7 @@ mod units;
 
 use std::{any::Any, collections::BTreeMap, fmt, path::PathBuf};
 
+use outpost_json::UnknownNames;
 use outpost_proto::id::NodeId;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use toml::{Table, Value};
@@ -124,8 +125,8 @@ pub(crate) struct ClusterSettings {
     /// How long a call may wait for a module that is being placed. A take-over needs `lease`, and five seconds more if
     /// the leader has crashed.
     pub(crate) call_wait: Span,
-    /// How long response streams may delay the move of their module. Then the node ends them, and callers can reopen
-    /// them.
+    /// How long response streams may delay the move of their module, or the stop of a node that they pass through. Then
+    /// the node ends them, and callers can reopen them.
     pub(crate) stream_grace: Span,
     /// How long running calls may delay the move of a module with state. Then the node cuts them off. New callers wait
     /// meanwhile.
@@ -240,13 +241,27 @@ pub(crate) struct IngressSettings {
     pub(crate) plaintext_beyond_loopback: bool,
     /// TLS for clients. Without it, the listener speaks plain text.
     pub(crate) tls: Option<TlsSettings>,
-    /// Maximum number of open connections. The node closes further ones at once.
+    /// Maximum number of open connections. A further one displaces a connection that has run no call for a second, or is
+    /// closed at once.
     pub(crate) max_connections: usize,
     /// Maximum number of concurrent calls on one connection.
     pub(crate) max_concurrent_streams: u32,
-    /// The largest message that a server decodes, after decompression. It applies to servers that `outpost-build`
-    /// generated and a factory built. Others keep their own limit, which is 4 MiB by default.
+    /// The largest message of a request from a client or another node, after decompression. A larger one fails with
+    /// RESOURCE_EXHAUSTED. A server that `outpost-build` did not generate keeps its own limit too, 4 MiB by default.
     pub(crate) max_message_size: Size,
+    /// The most bytes of all unanswered requests on this node, from clients and from other nodes. Further calls fail with
+    /// RESOURCE_EXHAUSTED.
+    pub(crate) max_request_bytes: Size,
+    /// The most bytes of answers that wait for clients to read them. Beyond that, the node closes the connections whose
+    /// answers have waited for more than a second.
+    pub(crate) max_response_bytes: Size,
+    /// How long a message of a request may take to come. The pauses between the messages of a stream do not count.
+    pub(crate) message_timeout: Span,
+    /// The header in which a proxy names the client's address, such as `x-forwarded-for`. The last address counts. Set it
+    /// only if all calls come through that proxy. Without it, all anonymous clients of a proxy count as one.
+    pub(crate) client_address_header: Option<String>,
+    /// How long the port stays open after the health checks have begun to report a stop, so that balancers can react.
+    pub(crate) stop_delay: Span,
     /// Maximum size of the headers of one call. A call with larger headers fails with RESOURCE_EXHAUSTED.
     pub(crate) max_header_list_size: Size,
     /// How often the node pings an idle connection.
@@ -266,7 +281,10 @@ pub(crate) struct IngressSettings {
     pub(crate) grpc_web: bool,
     /// Whether clients can call by the Connect protocol, and by `google.api.http` rules.
     pub(crate) json: bool,
-    /// The origins (`https://shop.example`) whose pages may use gRPC-Web and JSON. `*` allows every origin.
+    /// Treatment of unknown names in JSON. `ignore-fields` refuses only the values of enums, `refuse` the fields too, and
+    /// `ignore` neither.
+    pub(crate) json_unknown_names: UnknownNames,
+    /// The origins (`https://shop.example`) whose pages may call, beside the node's own. `*` allows every origin.
     pub(crate) grpc_web_origins: Vec<String>,
     /// Whether the node offers server reflection to clients.
     pub(crate) reflection: bool,
@@ -528,6 +546,11 @@ impl Default for IngressSettings {
             max_connections: 10_000,
             max_concurrent_streams: 256,
             max_message_size: Size::mebibytes(4),
+            max_request_bytes: Size::mebibytes(128),
+            max_response_bytes: Size::mebibytes(128),
+            message_timeout: Span::seconds(30),
+            client_address_header: None,
+            stop_delay: Span::seconds(0),
             max_header_list_size: Size::kibibytes(16),
             keepalive_interval: Span::seconds(10),
             keepalive_timeout: Span::seconds(5),
@@ -537,6 +560,7 @@ impl Default for IngressSettings {
             preface_timeout: Span::seconds(5),
             grpc_web: true,
             json: true,
+            json_unknown_names: UnknownNames::default(),
             grpc_web_origins: Vec::new(),
             reflection: true,
             unmarked_modules: UnmarkedModules::Serve,

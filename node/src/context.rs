@@ -15,6 +15,7 @@ pub(crate) mod marks;
 pub(crate) mod message;
 pub(crate) mod origin;
 pub(crate) mod panics;
+pub(crate) mod requester;
 pub(crate) mod trace;
 
 use std::{

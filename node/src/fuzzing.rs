@@ -18,6 +18,7 @@ use outpost_placement::{
 use outpost_proto::cluster::v1::{CarryRequest, CarryResponse, MuxAnswer, MuxCall, carry_request, carry_response};
 use prost::Message as _;
 
+pub use crate::server::ingress::fuzzing::{json_door, json_query, json_rules};
 use crate::{
     call::fast_path::serving::MuxRequest,
     config::{Configuration, Sources, Span, TokenAlgorithm, TokenSettings},
@@ -36,7 +37,7 @@ use crate::{
 pub type Target = (&'static str, fn(&[u8]));
 
 /// All targets.
-pub const TARGETS: [Target; 9] = [
+pub const TARGETS: [Target; 12] = [
     ("sealed_gossip", sealed_gossip),
     ("link_frames", link_frames),
     ("kept_answers", kept_answers),
@@ -46,6 +47,9 @@ pub const TARGETS: [Target; 9] = [
     ("trust_files", trust_files),
     ("identity", identity),
     ("tokens", tokens),
+    ("json_door", json_door),
+    ("json_query", json_query),
+    ("json_rules", json_rules),
 ];
 
 /// Opens the input as a datagram of gossip. Then encrypts the input as a message, which must decrypt to the same bytes.

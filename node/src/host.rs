@@ -18,6 +18,7 @@ pub(crate) mod census;
 pub(crate) mod dedupe;
 pub(crate) mod encoded;
 pub(crate) mod execution;
+pub(crate) mod fair_queue;
 pub(crate) mod gate;
 pub(crate) mod grpc;
 pub(crate) mod instances;

@@ -17,6 +17,7 @@ pub use crate::observe::figures::sample::sample_as_at_full_speed;
 use crate::{
     Context, Module, Node, ServiceSet,
     call::{module::ModuleFacts, slot::Slot, table::Table},
+    config::Settings,
     config::{CallerSettings, UnmarkedModules},
     context::{
         arrival::Arrival,
@@ -32,6 +33,7 @@ use crate::{
         TrustError,
         callers::{CallPolicy, CallingModule},
     },
+    server::Intake,
     server::ingress::Front,
 };
 
@@ -187,7 +189,10 @@ impl Host {
     /// Makes a host of a node's modules.
     #[must_use]
     pub fn of(node: &Node) -> Self {
-        Self { front: Front::for_nodes(node.table()), buffer: BytesMut::new() }
+        Self {
+            front: Front::for_nodes(node.table()).with_intake(Intake::new(&Settings::default().ingress)),
+            buffer: BytesMut::new(),
+        }
     }
 
     /// Makes a call as a handle on another node does, and runs it. This covers everything but the stream. Returns the
@@ -216,8 +221,7 @@ fn written_call(
     message: &impl prost::Message,
     to: &mut BytesMut,
 ) -> Option<MuxCall> {
-    let way =
-        Arrival { hops: 1, epoch: Epoch(7), depth: 1, call_path: CallPath::of("cart"), baggage: None, range: None };
+    let way = Arrival { hops: 1, epoch: Epoch(7), depth: 1, call_path: CallPath::of("cart"), ..Arrival::default() };
     let call = MuxCall {
         path: Bytes::from_static(path.as_bytes()),
         fields: frame::fields(fields),

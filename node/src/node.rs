@@ -12,14 +12,14 @@ mod start;
 mod stuck;
 pub mod testing;
 
-use std::{net::SocketAddr, sync::Arc, time::Duration};
+use std::{future::pending, net::SocketAddr, sync::Arc, time::Duration};
 
 use futures_util::future::LocalBoxFuture;
 use outpost_proto::{admin::v1::DescribeResponse, id::ModuleName, shard::abbreviate};
 use tokio::{
     sync::{mpsc, oneshot, watch},
     task::JoinSet,
-    time::{Instant, timeout_at},
+    time::{Instant, sleep, sleep_until, timeout_at},
 };
 use tonic_health::server::HealthReporter;
 
@@ -180,7 +180,7 @@ impl Node {
     }
 
     /// Stops the node. It reports itself as not ready, and hands its modules over to other nodes, if there are any.
-    /// Then it admits no more connections, lets calls in flight finish, and ends its modules. After `node.stop_timeout`
+    /// After `ingress.stop_delay` it admits no more connections, lets calls in flight finish, and ends its modules. After `node.stop_timeout`
     /// it cuts off what is left. Modules' tasks get at least 5 seconds to end.
     ///
     /// # Cancel safety
@@ -190,6 +190,10 @@ impl Node {
         let lost_before = self.facts.losses();
         self.facts.stopping.set(()).ok();
         self.phase.send_replace(Phase::Stopping);
+        for service in self.served.slots().map(|slot| slot.service()).chain([""]) {
+            self.health.set_service_status(service, tonic_health::ServingStatus::NotServing).await;
+        }
+        let port_closes = Instant::now() + self.settings.ingress.stop_delay.get();
         let departure = self.cluster.go();
         // Half of the time: modules that can't be handed over must not use up the time that calls in flight need.
         let handed_over = Instant::now() + self.settings.node.stop_timeout.get() / 2;
@@ -201,14 +205,25 @@ impl Node {
                  a crash"
             );
         }
-        let _ = self.orders.send(Order::Drain).await;
-        for slot in self.served.slots() {
-            self.health.set_service_status(slot.service(), tonic_health::ServingStatus::NotServing).await;
+        if Instant::now() < port_closes {
+            sleep_until(port_closes).await;
         }
-        self.health.set_service_status("", tonic_health::ServingStatus::NotServing).await;
+        let _ = self.orders.send(Order::Drain).await;
         // Other nodes then call the modules elsewhere, or wait until they are placed.
         self.cluster.refuse_calls();
-        let calls_cut = self.ingress.finish(deadline).await + self.cluster.finish_calls(deadline).await;
+        let passing = [self.ingress.passing_streams(), self.cluster.passing_streams()];
+        let end_streams = async {
+            sleep(self.settings.cluster.stream_grace.get()).await;
+            for streams in passing {
+                streams.cancel();
+            }
+            pending().await
+        };
+        let calls_cut = tokio::select! {
+            biased;
+            cut = async { self.ingress.finish(deadline).await + self.cluster.finish_calls(deadline).await } => cut,
+            never = end_streams => never,
+        };
         if calls_cut > 0 {
             self.facts.tell_cut();
         }

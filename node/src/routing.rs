@@ -213,7 +213,7 @@ impl Routes {
                 // The module's terms follow the log in a moment, and the slot is set again then.
                 let Some(pool) = terms.pool.clone() else { return Target::Starting };
                 let hosts = Hosts::new(*epoch, true, links(hosts), 0, local().filter(|_| *and_here), 0);
-                Target::Pool(Arc::new(PoolHosts { pool, hosts }))
+                Target::Pool(PoolHosts::new(pool, hosts))
             }
             Destination::External(address) => {
                 let upstream = self.externals.open(slot.module(), address);

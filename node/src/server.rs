@@ -7,9 +7,9 @@
 pub(crate) mod admin;
 pub(crate) mod grpc_health;
 pub(crate) mod health;
-pub(crate) mod http1;
 pub(crate) mod ingress;
 pub(crate) mod metrics;
+pub(crate) mod plain_http;
 pub(crate) mod reflection;
 pub(crate) mod reports;
 pub(crate) mod seats;
@@ -17,7 +17,7 @@ pub(crate) mod view;
 
 pub(crate) use grpc_health::GrpcHealth;
 pub(crate) use health::Phase;
-pub(crate) use ingress::{Front, Server, mux_server::MuxServer};
+pub(crate) use ingress::{Front, Intake, Server, mux_server::MuxServer};
 pub(crate) use metrics::Telemetry;
 pub(crate) use reflection::Reflection;
 pub(crate) use view::{Facts, ModuleEntry, View};

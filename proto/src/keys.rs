@@ -65,6 +65,8 @@ pub mod metadata {
     pub const ENTITIES: &str = "outpost-entities-bin";
     /// The range of hashes that a call without a key is for: `1100-11ff`.
     pub const RANGE: &str = "outpost-range";
+    /// The client and the connection that a call has come from, as one number in decimal.
+    pub const REQUESTER: &str = "outpost-requester";
     /// The number of calls that a call is nested in.
     pub const DEPTH: &str = "outpost-depth";
     /// The module's new place, on an answer of a node that it has left: `EPOCH NODE`.

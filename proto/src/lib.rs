@@ -49,6 +49,7 @@ pub mod cluster {
         clippy::allow_attributes_without_reason,
         clippy::missing_errors_doc,
         clippy::enum_variant_names,
+        clippy::large_enum_variant,
         reason = "generated from the commented .proto file"
     )]
     pub mod v1 {

@@ -67,6 +67,8 @@ pub struct MethodDelivery {
     pub delivery: Delivery,
     /// Whether the method takes one request and gives one response.
     pub unary: bool,
+    /// Whether the method takes one request, whatever it gives.
+    pub single_request: bool,
 }
 
 /// Returns the delivery of each method of a service, by path: `/shop.v1.Cart/Add`. `descriptors` is an encoded
@@ -91,7 +93,10 @@ pub fn deliveries(descriptors: &[u8], service: &str) -> Result<HashMap<String, M
                 // The answers of streams can't be kept. `outpost-build` refuses this option for them, but other compilers
                 // do not.
                 let delivery = if delivery == Delivery::Dedupe && !unary { Delivery::Once } else { delivery };
-                found.insert(format!("/{full_name}/{}", method.name), MethodDelivery { delivery, unary });
+                found.insert(
+                    format!("/{full_name}/{}", method.name),
+                    MethodDelivery { delivery, unary, single_request: !method.client_streaming },
+                );
             }
         }
     }
@@ -121,13 +126,13 @@ mod tests {
             vec![service("Cart", methods), service("Other", vec![method("Dedupe", Delivery::Dedupe, false)])];
         let set = FileSet { file: vec![File { package: "shop".to_owned(), service: services }] };
         let found = deliveries(&set.encode_to_vec(), "shop.Cart").unwrap();
-        let once = |unary| MethodDelivery { delivery: Delivery::Once, unary };
+        let once = |unary| MethodDelivery { delivery: Delivery::Once, unary, single_request: true };
         let expected = [
             ("/shop.Cart/Plain".to_owned(), once(true)),
             ("/shop.Cart/Once".to_owned(), once(true)),
             ("/shop.Cart/Impossible".to_owned(), once(false)),
-            ("/shop.Cart/Idempotent".to_owned(), MethodDelivery { delivery: Delivery::Idempotent, unary: false }),
-            ("/shop.Cart/Dedupe".to_owned(), MethodDelivery { delivery: Delivery::Dedupe, unary: true }),
+            ("/shop.Cart/Idempotent".to_owned(), MethodDelivery { delivery: Delivery::Idempotent, ..once(false) }),
+            ("/shop.Cart/Dedupe".to_owned(), MethodDelivery { delivery: Delivery::Dedupe, ..once(true) }),
         ];
         assert_eq!(found, HashMap::from(expected));
         assert!(deliveries(b"\xff\xff", "shop.Cart").is_err());

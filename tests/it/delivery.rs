@@ -249,7 +249,7 @@ async fn a_request_that_is_too_large_is_not_run() {
     for (name, way) in ways(&cluster) {
         let request = Work { payload: vec![0; 5 << 20], ..work("large", Deed::Unspecified) };
         let status = way.call(Method::Dedupe, request.into_request()).await.unwrap_err();
-        assert_eq!(status.code(), Code::OutOfRange, "{name}");
+        assert_eq!(status.code(), Code::ResourceExhausted, "{name}");
         assert_eq!(told(&status, keys::OUTCOME), Some("not-executed"), "{name}");
     }
     assert!(ledger.runs("large").is_empty());

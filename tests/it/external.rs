@@ -19,6 +19,7 @@ use outpost_tests::{
     nameserver::{self, NameServer},
     outside::Outside,
     ports, relay, scrape, store,
+    stranger::{GRPC, Stranger, envelope},
     v1::{Ask, Deed, KindsHandle, RelayHandle, kinds_server::KindsServer},
 };
 use prost::Message as _;
@@ -323,4 +324,40 @@ async fn pool_is_a_pool_again_after_its_return() {
     cluster
         .wait_until("the pool", |view| kind(view).and_then(|kind| if kind == "pool" { Ok(()) } else { Err(kind) }))
         .await;
+}
+
+/// INV-14.
+#[tokio::test]
+async fn only_the_methods_of_the_descriptors_leave_the_program() {
+    let outside = Outside::start();
+    let cluster = calling(&outside.url()).start(without_code).await;
+    let stranger = Stranger::connect(cluster.node("n1").ingress_address()).await;
+    let call = async |method| stranger.call(&format!("POST /kinds.v1.Kinds/{method}"), &[GRPC], envelope(0, b"")).await;
+    assert_eq!(call("Other").await.verdict(), "12 unknown-method");
+    assert_eq!(outside.calls().len(), 0);
+    assert_eq!(call("Unary").await.verdict(), "0");
+}
+
+#[tokio::test]
+async fn an_answer_of_an_external_server_has_a_limit() {
+    let outside = Outside::start();
+    let cluster = calling(&outside.url()).set("external.kinds.max_message_size", "1KiB").start(without_code).await;
+    let kinds: KindsHandle = cluster.handle("n1");
+    let sized = |bytes| Ask { payload: vec![0; bytes], count: 3, ..Ask::default() };
+    assert_eq!(kinds.server_stream(sized(1000)).await.unwrap().into_inner().map(Result::unwrap).count().await, 3);
+    let of_stream = kinds.server_stream(sized(100_000)).await.unwrap().into_inner().message().await.unwrap_err();
+    for status in [kinds.unary(sized(1025)).await.unwrap_err(), of_stream] {
+        assert_eq!(verdict(&status), (Code::ResourceExhausted, "answer-too-large", "unknown"), "{status}");
+    }
+}
+
+#[tokio::test]
+async fn calls_beyond_the_streams_of_a_connection_get_another_one() {
+    let outside = Outside::at(ports::reserve(), Server::builder().max_concurrent_streams(3), &Arc::default());
+    let cluster = calling(&outside.url()).start(without_code).await;
+    let kinds: KindsHandle = cluster.handle("n1");
+    let streams = futures_util::future::try_join_all((0..10).map(|_| kinds.server_stream(ask(Deed::Hang))));
+    let _open = within("ten streams", streams).await.unwrap();
+    outside.kinds.seen.running(10).await;
+    within("a call beside them", kinds.unary(Ask::default())).await.unwrap();
 }

@@ -1,8 +1,10 @@
 //! The listener for clients: what it serves, and what no client can do to it.
 
 mod aborts;
+mod fairness;
 mod floods;
 mod grpc_web;
+mod intake;
 mod stop;
 
 use std::{
@@ -30,7 +32,8 @@ use outpost_tests::{
     },
     frames::{self, ACK, END_HEADERS, END_STREAM, PREFACE, Raw, frame, grpc_headers, kind},
     proxy::Proxy,
-    relay,
+    relay, scrape,
+    stranger::{GRPC, Stranger, compressed, envelope},
     v1::{
         Answer, Ask, Deed, KindsHandle, kinds_client::KindsClient, kinds_server::KindsServer, relay_client::RelayClient,
     },
@@ -50,6 +53,9 @@ use tonic::{
 };
 use tonic_health::pb::{HealthCheckRequest, health_check_response::ServingStatus, health_client::HealthClient};
 use tonic_reflection::pb::{v1 as reflection, v1alpha as reflection_alpha};
+
+const UNARY: &str = "POST /kinds.v1.Kinds/Unary";
+const JSON: (&str, &str) = ("content-type", "application/json");
 
 /// A node, and what its service sees.
 struct Fixture {
@@ -123,18 +129,39 @@ async fn connection_without_a_timely_preface_is_closed() {
 }
 
 #[tokio::test]
-async fn connection_over_the_limit_is_closed_until_another_ends() {
+async fn connection_over_the_limit_is_closed_while_all_others_are_busy() {
     let fixture = Fixture::new(&[("ingress.max_connections", "2"), ("ingress.preface_timeout", "60s")]).await;
-    let (first, _) = Raw::connect(fixture.address()).await.unwrap();
-    let (mut second, _) = Raw::connect(fixture.address()).await.unwrap();
+    let first = open_call(&mut fixture.client()).await;
+    let (sender, mut answers) = open_call(&mut fixture.client()).await;
     let mut third = TcpStream::connect(fixture.address()).await.unwrap();
     assert_eq!(closed(&mut third).await, b"", "not served");
-    second.ping().await.expect("the others are not touched");
 
     drop(first);
     until("room for a connection", async || Raw::connect(fixture.address()).await.map_err(|error| error.to_string()))
         .await;
-    assert_eq!(fixture.node.describe().node.unwrap().connections, 2);
+    sender.send(ask(Deed::Unspecified)).await.unwrap();
+    answers.message().await.expect("a busy connection is not touched");
+}
+
+/// INV-14.
+#[tokio::test]
+async fn half_sent_requests_do_not_hold_all_connections() {
+    let fixture = Fixture::new(&[("ingress.max_connections", "3"), ("ingress.message_timeout", "1h")]).await;
+    let (sender, mut answers) = open_call(&mut fixture.client()).await;
+    let stranger = Stranger::connect(fixture.address()).await;
+    let _begun = stranger.begin(UNARY, &[GRPC]).await;
+    let mut plain = TcpStream::connect(fixture.address()).await.unwrap();
+    let head = format!("{UNARY} HTTP/1.1\r\nhost: a\r\ncontent-type: application/json\r\ncontent-length: 9\r\n\r\n{{");
+    plain.write_all(head.as_bytes()).await.unwrap();
+    let mut newcomers = Vec::new();
+    for _ in 0..2 {
+        let call = async || fixture.client().bidi(tokio_stream::pending()).await.map_err(|status| status.to_string());
+        newcomers.push(until("a newcomer to be served", call).await);
+    }
+    within("the node to close a displaced connection", stranger.connection).await.unwrap();
+    closed(&mut plain).await;
+    sender.send(ask(Deed::Unspecified)).await.unwrap();
+    answers.message().await.expect("a busy connection is not touched");
 }
 
 #[tokio::test]
@@ -395,16 +422,16 @@ async fn old_connections_end_after_their_calls_or_the_grace() {
 async fn message_size_limit_can_be_raised() {
     let fixture = Fixture::new(&[]).await;
     let status = fixture.client().unary(sized(5 << 20)).await.unwrap_err();
-    assert_eq!(status.code(), Code::OutOfRange, "{status:?}");
+    assert_eq!(status.code(), Code::ResourceExhausted, "{status:?}");
     let mut packing = fixture.client().send_compressed(CompressionEncoding::Gzip);
     let status = packing.unary(sized(5 << 20)).await.unwrap_err();
-    assert!(matches!(status.code(), Code::OutOfRange | Code::ResourceExhausted), "unpacked it is as large: {status:?}");
+    assert_eq!(status.code(), Code::ResourceExhausted, "unpacked it is as large: {status:?}");
 
     let fixture = Fixture::new(&[("ingress.max_message_size", "8MiB")]).await;
     let mut client = fixture.client().max_decoding_message_size(8 << 20);
     assert_eq!(client.unary(sized(5 << 20)).await.unwrap().get_ref().payload.len(), 5 << 20);
     let status = client.unary(sized(9 << 20)).await.unwrap_err();
-    assert_eq!(status.code(), Code::OutOfRange, "{status:?}");
+    assert_eq!(status.code(), Code::ResourceExhausted, "{status:?}");
 }
 
 #[tokio::test]
@@ -506,11 +533,7 @@ const TRAILERS: u8 = 0x80;
 
 /// A length-prefixed message.
 fn framed(message: &impl Message) -> Vec<u8> {
-    let message = message.encode_to_vec();
-    let mut bytes = vec![0];
-    bytes.extend(u32::try_from(message.len()).unwrap().to_be_bytes());
-    bytes.extend(message);
-    bytes
+    envelope(0, &message.encode_to_vec())
 }
 
 /// Frames of a gRPC-Web body: their first byte, and what is in them.

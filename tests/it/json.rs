@@ -8,7 +8,7 @@ use http_body_util::{BodyExt as _, Full};
 use hyper_util::rt::TokioIo;
 use outpost::{App, Sources};
 use outpost_testkit::within;
-use outpost_tests::{Obedient, cluster::nodes, library};
+use outpost_tests::{Obedient, cluster::nodes, library, stranger::Stranger};
 use serde_json::{Value, json};
 
 const JSON: (&str, &str) = ("content-type", "application/json");
@@ -36,12 +36,8 @@ fn envelope(flags: u8, json: &str) -> String {
 
 fn error(response: &Response<String>) -> String {
     let error: Value = serde_json::from_str(response.body()).unwrap();
-    format!(
-        "{} {}: {}",
-        response.status().as_u16(),
-        error["code"].as_str().unwrap(),
-        error["message"].as_str().unwrap()
-    )
+    let code = error["code"].as_str().map_or_else(|| error["code"].to_string(), str::to_owned);
+    format!("{} {code}: {}", response.status().as_u16(), error["message"].as_str().unwrap())
 }
 
 #[tokio::test]
@@ -83,13 +79,31 @@ async fn a_wrong_request_learns_the_remedy() {
         (UNARY, &[form], "{}", "415", "send `content-type: application/json`"),
         (UNARY, &[JSON, ("connect-timeout-ms", "soon")], "{}", "400", "milliseconds"),
         (UNARY, &[JSON, ("content-encoding", "br")], "{}", "501", "use gzip"),
-        (UNARY, &[JSON], &" ".repeat(2049), "400 out_of_range", "ingress.max_message_size"),
+        (UNARY, &[JSON], &" ".repeat(2049), "429 resource_exhausted", "ingress.max_message_size"),
         ("GET /kinds.v1.Kinds/Unary", &[], "", "405", "NO_SIDE_EFFECTS"),
         ("POST /kinds.v1.Kinds/ServerStream", &[JSON], "{}", "415", "application/connect+json"),
         ("POST /kinds.v1.Kinds/Other", &[JSON], "{}", "404 unimplemented", "no method has the path"),
         ("DELETE /v1/books/1", &[], "", "405", "takes GET"),
         ("GET /v1/books/a:watch?int32=x", &[], "", "400", "parameter `int32`"),
-        ("POST /v1/books/a:publish", &[("origin", "https://other.example")], "", "415", "application/json"),
+        ("POST /v1/books/a:publish", &[form], "", "415 12", "application/json"),
+        (UNARY, &[JSON], r#"{"deed":"FAIL"}"#, "400", "no value `FAIL` (it has DEED_UNSPECIFIED, DEED_FAIL,"),
+        ("POST /kinds.v1.Kinds/Unary?text=a", &[JSON], "{}", "400", "set the field in the message"),
+        (UNARY, &[("content-type", "application/json; charset=utf-16")], "{}", "415", "utf-16"),
+        (UNARY, &[JSON, ("connect-protocol-version", "2")], "{}", "400", "write 1"),
+        (UNARY, &[JSON, ("connect-timeout-ms", "1e3")], "{}", "400", "milliseconds"),
+        (UNARY, &[JSON, ("connect-timeout-ms", "12345678901")], "{}", "400", "10 digits"),
+        (UNARY, &[JSON, ("connect-timeout-ms", "100"), ("connect-timeout-ms", "200")], "{}", "400", "given twice"),
+        (UNARY, &[JSON, ("content-encoding", "br")], "", "501", "use gzip"),
+        (UNARY, &[JSON, ("connect-content-encoding", "gzip")], "{}", "400", "takes `content-encoding`"),
+        ("POST /kinds.v1.Kinds/Bidi", &[STREAM], "", "505", "HTTP/2"),
+        ("GET /library.v1.Library/Get?encoding=json", &[], "", "400", "`message` is missing"),
+        ("GET /library.v1.Library/Get?message=%7B%7D", &[], "", "415", "encoding=json"),
+        ("GET /library.v1.Library/Get?encoding=xml&message=", &[], "", "415", "encoding=json"),
+        ("GET /library.v1.Library/Get?encoding=json&message=&message=", &[], "", "400", "given twice"),
+        ("GET /library.v1.Library/Get?encoding=json&message=&connect=v2", &[], "", "400", "write v1"),
+        ("GET /library.v1.Library/Get?encoding=json&message=&compression=br", &[], "", "501", "use gzip"),
+        ("GET /library.v1.Library/Get?encoding=json&message=&name=a", &[], "", "400", "set the field in the message"),
+        ("GET /library.v1.Library/Get?encoding=json&message=", &[], "{}", "415", "no body"),
     ] {
         let error = error(&send(node.ingress_address(), line, headers, body).await);
         assert!(error.starts_with(status) && error.contains(text), "{line}: {error}");
@@ -101,9 +115,8 @@ async fn an_internal_module_refuses_json_before_it_is_read() {
     let node =
         App::new("library", "1").add(library::module().internal()).start(&Sources::on_free_ports()).await.unwrap();
     for line in ["POST /library.v1.Library/Get", "POST /v1/books/a:publish"] {
-        assert!(
-            error(&send(node.ingress_address(), line, &[JSON], "no JSON").await).starts_with("403 permission_denied")
-        );
+        let refused = send(node.ingress_address(), line, &[JSON], "no JSON").await;
+        assert_eq!(refused.headers()["trailer-outpost-reason"], "not-for-clients");
     }
 }
 
@@ -111,13 +124,66 @@ async fn an_internal_module_refuses_json_before_it_is_read() {
 async fn only_pages_of_listed_origins_may_call() {
     let sources = Sources::on_free_ports().set("ingress.grpc_web_origins", r#"["https://shop.example"]"#);
     let node = library::app(Obedient::default()).start(&sources).await.unwrap();
-    for (origin, may) in [("https://shop.example", true), ("https://other.example", false)] {
-        for verb in ["OPTIONS", "PATCH"] {
-            let headers = [JSON, ("origin", origin), ("access-control-request-method", "PATCH")];
-            let answer = send(node.ingress_address(), &format!("{verb} /v1/shelves/1/books/2"), &headers, "").await;
-            assert_eq!(answer.headers().contains_key("access-control-allow-origin"), may, "{verb} from {origin}");
+    let at = node.ingress_address();
+    for (origin, may) in [("https://shop.example", true), ("https://other.example", false), ("null", false)] {
+        for (line, content_type) in [
+            ("OPTIONS /v1/books/a:publish", ""),
+            ("POST /v1/books/a:publish", ""),
+            ("PUT /v1/scans/a", "text/plain"),
+            (UNARY, "application/json"),
+            (UNARY, "application/grpc-web"),
+        ] {
+            let headers =
+                [("content-type", content_type), ("origin", origin), ("access-control-request-method", "POST")];
+            let answer = send(at, line, &headers, "").await;
+            assert_eq!(answer.status(), if may { 200 } else { 403 }, "{line} from {origin}");
+            assert_eq!(answer.headers().contains_key("access-control-allow-origin"), may, "{line} from {origin}");
         }
     }
+    let page = ("origin", "https://own.example");
+    for (own, status) in [
+        (&[("host", "own.example")][..], 200),
+        (&[("host", "10.0.0.1"), ("sec-fetch-site", "same-origin")], 200),
+        (&[("host", "own.example"), ("sec-fetch-site", "cross-site")], 403),
+    ] {
+        assert_eq!(send(at, UNARY, &[&[JSON, page], own].concat(), "").await.status(), status, "{own:?}");
+    }
+}
+
+#[tokio::test]
+async fn a_setting_says_which_unknown_names_are_errors() {
+    for (setting, statuses) in [("ignore", [200, 200]), ("ignore-fields", [200, 400]), ("refuse", [400, 400])] {
+        let sources = Sources::on_free_ports().set("ingress.json_unknown_names", setting);
+        let node = library::app(Obedient::default()).start(&sources).await.unwrap();
+        for (body, status) in [r#"{"txet":"a"}"#, r#"{"deed":"FAIL"}"#].into_iter().zip(statuses) {
+            assert_eq!(send(node.ingress_address(), UNARY, &[JSON], body).await.status(), status, "{setting}: {body}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn rules_serve_bodies_of_any_type_and_heads() {
+    let node = library::app(Obedient::default()).start(&Sources::on_free_ports()).await.unwrap();
+    let stranger = Stranger::connect(node.ingress_address()).await;
+    let scan = stranger.call("PUT /v1/scans/a", &[("content-type", "image/png")], vec![0xff, 0]).await;
+    assert_eq!((scan.field("content-type"), scan.body.as_slice()), ("image/png", &[0xff, 0][..]));
+    let stream = stranger.call("GET /v1/scans?contentType=text/csv&data=YSxi", &[], "").await;
+    assert_eq!((stream.field("content-type"), stream.text().as_str()), ("text/csv", "a,b"));
+
+    let head = stranger.call("HEAD /v1/books/tags?tags=a", &[], "").await;
+    assert_eq!((head.status.as_u16(), head.field("content-length"), head.body.len()), (200, "5", 0));
+    let head = send(node.ingress_address(), "HEAD /v1/books/tags?tags=a", &[], "").await;
+    assert_eq!((head.status().as_u16(), &head.headers()["content-length"]), (200, &5.into()));
+}
+
+#[tokio::test]
+async fn the_error_of_a_rule_is_a_status_with_readable_details() {
+    let node = library::app(Obedient::default()).start(&Sources::on_free_ports()).await.unwrap();
+    let answer = send(node.ingress_address(), "GET /v1/books/1", &[("refuse", "LENT")], "").await;
+    let details = json!([{"@type": "type.googleapis.com/google.rpc.ErrorInfo", "reason": "LENT", "domain": "library"}]);
+    let error = json!({"code": 404, "status": "NOT_FOUND", "message": "no such book", "details": details});
+    let status = json!({"code": 5, "message": "no such book", "details": details, "error": error});
+    assert_eq!((answer.status().as_u16(), serde_json::from_str::<Value>(answer.body()).unwrap()), (404, status));
 }
 
 #[tokio::test]

@@ -18,6 +18,7 @@ mod json;
 mod lost_hosts;
 mod majority;
 mod metrics;
+mod outliers;
 mod parity;
 mod pools;
 mod process;

@@ -349,7 +349,7 @@ async fn unknown_encoding_is_refused_wherever_the_module_is() {
     for layout in [Layout::ClientOverSocket, Layout::ClientToOtherNode] {
         let fixture = Fixture::new(layout).await;
         let mut request = ask(Deed::Unspecified).into_request();
-        request.metadata_mut().insert("grpc-encoding", MetadataValue::from_static("deflate"));
+        request.metadata_mut().insert("grpc-encoding", MetadataValue::from_static("snappy"));
         let status = fixture.kinds.unary(request).await.unwrap_err();
         assert_eq!(status.code(), Code::Unimplemented, "{layout:?}: {status:?}");
     }
@@ -547,7 +547,7 @@ async fn difference_message_size_limit_spares_direct_calls() {
             Layout::Direct | Layout::HandleToOwnThreads => {
                 assert_eq!(answer.unwrap().into_inner().payload.len(), 5 << 20)
             }
-            _ => assert_eq!(answer.unwrap_err().code(), Code::OutOfRange),
+            _ => assert_eq!(answer.unwrap_err().code(), Code::ResourceExhausted),
         }
     })
     .await;

@@ -43,7 +43,7 @@ async fn cut_stalls_calls_between_two_nodes_until_it_heals() {
 
 #[tokio::test]
 async fn encoded_calls_meet_the_limits_of_the_wire() {
-    for (setup, code) in [(nodes(1), None), (nodes(1).encode_all_calls(), Some(Code::OutOfRange))] {
+    for (setup, code) in [(nodes(1), None), (nodes(1).encode_all_calls(), Some(Code::ResourceExhausted))] {
         let cluster = setup.start(|| app(Obedient::default())).await;
         let answer =
             cluster.handle::<KindsHandle>("n1").unary(Ask { payload: vec![0; 5 << 20], ..Ask::default() }).await;

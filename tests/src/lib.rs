@@ -25,6 +25,7 @@ pub mod proxy;
 pub mod scrape;
 pub mod service;
 pub mod store;
+pub mod stranger;
 pub mod tally;
 pub mod tokens;
 pub mod witness;
@@ -33,7 +34,7 @@ use std::{
     pin::Pin,
     sync::{
         Arc,
-        atomic::{AtomicUsize, Ordering},
+        atomic::{AtomicBool, AtomicUsize, Ordering},
     },
     time::{SystemTime, UNIX_EPOCH},
 };
@@ -143,6 +144,8 @@ impl Drop for RunningCall {
 pub struct Obedient {
     /// The counters of the service.
     pub seen: Arc<CallCounters>,
+    /// Whether the service answers each request with UNAVAILABLE.
+    pub is_sick: Arc<AtomicBool>,
 }
 
 /// Returns the status of [`Deed::Fail`], except for its metadata.
@@ -181,6 +184,9 @@ fn describe(caller: &Caller) -> String {
 
 impl Obedient {
     async fn answer(&self, ask: Ask) -> Result<Answer, Status> {
+        if self.is_sick.load(Ordering::SeqCst) {
+            return Err(Status::unavailable("sick"));
+        }
         let mut text = None;
         let number = match ask.deed() {
             Deed::Unspecified | Deed::TellCaller => i64::from(ask.count),

@@ -1,4 +1,5 @@
 //! A service that answers with the bytes of its request. So a JSON client sees only what the ingress does to a message.
+//! A call with the header `refuse` gets an error with that reason.
 
 use std::{
     convert::Infallible,
@@ -9,7 +10,8 @@ use std::{
 use http::{HeaderMap, HeaderName, HeaderValue, Request, Response};
 use http_body_util::BodyExt as _;
 use outpost::{App, Module};
-use tonic::{body::Body, server::NamedService};
+use tonic::{Code, Status, body::Body, server::NamedService};
+use tonic_types::{ErrorDetails, StatusExt as _};
 
 use crate::Obedient;
 
@@ -30,6 +32,10 @@ impl tower::Service<Request<Body>> for Library {
     }
 
     fn call(&mut self, request: Request<Body>) -> Self::Future {
+        if let Some(reason) = request.headers().get("refuse").and_then(|reason| reason.to_str().ok()) {
+            let details = ErrorDetails::with_error_info(reason, "library", []);
+            return ready(Ok(Status::with_error_details(Code::NotFound, "no such book", details).into_http()));
+        }
         let field = |(name, value)| (HeaderName::from_static(name), HeaderValue::from_static(value));
         let trailers = HeaderMap::from_iter([("grpc-status", "0"), ("shelf", "top")].map(field));
         let mut response = Response::new(Body::new(request.into_body().with_trailers(ready(Some(Ok(trailers))))));

@@ -79,10 +79,10 @@ async fn tool_and_ingress_refuse_the_same_json() {
 
 /// A program may be newer than the node. A person has made a typo.
 #[tokio::test]
-async fn only_the_tool_refuses_unknown_names() {
+async fn only_the_tool_refuses_unknown_fields() {
     let node = start().await;
-    for json in [r#"{"nmae":"a"}"#, r#"{"color":"GREEN"}"#] {
-        assert_eq!(by_ingress(node.ingress_address(), json).await, (200, "{}".to_owned()));
+    for (json, status) in [(r#"{"nmae":"a"}"#, 200), (r#"{"color":"GREEN"}"#, 400)] {
+        assert_eq!(by_ingress(node.ingress_address(), json).await.0, status);
         let error = by_tool(node.ingress_address(), json).await.failed(2);
         assert!(error.contains("the fields of `library.v1.Book` are name, sequel"), "{error}");
     }

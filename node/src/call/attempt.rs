@@ -4,12 +4,17 @@ use std::{net::SocketAddr, sync::Arc};
 
 use bytes::Bytes;
 use http::HeaderMap;
+use http_body::Frame;
 use http_body_util::BodyExt as _;
 use outpost_proto::id::Epoch;
 
-use super::slot::Slot;
+use super::{outliers::Host, slot::Slot};
 use crate::{
-    context::{error::CallError, message::Response},
+    context::{
+        error::CallError,
+        headers,
+        message::{Response, code_in},
+    },
     host::gate::Pass,
     link::{Link, frame},
 };
@@ -37,6 +42,11 @@ pub(crate) enum Retry {
 }
 
 impl Attempt {
+    /// Has a response [judged](Answer::judged).
+    pub(crate) fn judged(self, slot: &Slot, among: usize) -> Self {
+        if let Self::Response(answer) = self { Self::Response(answer.judged(slot, among)) } else { self }
+    }
+
     /// Returns the answer as a response, or the time for the next attempt.
     pub(crate) fn into_answer(self) -> Result<Answer, Retry> {
         match self {
@@ -64,6 +74,24 @@ impl Answer {
         Self { response, pass: None, from: None, shard: None }
     }
 
+    /// Tells the module's outliers how the call ends. `among` is the number of hosts that the call could go to.
+    pub(crate) fn judged(self, slot: &Slot, among: usize) -> Self {
+        if among < 2 {
+            return self;
+        }
+        let module = Arc::clone(slot.facts());
+        let host = self.from.as_ref().map_or(Host::Here, Responder::host);
+        // A node's own error says nothing about the module.
+        let note = move |fields: &HeaderMap| {
+            if let Some(code) = code_in(fields).filter(|_| !headers::is_of_a_node(fields)) {
+                module.outliers.note(&module.name, || host.clone(), code, among);
+            }
+        };
+        note(self.response.headers());
+        let look = move |frame: &Frame<Bytes>| frame.trailers_ref().map_or((), &note);
+        Self { response: self.response.map(|body| tonic::body::Body::new(body.inspect_frame(look))), ..self }
+    }
+
     /// Keeps a value until the body of the response is dropped.
     pub(crate) fn holding(self, held: impl Send + 'static) -> Self {
         let hold = move |frame| {
@@ -82,6 +110,13 @@ pub(crate) enum Responder {
 }
 
 impl Responder {
+    fn host(&self) -> Host {
+        match self {
+            Self::Node(link, _) => Host::Node(link.node.clone()),
+            Self::External(server) => Host::Server(*server),
+        }
+    }
+
     /// Returns the error for an answer that breaks off.
     pub(crate) fn broken(&self, slot: &Slot, error: String) -> CallError {
         let module = slot.module().clone();

@@ -7,6 +7,7 @@ use std::sync::{
 
 use outpost_proto::id::{Epoch, NodeId};
 
+use super::outliers::{Host, Outliers};
 use crate::{
     context::arrival::Arrival,
     host::local::Local,
@@ -56,25 +57,45 @@ impl Hosts {
         Self { epoch, replicated, links, near, here, here_in_flight: AtomicUsize::new(0), chosen: AtomicU64::new(seed) }
     }
 
-    /// Chooses a host: the better one of two random ones that are not known to be down (Mitzenmacher, "The Power of Two
-    /// Choices in Randomized Load Balancing").
-    pub(crate) fn choose(&self, tried: &[NodeId]) -> Choice<'_> {
+    /// Returns the number of hosts.
+    pub(crate) fn count(&self) -> usize {
+        self.links.len() + usize::from(self.here.is_some())
+    }
+
+    /// Chooses a host that was not `tried`. It is an ejected one only if no other one is up.
+    pub(crate) fn choose(&self, tried: &[NodeId], outliers: &Outliers) -> Choice<'_> {
         if let ([link], None, []) = (&*self.links, &self.here, tried) {
             return Choice::There(link);
         }
+        let ejected = outliers.ejected();
+        if !ejected.is_empty() {
+            let nodes = ejected.iter().filter_map(|host| if let Host::Node(node) = host { Some(node) } else { None });
+            let avoided: Vec<NodeId> = nodes.chain(tried).cloned().collect();
+            match self.best(&avoided, self.here.as_ref().filter(|_| !ejected.contains(&Host::Here))) {
+                Choice::There(link) if link.is_down() => {}
+                Choice::Nowhere => {}
+                chosen => return chosen,
+            }
+        }
+        self.best(tried, self.here.as_ref())
+    }
+
+    /// Returns the better one of two random hosts that are not known to be down (Mitzenmacher, "The Power of Two Choices in
+    /// Randomized Load Balancing").
+    fn best<'a>(&'a self, tried: &[NodeId], local: Option<&'a Local>) -> Choice<'a> {
         let untried: Vec<&Arc<Link>> = self.links.iter().filter(|link| !tried.contains(&link.node)).collect();
         let near = self.links.iter().take(self.near);
         let near: Vec<_> = near.filter(|link| !link.is_down() && !tried.contains(&link.node)).collect();
         let up: Vec<&Arc<Link>> = untried.iter().copied().filter(|link| !link.is_down()).collect();
         let none = Vec::new();
-        let candidates = match (&near, &self.here) {
+        let candidates = match (&near, local) {
             // The instance here is near.
             (near, Some(_)) if near.is_empty() && self.near < self.links.len() => &none,
             (near, _) if !near.is_empty() => near,
             _ if up.is_empty() => &untried,
             _ => &up,
         };
-        let count = candidates.len() + usize::from(self.here.is_some());
+        let count = candidates.len() + usize::from(local.is_some());
         let (first, second) = match count {
             0 => return Choice::Nowhere,
             1 => (0, 0),
@@ -93,7 +114,7 @@ impl Hosts {
         };
         let cost = |index: usize| candidates.get(index).map_or_else(here, |link| link.cost());
         let better = if cost(second) < cost(first) { second } else { first };
-        match (candidates.get(better), &self.here) {
+        match (candidates.get(better), local) {
             (Some(link), _) => Choice::There(link),
             (None, Some(local)) => Choice::Here(local),
             (None, None) => Choice::Nowhere,
@@ -153,7 +174,7 @@ mod tests {
         let other = links.to(&NodeId::parse("b").unwrap(), "127.0.0.1:9".parse().unwrap());
         let here = Some(Local::new(None, Box::new(Nothing)));
         let hosts = Hosts::new(Epoch(1), true, vec![other], 1, here, 7);
-        let chosen = || (0..100).filter(|_| matches!(hosts.choose(&[]), Choice::Here(_))).count();
+        let chosen = || (0..100).filter(|_| matches!(hosts.choose(&[], &Outliers::default()), Choice::Here(_))).count();
         assert!((20..80).contains(&chosen()), "nobody is busier than the other");
         let busy = hosts.count_here();
         assert_eq!(chosen(), 0);

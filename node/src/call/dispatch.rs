@@ -12,6 +12,7 @@
 //! The body of the answer is a `response::CallBody`, which ends with the call.
 
 pub(crate) mod external;
+mod external_body;
 pub(crate) mod hosts;
 pub(crate) mod pooled;
 pub(crate) mod remote_answer;
@@ -36,7 +37,7 @@ use super::{
 };
 use crate::{
     context::{CallContext, arrival::Arrival, error::CallError, message::Request, origin::Origin},
-    host::{admission::AdmissionRequest, local::Local},
+    host::{admission::AdmissionRequest, fair_queue::Claim, local::Local},
     observe::{figures::Locality, recorder::CallLocation},
 };
 
@@ -169,6 +170,10 @@ impl<'a> Dispatch<'a> {
         }
     }
 
+    fn claim(&self) -> Claim {
+        Claim { requester: self.arrival.requester, is_stream: !self.method.unary }
+    }
+
     /// Has the call served by an instance in this process.
     async fn attempt_here(&self, local: &Local, search: &mut Search<'a>) -> Result<Attempt, Status> {
         let call = AdmissionRequest {
@@ -176,7 +181,7 @@ impl<'a> Dispatch<'a> {
             path: self.path,
             context: self.context,
             origin: self.origin,
-            unary: self.method.unary,
+            claim: self.claim(),
             locality: Locality::Local,
             location: self.location,
         };

@@ -5,11 +5,13 @@ use std::{
     pin::{Pin, pin},
     sync::{
         Arc,
-        atomic::{AtomicBool, Ordering},
+        atomic::{AtomicBool, AtomicUsize, Ordering},
     },
     task::{Context, Poll},
 };
 
+use parking_lot::Mutex;
+use tokio::time::Instant;
 use tokio_util::{
     sync::{CancellationToken, WaitForCancellationFutureOwned},
     task::task_tracker::TaskTrackerToken,
@@ -18,7 +20,37 @@ use tokio_util::{
 /// Cuts off the calls of one connection. Cheap to clone: each call of the connection holds one. The default never cuts off a
 /// call, and costs nothing.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct CutOff(Option<Arc<Signal>>);
+pub(crate) struct CutOff(Option<Arc<Signals>>);
+
+#[derive(Debug)]
+struct Signals {
+    all: Signal,
+    /// Given for the streams of responses that only pass through this node.
+    passing: Signal,
+    activity: Arc<Activity>,
+}
+
+/// The use that a client makes of its connection.
+#[derive(Debug)]
+pub(crate) struct Activity {
+    /// The calls of modules whose requests have come.
+    running: AtomicUsize,
+    last_call: Mutex<Instant>,
+    /// Cancelled to close the connection, since others need its place or its memory.
+    pub(crate) displaced: CancellationToken,
+}
+
+impl Activity {
+    pub(crate) fn new() -> Arc<Self> {
+        let last_call = Mutex::new(Instant::now());
+        Arc::new(Self { running: AtomicUsize::new(0), last_call, displaced: CancellationToken::new() })
+    }
+
+    /// Returns the time since which no call runs, if none does.
+    pub(crate) fn idle_since(&self) -> Option<Instant> {
+        (self.running.load(Ordering::Relaxed) == 0).then(|| *self.last_call.lock())
+    }
+}
 
 /// A signal that is given once. Each call checks it, so a check takes no lock, unlike a check of a token.
 #[derive(Debug, Default)]
@@ -45,15 +77,27 @@ impl Signal {
 
 impl CutOff {
     /// Makes one for a new connection.
-    pub(crate) fn of_connection() -> Self {
-        Self(Some(Arc::default()))
+    pub(crate) fn of_connection(activity: Arc<Activity>) -> Self {
+        Self(Some(Arc::new(Signals { all: Signal::default(), passing: Signal::default(), activity })))
     }
 
     /// Ends the calls that hold a clone of this one.
     pub(crate) fn cut(&self) {
-        if let Some(signal) = &self.0 {
-            signal.give();
+        if let Some(signals) = &self.0 {
+            signals.all.give();
+            signals.passing.give();
         }
+    }
+
+    /// Ends the streams of responses whose modules are elsewhere.
+    pub(crate) fn cut_passing(&self) {
+        if let Some(signals) = &self.0 {
+            signals.passing.give();
+        }
+    }
+
+    fn signal(&self, is_passing: bool) -> Option<&Signal> {
+        self.0.as_ref().map(|signals| if is_passing { &signals.passing } else { &signals.all })
     }
 
     /// Returns how many clones there are, this one included.
@@ -67,7 +111,7 @@ impl CutOff {
         let mut wait = Wait::default();
         poll_fn(|cx| match future.as_mut().poll(cx) {
             Poll::Ready(ended) => Poll::Ready(Some(ended)),
-            Poll::Pending => wait.poll(self, cx).map(|()| None),
+            Poll::Pending => wait.poll(self.signal(false), cx).map(|()| None),
         })
         .await
     }
@@ -78,8 +122,8 @@ impl CutOff {
 struct Wait(Option<Pin<Box<WaitForCancellationFutureOwned>>>);
 
 impl Wait {
-    fn poll(&mut self, by: &CutOff, cx: &mut Context<'_>) -> Poll<()> {
-        let Some(signal) = &by.0 else { return Poll::Pending };
+    fn poll(&mut self, by: Option<&Signal>, cx: &mut Context<'_>) -> Poll<()> {
+        let Some(signal) = by else { return Poll::Pending };
         let cut = self.0.get_or_insert_with(|| Box::pin(signal.token.clone().cancelled_owned()));
         cut.as_mut().poll(cx)
     }
@@ -89,22 +133,51 @@ impl Wait {
 #[derive(Debug)]
 pub(crate) struct InFlight {
     /// Makes a stop wait for the call. `None` for the node's own services, which a stop does not wait for.
-    _counted: Option<TaskTrackerToken>,
+    counted: Option<TaskTrackerToken>,
     cut: CutOff,
     wait: Wait,
+    /// Whether the call counts as activity of its connection.
+    is_running: bool,
+    is_passing: bool,
 }
 
 impl InFlight {
     pub(crate) fn new(counted: Option<TaskTrackerToken>, cut: CutOff) -> Self {
-        Self { _counted: counted, cut, wait: Wait::default() }
+        Self { counted, cut, wait: Wait::default(), is_running: false, is_passing: false }
+    }
+
+    /// Notes that the client has done its part, so that its connection is in use.
+    pub(crate) fn run(&mut self) {
+        if let (Some(signals), Some(_), false) = (&self.cut.0, &self.counted, self.is_running) {
+            signals.activity.running.fetch_add(1, Ordering::Relaxed);
+            self.is_running = true;
+        }
+    }
+
+    /// Notes that the call is a stream of responses from another process. A stop ends it early.
+    pub(crate) fn pass_through(&mut self) {
+        self.is_passing = true;
+    }
+
+    pub(crate) fn is_passing(&self) -> bool {
+        self.is_passing
     }
 
     pub(crate) fn is_cut(&self) -> bool {
-        self.cut.0.as_ref().is_some_and(|signal| signal.is_given())
+        self.cut.signal(self.is_passing).is_some_and(Signal::is_given)
     }
 
     /// Returns `Ready` once the call is cut off. Must be polled when the call itself has to wait.
     pub(crate) fn poll_cut(&mut self, cx: &mut Context<'_>) -> Poll<()> {
-        self.wait.poll(&self.cut, cx)
+        self.wait.poll(self.cut.signal(self.is_passing), cx)
+    }
+}
+
+impl Drop for InFlight {
+    fn drop(&mut self) {
+        if let (Some(signals), true) = (&self.cut.0, self.is_running) {
+            *signals.activity.last_call.lock() = Instant::now();
+            signals.activity.running.fetch_sub(1, Ordering::Relaxed);
+        }
     }
 }

@@ -31,12 +31,13 @@ use outpost_proto::{
 };
 use prost::Message;
 use tokio::time::Instant;
-use tonic::{Status, body::Body};
+use tonic::{Code, Status, body::Body};
 
 use super::{
     attempt::{Attempt, Responder, Retry},
     balance::{Choice, Hosts},
     dispatch::remote_answer,
+    outliers::Host,
     slot::Slot,
     target::Target,
 };
@@ -45,6 +46,7 @@ use crate::{
         CallContext,
         arrival::Arrival,
         message::{PREFIX, Request, message_of},
+        requester::Requester,
     },
     link::{
         Link, MuxResponse, SendError,
@@ -63,6 +65,8 @@ pub(crate) struct FastPath<'a> {
     /// The epoch of the assignment that names the host.
     epoch: Epoch,
     link: &'a Arc<Link>,
+    /// The number of hosts that the link was chosen from.
+    among: usize,
     delivery: Delivery,
     context: CallContext,
 }
@@ -82,8 +86,10 @@ fn takes_fast_path(hosts: &Hosts, method: MethodDelivery) -> bool {
 impl<'a> FastPath<'a> {
     /// Chooses the host, if calls of the method may take the fast path.
     pub(crate) fn to(slot: &'a Slot, hosts: &'a Hosts, method: MethodDelivery, context: CallContext) -> Option<Self> {
-        match takes_fast_path(hosts, method).then(|| hosts.choose(&[]))? {
-            Choice::There(link) => Some(Self { slot, epoch: hosts.epoch, link, delivery: method.delivery, context }),
+        match takes_fast_path(hosts, method).then(|| hosts.choose(&[], &slot.facts().outliers))? {
+            Choice::There(link) => {
+                Some(Self { slot, epoch: hosts.epoch, link, among: hosts.count(), delivery: method.delivery, context })
+            }
             Choice::Here(_) | Choice::Nowhere => None,
         }
     }
@@ -104,7 +110,10 @@ impl<'a> FastPath<'a> {
         if request.get_ref().encoded_len() > frame::MAX_SIZE - PREFIX || !frame::fits(fields) {
             return Ok(NOT_SENT);
         }
-        let call = EncodedCall::with(request.get_ref(), &self.head(Bytes::from_static(path.as_bytes()), fields));
+        let call = EncodedCall::with(
+            request.get_ref(),
+            &self.head(Bytes::from_static(path.as_bytes()), fields, Requester::default()),
+        );
         self.ask(call, location).await
     }
 
@@ -114,7 +123,12 @@ impl<'a> FastPath<'a> {
     /// The errors of [`FastPath::call`], and a request that breaks off.
     /// # Cancel safety
     /// Dropping the future ends the call at the peer, and loses the body of the request.
-    pub(crate) async fn forward(&self, request: &mut Request, location: &CallLocation) -> Result<Attempt, Status> {
+    pub(crate) async fn forward(
+        &self,
+        request: &mut Request,
+        requester: Requester,
+        location: &CallLocation,
+    ) -> Result<Attempt, Status> {
         if !frame::fits(request.headers()) {
             return Ok(NOT_SENT);
         }
@@ -133,7 +147,7 @@ impl<'a> FastPath<'a> {
         };
         let call = {
             let path = request.uri().path_and_query().map_or("/", PathAndQuery::as_str);
-            let head = self.head(Bytes::copy_from_slice(path.as_bytes()), request.headers());
+            let head = self.head(Bytes::copy_from_slice(path.as_bytes()), request.headers(), requester);
             EncodedCall::new(&MuxCall { body: body.clone(), ..head })
         };
         let attempt = self.ask(call, location).await;
@@ -144,8 +158,8 @@ impl<'a> FastPath<'a> {
     }
 
     /// Returns the call without its body.
-    fn head(&self, path: Bytes, fields: &HeaderMap) -> MuxCall {
-        let way = Arrival::default().next(self.epoch, &self.context);
+    fn head(&self, path: Bytes, fields: &HeaderMap, requester: Requester) -> MuxCall {
+        let way = Arrival { requester, ..Arrival::default() }.next(self.epoch, &self.context);
         probes::hops(self.slot.module(), &self.link.node, probes::Leg::default(), way.leg(), fields);
         let left = self.context.deadline.map(|deadline| deadline.saturating_duration_since(Instant::now()));
         MuxCall { path, fields: frame::fields(fields), head: Some(frame::head(way, left)), ..MuxCall::default() }
@@ -153,7 +167,7 @@ impl<'a> FastPath<'a> {
 
     /// Sends a call to the host, and waits for the answer.
     async fn ask(&self, call: EncodedCall, location: &CallLocation) -> Result<Attempt, Status> {
-        let Self { slot, epoch, link, .. } = *self;
+        let Self { slot, epoch, link, among, .. } = *self;
         let broken = |error| Status::from(Responder::Node(Arc::clone(link), Some(epoch)).broken(slot, error));
         location.elsewhere(slot.shard().place(Locality::Remote));
         let response = match link.call(&slot.facts().name, call).await {
@@ -168,6 +182,7 @@ impl<'a> FastPath<'a> {
                     if self.delivery != Delivery::Once {
                         slot.service.retries.answered();
                     }
+                    slot.facts().outliers.note(slot.module(), || Host::Node(link.node.clone()), Code::Ok, among);
                     return Ok(Attempt::Message(fields, answer.body));
                 }
                 frame::response(answer).map_err(|malformed| broken(malformed.to_string()))?
@@ -178,6 +193,6 @@ impl<'a> FastPath<'a> {
             }
             Some(Err(SendError::Broken(error))) => return Err(broken(error)),
         };
-        Ok(remote_answer::judge(slot, link, epoch, 0, response)?)
+        Ok(remote_answer::judge(slot, link, epoch, 0, response)?.judged(slot, among))
     }
 }

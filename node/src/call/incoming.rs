@@ -1,27 +1,37 @@
 //! Serves calls that arrive as gRPC requests, and answers them with gRPC responses.
 //!
 //! ```text
-//!               ┌─ small, and its module is on another node ─▶ forward ──┐
-//! request ─▶ begin                                                       ├─▶ response
-//!               └─ any other call ─▶ dispatch, to wherever its module is ┘
+//!                            ┌─ small, and its module is on another node ─▶ forward ──┐
+//! request ─▶ begin ─▶ receive                                                         ├─▶ response
+//!                            └─ any other call ─▶ dispatch, to wherever its module is ┘
 //! ```
 
-use std::{pin::pin, sync::Arc};
+use std::{
+    mem,
+    pin::{Pin, pin},
+    sync::Arc,
+};
 
 use http::{HeaderValue, header, uri::PathAndQuery};
+use http_body_util::Full;
 use outpost_proto::{options::MethodDelivery, shard::AsKey as _, v1::Delivery};
 use tokio::time::Instant;
 use tonic::{Code, Status, body::Body};
 
 use super::{
     attempt::{Answer, Attempt, Retry},
-    dispatch::{Dispatch, response::CallBody},
+    dispatch::{
+        Dispatch,
+        response::{self, CallBody},
+    },
     ending::InFlight,
     fast_path::FastPath,
+    memory::Reservation,
     shard::{Address, first_message, key_field::Lookup},
     slot::Slot,
     stream::request_stream,
     target::Target,
+    upload::{RequestFault, Upload},
 };
 use crate::{
     context::{
@@ -47,6 +57,7 @@ use crate::{
 pub(crate) struct IncomingCall {
     pub(crate) slot: Arc<Slot>,
     pub(crate) request: Request,
+    pub(crate) upload: Upload,
     pub(crate) origin: Origin,
     /// The caller, if the call begins at this node and is no part of another.
     pub(crate) source: Option<Source>,
@@ -87,6 +98,7 @@ impl IncomingCall {
         Self {
             slot,
             request,
+            upload: Upload::Trusted,
             origin: Origin::Here,
             source: Some(Source::Program),
             observation: None,
@@ -115,6 +127,11 @@ impl IncomingCall {
             let CallTerms { context, deadline, call_id } = match self.begin(path.path(), method, &mut recorder) {
                 Ok(terms) => terms,
                 Err(error) => return refuse(error.into(), &mut recorder, None),
+            };
+            // The request counts against the node's memory until its answer begins.
+            let (_reservation, fault) = match self.receive(deadline).await {
+                Ok(received) => received,
+                Err(status) => return refuse(status, &mut recorder, call_id),
             };
             let mut address = None;
             if self.slot.router().is_some() {
@@ -162,6 +179,7 @@ impl IncomingCall {
                     deadline::within(deadline, pin!(call.answer(request, first.map(Box::new)))).await
                 }
             };
+            let answer = fault.as_ref().and_then(RequestFault::get).map_or(answer, Err);
             let Answer { mut response, pass, from, shard } = match answer {
                 Ok(answer) => answer,
                 Err(status) => return refuse(status, &mut recorder, call_id),
@@ -178,17 +196,22 @@ impl IncomingCall {
             if let Some(code) = code_in(response.headers()) {
                 recorder.close_with(code, response.headers());
             }
+            if let Some(in_flight) = self.in_flight.as_mut().filter(|_| from.is_some() && !method.unary) {
+                in_flight.pass_through();
+            }
             let response = response.map(|body| {
                 let mut body = CallBody::new(body, slot, path, context);
                 body.from = from;
                 body.pass = pass;
                 body.ongoing = ongoing;
+                body.fault = fault;
                 body.in_flight = self.in_flight;
                 body.client = self.client;
                 body.recorder = Some(recorder);
                 Body::new(body)
             });
-            if of_node { with_call_id(response, call_id) } else { response }
+            let response = with_call_id(response, call_id.filter(|_| of_node));
+            if method.unary && self.origin == Origin::Client { response::drain(response).await } else { response }
         }
     }
 
@@ -238,6 +261,26 @@ impl IncomingCall {
         Ok(CallTerms { context, deadline, call_id })
     }
 
+    /// Waits for the message of a method that takes one. Returns its reservation, or the place for the fault of a stream.
+    async fn receive(
+        &mut self,
+        deadline: Option<Instant>,
+    ) -> Result<(Option<Reservation>, Option<RequestFault>), Status> {
+        let received = match mem::take(&mut self.upload) {
+            Upload::Trusted => (None, None),
+            Upload::Stream(fault) => (None, Some(fault)),
+            Upload::Message(mut message) => {
+                let (message, reservation) = deadline::within(deadline, Pin::new(&mut message)).await?;
+                *self.request.body_mut() = Body::new(Full::new(message));
+                (Some(reservation), None)
+            }
+        };
+        if let Some(in_flight) = &mut self.in_flight {
+            in_flight.run();
+        }
+        Ok(received)
+    }
+
     /// Finds the shards that the call is for, and goes on to the slot of its shard. Returns `None` for an unknown method.
     async fn address(&mut self, path: &str) -> Result<Option<Address>, Status> {
         let Some((router, lookup)) = self.slot.router().and_then(|it| Some((it, it.methods.get(path)?))) else {
@@ -277,7 +320,10 @@ impl IncomingCall {
             _ => None,
         };
         match hosts.as_ref().and_then(|hosts| FastPath::to(&self.slot, hosts, method, context)) {
-            Some(path) => deadline::within(deadline, pin!(path.forward(&mut self.request, location))).await,
+            Some(path) => {
+                deadline::within(deadline, pin!(path.forward(&mut self.request, self.arrival.requester, location)))
+                    .await
+            }
             None => Ok(Attempt::NotRun(Retry::AtOnce)),
         }
     }

@@ -6,6 +6,7 @@ use outpost_proto::{id::ModuleName, shard::HashRange};
 use tokio::sync::Notify;
 
 use super::{
+    outliers::Outliers,
     retry::lost_hosts::Suspect,
     shard::{hot_keys::HotKeys, key_field::Router},
 };
@@ -38,6 +39,7 @@ pub(crate) struct ModuleFacts {
     pub(crate) router: OnceLock<Router>,
     pub(crate) hot_keys: HotKeys,
     pub(crate) suspect: Suspect,
+    pub(crate) outliers: Outliers,
     /// The calls that wait for the module to be on some node.
     pub(super) waiting: Queue,
     pub(crate) queue_limits: QueueLimits,
@@ -93,6 +95,7 @@ impl ModuleFacts {
             router: OnceLock::new(),
             hot_keys: HotKeys::default(),
             suspect: Suspect::default(),
+            outliers: Outliers::default(),
             waiting: Queue::default(),
             queue_limits,
             hinted,

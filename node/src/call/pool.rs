@@ -5,7 +5,8 @@
 //! ```
 //! A host has `concurrency` seats. A seat is a stream that stays open, so the end of a caller or of its node frees it.
 //!
-//! **Invariant:** no call waits for one host while another one has a free seat.
+//! **Invariant:** no call waits for one host while another one has a free seat, unless that host is ejected, or the
+//! call is a stream of a client that has its share.
 
 use std::{any::Any, sync::Arc, time::Duration};
 
@@ -22,10 +23,10 @@ use tokio::{
 use tonic::Status;
 use tower::{service_fn, util::BoxCloneService};
 
-use super::balance::Hosts;
+use super::{balance::Hosts, outliers::Host};
 use crate::{
     context::arrival::Arrival,
-    host::queue::{Queue, QueueLimits},
+    host::{fair_queue::FairQueue, queue::QueueLimits},
     link::{Link, backoff},
 };
 
@@ -41,9 +42,8 @@ pub(crate) struct Pool {
     pub(crate) limits: QueueLimits,
     /// The seats of the instance on this node.
     seats: Arc<Semaphore>,
-    pub(super) queue: Queue,
-    /// The right to ask for a seat, which the calls of the queue get in their order.
-    pub(super) turn: Semaphore,
+    /// The calls that wait. The one whose turn it is asks for a seat.
+    pub(super) queue: Arc<FairQueue>,
     meter: Mutex<Meter>,
 }
 
@@ -71,7 +71,7 @@ impl Pool {
         let now = Instant::now();
         let meter = Mutex::new(Meter { calls: 0, spent: Duration::ZERO, since: now, until: now });
         let seats = Arc::new(Semaphore::new(concurrency));
-        Arc::new(Self { concurrency, limits, seats, queue: Queue::default(), turn: Semaphore::new(1), meter })
+        Arc::new(Self { concurrency, limits, seats, queue: Arc::default(), meter })
     }
 
     /// Returns how many calls of this node wait for a seat.
@@ -107,18 +107,22 @@ impl Pool {
         meter
     }
 
-    /// Waits for a seat at any of these hosts. Dropping the future withdraws all requests.
-    pub(super) async fn reserve(&self, module: &ModuleName, hosts: &Hosts) -> Seat {
+    /// Waits for a seat at any of these hosts that is not `ejected`. Dropping the future withdraws all requests.
+    pub(super) async fn reserve(&self, module: &ModuleName, hosts: &Hosts, ejected: &[Host]) -> Seat {
         let only = |links: Vec<Arc<Link>>, here| Hosts::new(hosts.epoch, true, links, 1, here, 0);
         let mut asked = FuturesUnordered::new();
-        if hosts.here.is_some() {
+        let is_avoided = |link: &Link| ejected.contains(&Host::Node(link.node.clone()));
+        let is_here = hosts.here.is_some() && !ejected.contains(&Host::Here);
+        // An ejected host is better than none.
+        let asks_all = !is_here && hosts.links.iter().all(|link| link.is_down() || is_avoided(link));
+        if is_here || asks_all && hosts.here.is_some() {
             asked.push(
                 self.own_seat()
                     .map(|seat| Seat { host: only(Vec::new(), hosts.here.clone()), _reservation: Box::new(seat) })
                     .boxed(),
             );
         }
-        for (index, link) in hosts.links.iter().enumerate() {
+        for (index, link) in hosts.links.iter().filter(|link| asks_all || !is_avoided(link)).enumerate() {
             let ask = async move {
                 if index >= GROUP {
                     sleep(GROUP_PAUSE * (index / GROUP) as u32).await;

@@ -74,7 +74,8 @@ pub(crate) struct PoolHosts {
 }
 
 impl PoolHosts {
-    pub(super) fn count(&self) -> usize {
-        self.hosts.links.len() + usize::from(self.hosts.here.is_some())
+    pub(crate) fn new(pool: Arc<Pool>, hosts: Hosts) -> Arc<Self> {
+        pool.queue.set_capacity(hosts.count() * pool.concurrency);
+        Arc::new(Self { pool, hosts })
     }
 }

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, process::ExitCode};
 
-use outpost_json::{Api, openapi};
+use outpost_json::{Api, Comments, openapi};
 
 use super::{check, json, print};
 use crate::{
@@ -26,5 +26,9 @@ pub(super) fn run(app: &App, program: &Program, settings: &Settings) -> Result<E
     for problem in api.problems.iter() {
         warn(problem);
     }
-    Ok(print(&json(&openapi(&api, &app.name, &app.version))))
+    let mut comments = Comments::default();
+    for (service, set) in &known {
+        comments.add(descriptors::comments(service).unwrap_or(set));
+    }
+    Ok(print(&json(&openapi(&api, &comments, &app.name, &app.version))))
 }

@@ -39,10 +39,17 @@ impl Settings {
             ("ingress.max_connection_age_grace", ingress.max_connection_age_grace),
             ("ingress.handshake_timeout", ingress.handshake_timeout),
             ("ingress.preface_timeout", ingress.preface_timeout),
+            ("ingress.message_timeout", ingress.message_timeout),
         ] {
             if span.get().is_zero() {
                 fault(key, "must be longer than zero");
             }
+        }
+        if ingress.stop_delay.get() > node.stop_timeout.get() / 2 {
+            fault(
+                "ingress.stop_delay",
+                "must be at most half of `node.stop_timeout`, or calls in flight have no time left",
+            );
         }
     }
 
@@ -231,6 +238,11 @@ fn check_ingress(ingress: &IngressSettings, fault: Report<'_>) {
     }
     if !(1..=u64::from(u32::MAX)).contains(&ingress.max_message_size.bytes()) {
         fault("ingress.max_message_size", "must be from 1 byte to 4 GiB, what a gRPC message can announce");
+    } else if ingress.max_request_bytes.bytes() < (4 * ingress.max_message_size.bytes()).max(1 << 20) {
+        fault("ingress.max_request_bytes", "must be at least 1MiB, and four times `ingress.max_message_size`");
+    }
+    if ingress.client_address_header.as_deref().is_some_and(|name| http::HeaderName::try_from(name).is_err()) {
+        fault("ingress.client_address_header", "is not the name of a header; write `x-forwarded-for`, say");
     }
     if !(1024..=16 << 20).contains(&ingress.max_header_list_size.bytes()) {
         fault("ingress.max_header_list_size", "must be from 1 KiB to 16 MiB");

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use outpost_proto::external::Address;
 use serde::{Deserialize, Serialize};
 
-use super::Settings;
+use super::{Settings, Size};
 
 /// Settings for a module while it is outside the program. The node reads the files again when they change.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -23,6 +23,8 @@ pub(crate) struct ExternalSettings {
     pub(crate) token: Option<PathBuf>,
     /// The name in the service's certificate, if it is not that of the address.
     pub(crate) server_name: Option<String>,
+    /// The largest message that the service may answer with. Without it, `ingress.max_message_size`.
+    pub(crate) max_message_size: Option<Size>,
     /// Whether the node leaves out the comparison by server reflection.
     pub(crate) skip_reflection: bool,
 }

@@ -10,10 +10,12 @@ use super::{
     call_path::CallPath,
     caller::{BaggageGuard, BaggageId},
     headers::{CHAIN, CLIENT, DEPTH, EPOCH, HOPS, strip_request},
+    requester::Requester,
 };
 use crate::machine::probes::Leg;
 
 const RANGE: HeaderName = HeaderName::from_static(keys::RANGE);
+const REQUESTER: HeaderName = HeaderName::from_static(keys::REQUESTER);
 const ENTITIES: HeaderName = HeaderName::from_static(keys::ENTITIES);
 
 /// The context that a call brings from another node. The default is that of a call which begins here.
@@ -29,6 +31,7 @@ pub(crate) struct Arrival {
     pub(crate) baggage: Option<BaggageId>,
     /// The hashes that a call without a key is for.
     pub(crate) range: Option<HashRange>,
+    pub(crate) requester: Requester,
 }
 
 impl Arrival {
@@ -41,6 +44,7 @@ impl Arrival {
             call_path: context.call_path,
             baggage: context.baggage,
             range: None,
+            requester: self.requester,
         }
     }
 
@@ -65,6 +69,7 @@ impl Arrival {
                 .unwrap_or_default(),
             baggage: held.as_ref().map(BaggageGuard::id),
             range: headers.get(RANGE).and_then(|range| range.to_str().ok()?.parse().ok()),
+            requester: Requester(number(REQUESTER).unwrap_or_default()),
         };
         strip_request(headers);
         (arrival, held)
@@ -74,7 +79,7 @@ impl Arrival {
 /// Writes the headers that [`Arrival::take`] removes.
 pub(crate) fn write_arrival(
     headers: &mut HeaderMap,
-    Arrival { hops, epoch, depth, call_path, baggage, range }: Arrival,
+    Arrival { hops, epoch, depth, call_path, baggage, range, requester }: Arrival,
 ) {
     headers.insert(HOPS, u16::from(hops).into());
     headers.insert(EPOCH, epoch.0.into());
@@ -89,6 +94,9 @@ pub(crate) fn write_arrival(
     }
     if let Some(Ok(range)) = range.map(|range| HeaderValue::try_from(range.to_string())) {
         headers.insert(RANGE, range);
+    }
+    if requester != Requester::default() {
+        headers.insert(REQUESTER, requester.0.into());
     }
 }
 

@@ -2,21 +2,52 @@
 
 use std::io::Read;
 
-use bytes::Bytes;
-use flate2::read::{GzDecoder, ZlibDecoder};
+use flate2::bufread::{MultiGzDecoder, ZlibDecoder};
 
 use super::error::CallError;
 
-/// Returns the plain message, if it has at most `most` bytes.
-pub(crate) fn decompress(message: &[u8], encoding: &str, most: usize) -> Result<Bytes, CallError> {
-    let damaged = |error: std::io::Error| CallError::BadCompression(error.to_string());
-    let decoder: Box<dyn Read> = match encoding {
-        "gzip" => Box::new(GzDecoder::new(message)),
-        "deflate" => Box::new(ZlibDecoder::new(message)),
-        "zstd" => Box::new(zstd::Decoder::with_buffer(message).map_err(damaged)?),
-        other => return Err(CallError::UnknownEncoding(other.to_owned())),
-    };
-    let mut plain = Vec::new();
-    decoder.take((most as u64).saturating_add(1)).read_to_end(&mut plain).map_err(damaged)?;
-    if plain.len() > most { Err(CallError::TooLarge { most }) } else { Ok(plain.into()) }
+/// The names of the encodings, for the header `grpc-accept-encoding`.
+pub(crate) const ENCODINGS: &str = "gzip,deflate,zstd,identity";
+
+/// A way to compress messages.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Encoding {
+    Gzip,
+    Deflate,
+    Zstd,
+}
+
+impl Encoding {
+    /// Returns the encoding that a header names; `None` if messages are not compressed.
+    pub(crate) fn parse(name: &[u8]) -> Result<Option<Self>, CallError> {
+        match name.to_ascii_lowercase().as_slice() {
+            b"" | b"identity" => Ok(None),
+            b"gzip" => Ok(Some(Self::Gzip)),
+            b"deflate" => Ok(Some(Self::Deflate)),
+            b"zstd" => Ok(Some(Self::Zstd)),
+            _ => Err(CallError::UnknownEncoding(String::from_utf8_lossy(name).into_owned())),
+        }
+    }
+
+    /// Returns the plain message, if it has at most `most` bytes. No bytes stand for an empty message.
+    pub(crate) fn decompress(self, mut message: &[u8], most: usize) -> Result<Vec<u8>, CallError> {
+        let mut plain = Vec::new();
+        if message.is_empty() {
+            return Ok(plain);
+        }
+        let damaged = |error: std::io::Error| CallError::BadCompression(error.to_string());
+        let decoder: Box<dyn Read> = match self {
+            Self::Gzip => Box::new(MultiGzDecoder::new(&mut message)),
+            Self::Deflate => Box::new(ZlibDecoder::new(&mut message)),
+            Self::Zstd => Box::new(zstd::Decoder::with_buffer(&mut message).map_err(damaged)?),
+        };
+        decoder.take((most as u64).saturating_add(1)).read_to_end(&mut plain).map_err(damaged)?;
+        if plain.len() > most {
+            return Err(CallError::TooLarge { most });
+        }
+        if !message.is_empty() {
+            return Err(CallError::BadCompression(format!("{} bytes follow its end", message.len())));
+        }
+        Ok(plain)
+    }
 }

@@ -8,13 +8,22 @@ pub struct ServiceDescriptors {
     pub service: &'static str,
     /// An encoded `FileDescriptorSet`: the service's file and all that the file imports.
     pub descriptors: &'static [u8],
+    /// An encoded `FileDescriptorSet` of the application's own files, with their comments.
+    pub comments: &'static [u8],
 }
 
 inventory::collect!(ServiceDescriptors);
 
 /// Returns the descriptors of a service, if `outpost-build` generated its code.
 pub(crate) fn of(service: &str) -> Option<&'static [u8]> {
-    inventory::iter::<ServiceDescriptors>()
-        .find(|described| described.service == service)
-        .map(|described| described.descriptors)
+    find(service).map(|described| described.descriptors)
+}
+
+/// Returns the descriptors with comments, if `outpost-build` generated the code of a service.
+pub(crate) fn comments(service: &str) -> Option<&'static [u8]> {
+    find(service).map(|described| described.comments)
+}
+
+fn find(service: &str) -> Option<&'static ServiceDescriptors> {
+    inventory::iter::<ServiceDescriptors>().find(|described| described.service == service)
 }

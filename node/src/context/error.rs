@@ -32,6 +32,8 @@ pub(crate) enum CallError {
          `ingress.max_connection_age_grace`"
     )]
     NodeStops { module: ModuleName },
+    #[error("this node stops, and module `{module}` is elsewhere; the stream can be opened again")]
+    StreamEnds { module: ModuleName },
     #[error("factories wait for each other: {}", chain(.0))]
     WaitCycle(Vec<ModuleName>),
     #[error("calls are nested more than {0} deep: modules call each other without an end")]
@@ -86,10 +88,22 @@ pub(crate) enum CallError {
     BadCallId { most: usize },
     #[error("the call's headers have {size} bytes; this node takes {most} (`ingress.max_header_list_size`)")]
     HeadersTooLarge { size: usize, most: usize },
-    #[error(
-        "the request is larger than {most} bytes, the limit for JSON, `DEDUPE` and keys (`ingress.max_message_size`)"
-    )]
+    #[error("the request is larger than {most} bytes (`ingress.max_message_size`)")]
     TooLarge { most: usize },
+    #[error("module `{module}` has answered with more than {most} bytes (`external.{module}.max_message_size`)")]
+    AnswerTooLarge { module: ModuleName, most: usize },
+    #[error(
+        "this node has no room for the request: unanswered requests may take {most} bytes (`ingress.max_request_bytes`)"
+    )]
+    NoRoom { most: usize },
+    #[error("the request's message has not come within {} (`ingress.message_timeout`)", humantime::format_duration(*.0))]
+    SlowRequest(Duration),
+    #[error("the method takes exactly one message, and the request has {0}")]
+    NotOneMessage(&'static str),
+    #[error("a message has the flag of compression, but the request names no encoding")]
+    NoEncoding,
+    #[error("module `{module}` is outside the program, and its `.proto` file has no method `{path:.200}`")]
+    UnknownMethod { module: ModuleName, path: String },
     #[error(
         "module `{module}` already runs {most} calls of methods with `DEDUPE`, the limit (`cluster.dedupe_entries`)"
     )]
@@ -109,7 +123,7 @@ pub(crate) enum CallError {
     BadKey { field: String, problem: &'static str },
     #[error("the request can't be decompressed: {0}")]
     BadCompression(String),
-    #[error("the request is compressed with `{0}`, which this node can't read; use gzip or zstd")]
+    #[error("the request is compressed with `{0:.40}`, which this node can't read; use gzip, deflate or zstd")]
     UnknownEncoding(String),
     #[error("the request can't be read: {0}")]
     BadRequest(String),
@@ -144,6 +158,10 @@ pub(crate) enum BudgetLimit {
     Timeout(Duration),
     #[error("the call's turn would come too late for its deadline (`concurrency = {0}`)")]
     Deadline(usize),
+    #[error("its queue is full, and this caller has more calls in it than others")]
+    Displaced,
+    #[error("this client has {0} streams open, all that one client may have of its `concurrency`")]
+    Share(usize),
 }
 
 impl CallError {
@@ -203,7 +221,7 @@ impl CallError {
             Self::Stopped { .. } => (Code::Unavailable, NO, "stopped"),
             Self::Nowhere { .. } => (Code::Unavailable, NO, "nowhere"),
             Self::NotHere { .. } | Self::OtherCluster => (Code::Unavailable, NO, "not-here"),
-            Self::NodeStops { .. } => (Code::Unavailable, MAYBE, "node-stops"),
+            Self::NodeStops { .. } | Self::StreamEnds { .. } => (Code::Unavailable, MAYBE, "node-stops"),
             Self::Loop { .. } => (Code::FailedPrecondition, NO, "loop"),
             Self::PoolFull { .. } => (Code::ResourceExhausted, NO, "pool-full"),
             Self::Broken { .. } | Self::ExternalBroken { .. } => (Code::Unavailable, MAYBE, "broken"),
@@ -239,8 +257,14 @@ impl CallError {
             Self::BadKey { .. } => (Code::InvalidArgument, NO, "bad-key"),
             Self::UnknownEncoding(_) => (Code::Unimplemented, NO, "unknown-encoding"),
             Self::BadCallId { .. } => (Code::InvalidArgument, NO, "bad-call-id"),
-            // tonic's servers use the same code.
-            Self::TooLarge { .. } => (Code::OutOfRange, NO, "too-large"),
+            // The next three have the codes of gRPC's own table of statuses.
+            Self::TooLarge { .. } => (Code::ResourceExhausted, NO, "too-large"),
+            Self::NotOneMessage(_) => (Code::Unimplemented, NO, "not-one-message"),
+            Self::NoEncoding => (Code::Internal, NO, "no-encoding"),
+            Self::AnswerTooLarge { .. } => (Code::ResourceExhausted, MAYBE, "answer-too-large"),
+            Self::NoRoom { .. } => (Code::ResourceExhausted, NO, "no-room"),
+            Self::SlowRequest(_) => (Code::DeadlineExceeded, NO, "slow-request"),
+            Self::UnknownMethod { .. } => (Code::Unimplemented, NO, "unknown-method"),
             Self::Abandoned(_) => (Code::Cancelled, MAYBE, "abandoned"),
         }
     }

@@ -65,8 +65,12 @@ impl Reply {
 /// Its code is not CANCELLED: a tonic server takes an error of that code for the clean end of the stream, and the module would
 /// take what had come for the whole request.
 pub(crate) fn broken_off(reason: &'static str) -> Status {
-    let mut status = Status::aborted(reason);
-    // If the request goes on to another node, hyper resets it with this reason, which gRPC calls CANCELLED.
+    resetting(Status::aborted(reason))
+}
+
+/// Makes a status the error of a request's body. If the request goes on to another node, hyper resets it with the reason
+/// that gRPC calls CANCELLED.
+pub(crate) fn resetting(mut status: Status) -> Status {
     status.set_source(Arc::new(h2::Error::from(h2::Reason::CANCEL)));
     status
 }
@@ -83,6 +87,11 @@ pub(crate) const PREFIX: usize = 5;
 pub(crate) fn put_prefix(size: usize, to: &mut impl BufMut) {
     to.put_u8(0);
     to.put_u32(u32::try_from(size).unwrap_or(u32::MAX));
+}
+
+/// Returns the size of the first message in `bytes` with its prefix, once the prefix is there.
+pub(crate) fn framed_size(bytes: &[u8]) -> Option<usize> {
+    Some(PREFIX.saturating_add(bytes.get(1..PREFIX)?.get_u32() as usize))
 }
 
 /// Returns the message in a body, if the body is exactly one message without compression.

@@ -10,6 +10,7 @@ use tonic::Status;
 use super::{
     bulkhead::limiter::{Limiter, Permit},
     execution::Execution,
+    fair_queue::Claim,
     gate::Pass,
     local::Local,
     shard::Shard,
@@ -25,7 +26,7 @@ pub(crate) struct AdmissionRequest<'a, 'l> {
     pub(crate) path: &'a str,
     pub(crate) context: CallContext,
     pub(crate) origin: Origin,
-    pub(crate) unary: bool,
+    pub(crate) claim: Claim,
     /// The way that the call takes, if it is admitted.
     pub(crate) locality: Locality,
     pub(crate) location: &'l CallLocation,
@@ -81,7 +82,7 @@ impl Local {
     ) -> Result<Option<Execution<'a>>, Status> {
         let mut permit = None;
         if let Some(limiter) = self.limiter() {
-            permit = limiter.try_acquire();
+            permit = limiter.try_acquire(call.claim);
             if permit.is_none() {
                 // The wait is boxed, so that other calls do not carry its size.
                 let Some(granted) = Box::pin(queue(limiter, call, request, replaced())).await? else { return Ok(None) };
@@ -90,7 +91,7 @@ impl Local {
         }
         let Some(mut pass) = self.gate.pass(call.context.call_path, call.origin) else { return Ok(None) };
         if let Some(permit) = permit {
-            pass = pass.with(permit.used(call.unary));
+            pass = pass.with(permit.used(!call.claim.is_stream));
         }
         call.location.here();
         if let Some(observation) = &call.location.observation {
@@ -111,7 +112,7 @@ async fn queue(
 ) -> Result<Option<Permit>, CallError> {
     tokio::select! {
         biased;
-        permit = call.shard.module.permit(limiter, call.context.deadline, |cx| request.size(cx)) => permit.map(Some),
+        permit = call.shard.module.permit(limiter, call.claim, call.context.deadline, |cx| request.size(cx)) => permit.map(Some),
         () = replaced => Ok(None),
     }
 }

@@ -503,7 +503,7 @@ mod tests {
         let request = |size: usize| http::Request::new(Body::new(Full::new(Bytes::from(vec![0; size]))));
         let table = table(10, 1000);
         table.take_in("/a/B", None, request(105)).await.unwrap();
-        assert_eq!(table.take_in("/a/B", None, request(106)).await.unwrap_err().code(), Code::OutOfRange);
+        assert_eq!(table.take_in("/a/B", None, request(106)).await.unwrap_err().code(), Code::ResourceExhausted);
     }
 
     #[tokio::test]

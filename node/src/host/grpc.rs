@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
 use outpost_proto::{text::with_causes, v1::Delivery};
-use tonic::Status;
+use tonic::{Code, Status};
 
 use super::{
     bulkhead::crossing::Crossing,
@@ -117,6 +117,15 @@ impl Execution<'_> {
         if CallError::inside(&response).is_none() {
             headers::strip(response.headers_mut());
         }
+        if response.extensions().get().is_some_and(is_too_large) {
+            response.headers_mut().insert(Status::GRPC_STATUS, (Code::ResourceExhausted as i32).into());
+        }
         Ok(response)
     }
+}
+
+/// Returns whether tonic has refused a message for its size. It says OUT_OF_RANGE, where the listeners and gRPC's own table
+/// say RESOURCE_EXHAUSTED. Only the text tells that from a module's own error.
+fn is_too_large(status: &Status) -> bool {
+    status.code() == Code::OutOfRange && status.message().starts_with("Error, decoded message length too large")
 }

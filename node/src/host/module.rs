@@ -13,6 +13,7 @@ use super::{
         limiter::{Limiter, Permit},
         shedding::Shedder,
     },
+    fair_queue::Claim,
     instances::Instances,
 };
 use crate::{
@@ -58,11 +59,12 @@ impl HostedModule {
     pub(crate) async fn permit(
         &self,
         limiter: &Arc<Limiter>,
+        claim: Claim,
         deadline: Option<Instant>,
         size: impl FnMut(&mut Context<'_>) -> usize,
     ) -> Result<Permit, CallError> {
         let since = Instant::now();
-        let permit = limiter.acquire(deadline, size).await;
+        let permit = limiter.acquire(claim, deadline, size).await;
         self.observer.metrics.queued(since);
         permit.map_err(|exceeded| {
             self.observer.metrics.over_budget.fetch_add(1, Ordering::Relaxed);

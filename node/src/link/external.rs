@@ -1,14 +1,15 @@
 //! Keeps connections to the servers of external modules, and chooses one for each call.
 //!
 //! ```text
-//! address ─▶ lookup ─▶ each server: connection ─▶ interface: fits? ─▶ health, each second ─▶ up, or ejected
+//! address ─▶ lookup ─▶ each server: subchannel ─▶ interface: fits? ─▶ health, each second ─▶ up, or ejected
 //! ```
 //! **Invariant:** a call goes only to a server whose services fit, and that has not failed its last health check.
 
-pub(crate) mod connection;
+mod connection;
 mod health;
 mod interface;
 mod lookup;
+pub(crate) mod subchannel;
 
 use std::{
     collections::BTreeMap,
@@ -30,7 +31,7 @@ use tokio::{
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 use crate::{machine::Threads, security::ExternalTrust};
-use connection::Connection;
+use subchannel::Subchannel;
 
 /// The things that a node knows of a module, in case the module is external.
 #[derive(Debug, Clone, Default)]
@@ -43,6 +44,10 @@ pub(crate) struct Contract {
     pub(crate) address: Option<String>,
     /// Whether the program has no code for the module.
     pub(crate) lacks_code: bool,
+    /// A service whose methods the program does not know. No call of it may leave the program.
+    pub(crate) undescribed: Option<String>,
+    /// The largest message of an answer, in bytes.
+    pub(crate) max_message: usize,
 }
 
 /// The external services of a node. Dropping this value closes all connections.
@@ -62,6 +67,7 @@ pub(crate) struct Upstream {
     pub(crate) address: String,
     /// The mark in the header `via` of each call, which shows a loop (RFC 9110, section 7.6.3).
     pub(crate) via: HeaderValue,
+    pub(crate) max_message: usize,
     servers: watch::Receiver<Servers>,
     turn: AtomicUsize,
     _watching: DropGuard,
@@ -78,8 +84,8 @@ struct Servers {
 struct Server {
     /// The priority of the SRV record. The lowest that is up gets all calls.
     priority: u16,
-    /// The connection, while the server takes calls.
-    connection: Option<Arc<Connection>>,
+    /// The connections, while the server takes calls.
+    subchannel: Option<Arc<Subchannel>>,
     /// Whether the server is alive, but too busy for its health check. It gets calls if no other server is up.
     is_slow: bool,
     lacks_method: bool,
@@ -123,12 +129,14 @@ impl Externals {
         let (sender, servers) = watch::channel(Servers::default());
         let end = CancellationToken::new();
         let contract = self.contract(module).cloned().unwrap_or_default();
+        let max_message = contract.max_message;
         let watcher =
             Arc::new(Watcher { module: module.clone(), contract, servers: sender, externals: Arc::downgrade(self) });
         self.spawn(end.clone().run_until_cancelled_owned(watcher.discover(address.to_owned())).map(drop).boxed());
         let upstream = Arc::new(Upstream {
             address: address.to_owned(),
             via: HeaderValue::try_from(format!("2 outpost-{:08x}", rand::random::<u32>())).expect("it is ASCII"),
+            max_message,
             servers,
             turn: AtomicUsize::new(0),
             _watching: end.drop_guard(),
@@ -155,24 +163,32 @@ impl Watcher {
 }
 
 impl Upstream {
-    /// Chooses the server with the fewest calls. Equal servers take turns.
-    pub(crate) fn choose(&self, tried: &[SocketAddr]) -> Option<Arc<Connection>> {
+    /// Chooses the server with the fewest calls. Equal servers take turns, and ejected ones come last.
+    pub(crate) fn choose(
+        &self,
+        tried: &[SocketAddr],
+        is_ejected: impl Fn(SocketAddr) -> bool,
+    ) -> Option<Arc<Subchannel>> {
         let servers = self.servers.borrow();
         let turn = self.turn.fetch_add(1, Ordering::Relaxed);
         let untried = || servers.all.iter().filter(|(address, _)| !tried.contains(address));
-        let up = || untried().filter_map(|(_, server)| Some((server, server.connection.as_ref()?)));
+        let up = || untried().filter_map(|(_, server)| Some((server, server.subchannel.as_ref()?)));
         let first = turn.checked_rem(up().count())?;
-        // Each call holds its connection.
-        let best = up()
-            .skip(first)
-            .chain(up().take(first))
-            .min_by_key(|(it, connection)| (it.is_slow, it.priority, Arc::strong_count(connection)));
-        best.map(|(_, connection)| Arc::clone(connection))
+        // Each call holds its subchannel.
+        let best = up().skip(first).chain(up().take(first)).min_by_key(|(it, subchannel)| {
+            (is_ejected(subchannel.server), it.is_slow, it.priority, Arc::strong_count(subchannel))
+        });
+        best.map(|(_, subchannel)| Arc::clone(subchannel))
+    }
+
+    /// Returns the number of servers that are up.
+    pub(crate) fn count(&self) -> usize {
+        self.servers.borrow().all.values().filter(|server| server.subchannel.is_some()).count()
     }
 
     pub(crate) fn health(&self) -> Health {
         let servers = self.servers.borrow();
-        let up = || servers.all.values().filter(|server| server.connection.is_some());
+        let up = || servers.all.values().filter(|server| server.subchannel.is_some());
         let mut problems =
             servers.all.iter().filter_map(|(address, it)| Some(format!("{address}: {}", it.problem.as_ref()?)));
         Health {
@@ -185,7 +201,7 @@ impl Upstream {
 
     /// Waits until each server was checked once.
     pub(crate) async fn checked(&self) -> Health {
-        let is_checked = |server: &Server| server.connection.is_some() || server.problem.is_some();
+        let is_checked = |server: &Server| server.subchannel.is_some() || server.problem.is_some();
         let are_checked = |it: &Servers| it.lookup.is_some() || !it.all.is_empty() && it.all.values().all(is_checked);
         drop(self.servers.clone().wait_for(are_checked).await);
         self.health()

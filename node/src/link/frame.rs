@@ -30,6 +30,7 @@ use crate::context::{
     caller::BaggageId,
     deadline, headers,
     message::{PREFIX, Reply, Request, Response, put_prefix},
+    requester::Requester,
 };
 
 /// The largest message on a shared stream, in bytes. Larger ones gain little, and would hold up small ones.
@@ -197,7 +198,17 @@ pub(crate) fn head(way: Arrival, left: Option<Duration>) -> MuxHead {
     let (chain_low, chain_high) = way.call_path.to_bits();
     let timeout_us = left.map(|left| u64::try_from(left.as_micros()).unwrap_or(u64::MAX));
     let (client, entities) = way.baggage.map(BaggageId::encode).unwrap_or_default();
-    MuxHead { epoch: way.epoch.0, depth: way.depth.into(), chain_low, chain_high, timeout_us, client, entities }
+    let requester = way.requester.0;
+    MuxHead {
+        epoch: way.epoch.0,
+        depth: way.depth.into(),
+        chain_low,
+        chain_high,
+        timeout_us,
+        client,
+        entities,
+        requester,
+    }
 }
 
 /// Encodes header fields, without those of a connection. (The peer assumes that there are trailers.)
@@ -252,13 +263,21 @@ pub(crate) fn small_enough(answer: &MuxAnswer) -> bool {
 
 /// Writes the head of a call as header fields.
 fn write_head(head: MuxHead, headers: &mut HeaderMap) {
-    let MuxHead { epoch, depth, chain_low, chain_high, timeout_us, client, entities } = head;
+    let MuxHead { epoch, depth, chain_low, chain_high, timeout_us, client, entities, requester } = head;
     headers.entry(header::CONTENT_TYPE).or_insert(HeaderValue::from_static("application/grpc"));
     let depth = u8::try_from(depth).unwrap_or(u8::MAX);
     let call_path = CallPath::from_bits(chain_low, chain_high);
     arrival::write_arrival(
         headers,
-        Arrival { hops: 1, epoch: Epoch(epoch), depth, call_path, baggage: None, range: None },
+        Arrival {
+            hops: 1,
+            epoch: Epoch(epoch),
+            depth,
+            call_path,
+            baggage: None,
+            range: None,
+            requester: Requester(requester),
+        },
     );
     arrival::write_baggage(headers, &client, &entities);
     if let Some(left) = timeout_us {
@@ -464,6 +483,7 @@ mod tests {
                 call_path: CallPath::of("cart"),
                 baggage: Some(held.id()),
                 range: None,
+                requester: Requester(hops.into()),
             };
             let sent = call(&path, &headers, Bytes::from_static(b"body"), way);
             let mut arrived = request(MuxCall::decode(&*sent.encode_to_vec()).unwrap()).unwrap();
@@ -511,6 +531,7 @@ mod tests {
             timeout_us: Some(1500),
             entities: Bytes::new(),
             client: told,
+            requester: 9,
         };
         let call = MuxCall { path: Bytes::from_static(b"/a/B"), head: Some(head), ..MuxCall::default() };
         let mut arrived = request(MuxCall::decode(&*call.encode_to_vec()).unwrap()).unwrap();
@@ -523,6 +544,7 @@ mod tests {
             call_path: CallPath::of("cart"),
             baggage: way.baggage,
             range: None,
+            requester: Requester(9),
         };
         assert_eq!(way, expected);
         assert_eq!(

@@ -396,6 +396,11 @@ impl Cluster {
         calls.len()
     }
 
+    /// Returns the signal of [`Server::passing_streams`], for the calls of other nodes.
+    pub(crate) fn passing_streams(&self) -> CancellationToken {
+        self.server.passing_streams()
+    }
+
     /// Leaves the cluster: reports the end to the log and to other nodes. A voter that the others need stays until the
     /// deadline. Stops the listener once all answers have been sent, or at the deadline.
     pub(crate) async fn leave(self, mut departure: Departure, deadline: Instant) {

@@ -90,7 +90,7 @@ pub(super) fn assemble(
     let table = Arc::new(Table::new(own.into_iter().chain(slots)));
     let reflection = Arc::new(reflection(app, &table, callers.clone()));
 
-    let max_message = usize::try_from(settings.ingress.max_message_size.bytes()).unwrap_or(usize::MAX);
+    let max_message = settings.ingress.max_message_size.in_memory();
     let declaration = declared(app, &facts, &reflection, max_message)?;
     let contracts = contracts(app, &facts, &reflection, settings)?;
     let followed = contracts.values().filter_map(|contract| contract.trust.follows()).collect();
@@ -201,16 +201,18 @@ fn contracts(
 ) -> Result<BTreeMap<ModuleName, Contract>, StartError> {
     let contracts = facts.modules.iter().zip(&app.modules).map(|(entry, module)| {
         let own = settings.external.get(&module.name);
-        let compared = reflection
-            .descriptors_of(&entry.services)
-            .into_iter()
-            .filter(|_| !own.is_some_and(|own| own.skip_reflection));
+        let described = reflection.descriptors_of(&entry.services);
+        let undescribed = entry.services.iter().find(|service| !described.contains_key(service.as_str())).cloned();
+        let max_message = own.and_then(|own| own.max_message_size).unwrap_or(settings.ingress.max_message_size);
+        let compared = described.into_iter().filter(|_| !own.is_some_and(|own| own.skip_reflection));
         let contract = Contract {
             services: entry.services.clone(),
             descriptors: compared.map(|(service, set)| (service.to_owned(), set)).collect(),
             trust: own.map(ExternalTrust::load).transpose()?.unwrap_or_default(),
             address: own.and_then(|own| own.address.clone()),
             lacks_code: module.kind == Kind::External,
+            undescribed,
+            max_message: max_message.in_memory(),
         };
         Ok((entry.supervisor.module().clone(), contract))
     });
@@ -250,7 +252,7 @@ fn facts(
     let queue_limits = QueueLimits {
         wait: settings.cluster.call_wait.get(),
         most: settings.cluster.max_waiting_calls,
-        most_bytes: usize::try_from(settings.cluster.max_waiting_bytes.bytes()).unwrap_or(usize::MAX),
+        most_bytes: settings.cluster.max_waiting_bytes.in_memory(),
     };
     let supervisor = |module: &crate::Module, name: &ModuleName| {
         let class = module.class();

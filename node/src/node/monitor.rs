@@ -148,7 +148,7 @@ impl Monitor {
     }
 
     /// Tells other nodes the troubles of the modules here, and sets whether this node is ready. Only modules that
-    /// `have_run` here, or whose state was tried here, can have troubles, apart from `suspects`.
+    /// `have_run` here, or whose state was tried here, can have troubles, apart from `suspects` and ejected hosts.
     fn publish<'a>(&'a self, have_run: &mut BTreeMap<&'a str, &'a Supervisor>, suspects: &Suspects) {
         let hosting = self.facts.hosting();
         let mut hosted: BTreeMap<&str, Vec<&ModuleName>> = BTreeMap::new();
@@ -165,6 +165,11 @@ impl Monitor {
         let mut troubles: BTreeMap<ModuleName, Trouble> = troubles.collect();
         for (module, (_, text)) in suspects {
             troubles.entry(module.clone()).or_default().texts.insert(0, text.clone());
+        }
+        for supervisor in self.facts.supervisors() {
+            for text in supervisor.facts.outliers.troubles() {
+                troubles.entry(supervisor.module().clone()).or_default().texts.push(text);
+            }
         }
         let fails = |troubles: &BTreeMap<ModuleName, Trouble>| troubles.values().any(|trouble| trouble.exhausted);
         // If no node does better, clients still need this one for the other modules.

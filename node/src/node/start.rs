@@ -40,7 +40,7 @@ use crate::{
     observe::export::{Export, Exporter, Variables},
     security::{self, Acceptor, CallPolicy},
     server::{
-        Facts, Front, Phase, Server, Telemetry, View,
+        Facts, Front, Intake, Phase, Server, Telemetry, View,
         admin::{self as admin_api, guard},
         health, metrics,
     },
@@ -115,6 +115,7 @@ struct Startup<'a> {
     runtimes: Runtimes,
     credentials: Credentials,
     modules: Modules,
+    intake: Intake,
     telemetry: Arc<Telemetry>,
     phase: watch::Sender<Phase>,
     /// The port for operators, until `admin` listens there.
@@ -142,14 +143,23 @@ impl<'a> Startup<'a> {
         let mut tasks = JoinSet::new();
         // The node follows these files from the start, since a fault in one of them may keep it from joining.
         tasks.spawn(security::follow(followed.clone()).boxed());
-        let telemetry =
-            Telemetry::new(Arc::clone(&modules.facts), callers, for_nodes, for_gossip, followed, for_clients);
+        let intake = Intake::new(&settings.ingress);
+        let telemetry = Telemetry::new(
+            Arc::clone(&modules.facts),
+            intake.clone(),
+            callers,
+            for_nodes,
+            for_gossip,
+            followed,
+            for_clients,
+        );
         Self {
             app,
             settings,
             runtimes,
             credentials,
             modules,
+            intake,
             telemetry: Arc::new(telemetry),
             phase: watch::Sender::new(Phase::Joining),
             admin_port,
@@ -202,6 +212,7 @@ impl<'a> Startup<'a> {
             credentials: self.credentials.clone(),
             table: Arc::clone(&self.modules.table),
             facts: self.facts(),
+            intake: self.intake.clone(),
             runtimes: self.runtimes.clone(),
             obeyed: Arc::clone(&self.obeyed),
             clock: ClusterClock::with_error(Arc::clone(&self.app.clock_error)),
@@ -262,7 +273,7 @@ impl<'a> Startup<'a> {
             prefer: preference(settings),
             dedupe: Bounds {
                 entries: settings.cluster.dedupe_entries,
-                bytes: usize::try_from(settings.cluster.dedupe_bytes.bytes()).unwrap_or(usize::MAX),
+                bytes: settings.cluster.dedupe_bytes.in_memory(),
             },
         })
     }
@@ -342,6 +353,7 @@ impl<'a> Startup<'a> {
         }
         let settings = &self.settings.ingress;
         let front = Front::new(Arc::clone(&served), settings, self.credentials.callers.clone(), self.calls.clone())
+            .with_intake(self.intake.clone())
             .with_json(reflection.known(), settings);
         let tls = self.credentials.for_clients.clone();
         let workers = &self.runtimes.workers;

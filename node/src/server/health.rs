@@ -14,7 +14,7 @@ use tokio::sync::watch;
 
 use super::{
     Facts,
-    http1::{self, Answer},
+    plain_http::{self, Answer},
 };
 use crate::machine::TcpListener;
 
@@ -59,7 +59,7 @@ impl Phase {
 /// Answers probes until the future is dropped.
 pub(crate) async fn serve(listener: TcpListener, phase: watch::Receiver<Phase>, facts: Arc<Facts>) {
     let answer = move |asked: Parts| ready(answer(&asked.method, asked.uri.path(), *phase.borrow(), doubt(&facts)));
-    http1::serve(listener, "health.listen", REQUEST_TIMEOUT, answer).await;
+    plain_http::serve(listener, "health.listen", REQUEST_TIMEOUT, answer).await;
 }
 
 /// Returns why a rollout must not go on to the next node. The module's error is left out, since it may quote the state.

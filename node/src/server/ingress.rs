@@ -1,8 +1,8 @@
 //! Accepts connections and serves their calls: by gRPC, by gRPC-Web, and as JSON.
 //!
 //! ```text
-//! accept ─▶ TLS ─▶ preface ─▶ HTTP/2 ─▶ front ─┬─ gRPC ─────▶ table ─▶ slot
-//! (cap)   (timeout) (timeout) (limits)         └─ gRPC-Web, JSON ─▶ CORS, translation ─▶ table ─▶ slot
+//! accept ─▶ TLS ─▶ preface ─▶ HTTP ─▶ front ─┬─ gRPC ──────────────────┬─▶ policy ─▶ intake ─▶ slot
+//! (cap)   (timeout) (timeout) (limits)       └─ gRPC-Web, JSON ─▶ CORS ┘           (size, time, memory)
 //! ```
 
 mod calls;
@@ -10,9 +10,14 @@ mod client_admission;
 mod connection;
 mod early_answer;
 mod front;
+#[cfg(any(test, fuzzing))]
+pub(crate) mod fuzzing;
 pub(crate) mod idle_stream;
+mod intake;
 mod json;
 pub(crate) mod mux_server;
+mod origins;
+mod unread_answer;
 
 use std::{
     net::SocketAddr,
@@ -35,6 +40,7 @@ use crate::{
 use client_admission::accept;
 use connection::Connection;
 pub(crate) use front::Front;
+pub(crate) use intake::Intake;
 
 /// When no call is in flight and no connection has carried anything for this long, a stop closes the remaining
 /// connections.
@@ -51,6 +57,7 @@ pub(crate) struct Server {
     stopping: CancellationToken,
     /// Cancelled when the remaining calls are to be cut off. Then their connections are closed.
     cut: CancellationToken,
+    cut_passing: CancellationToken,
     /// The accept loop, which owns the connections. Dropping the server ends both.
     running: JoinSet<()>,
 }
@@ -70,6 +77,7 @@ impl Server {
         let address = listener.local_addr().expect("a listening socket has an address");
         let stopping = CancellationToken::new();
         let cut = CancellationToken::new();
+        let cut_passing = CancellationToken::new();
         let connections = Arc::new(AtomicUsize::new(0));
         let moved = Arc::new(AtomicUsize::new(0));
         let connection = Connection {
@@ -79,13 +87,14 @@ impl Server {
             front: front.clone(),
             port_closed: CancellationToken::new(),
             cut: cut.clone(),
+            cut_passing: cut_passing.clone(),
             refusals: Arc::default(),
             runtimes,
         };
         let mut running = JoinSet::new();
         let most = settings.max_connections;
         running.spawn(accept(listener, connection, most, Arc::clone(&connections), stopping.clone()).boxed());
-        Self { address, connections, moved, front, stopping, cut, running }
+        Self { address, connections, moved, front, stopping, cut, cut_passing, running }
     }
 
     /// Stops admitting connections, lets calls in flight finish until the deadline, then closes the remaining
@@ -116,6 +125,12 @@ impl Server {
                 return calls.len();
             }
         }
+    }
+
+    /// Returns a signal that ends the streams of responses whose modules are elsewhere. They may be endless, and their
+    /// callers can open them again at another node.
+    pub(crate) fn passing_streams(&self) -> CancellationToken {
+        self.cut_passing.clone()
     }
 
     /// Cuts off the remaining calls, each with a status, and closes the remaining connections.

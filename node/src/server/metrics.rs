@@ -40,7 +40,8 @@ use tokio::{sync::Mutex, time::Instant};
 
 use super::{
     admin::seen,
-    http1::{self, Answer},
+    ingress::Intake,
+    plain_http::{self, Answer},
     view::{Facts, View},
 };
 use crate::{
@@ -58,6 +59,7 @@ use page::{Description, Page};
 /// The sources of a node's metrics.
 pub(crate) struct Telemetry {
     facts: Arc<Facts>,
+    intake: Intake,
     callers: CallPolicy,
     trust: NodeTls,
     seal: Option<GossipKeys>,
@@ -123,7 +125,7 @@ pub(crate) async fn serve(listener: TcpListener, telemetry: Arc<Telemetry>) {
         let served = Arc::clone(&served);
         async move { answer(&asked, &served.0, &served.1, &served.2).await }
     };
-    http1::serve(listener, "metrics.listen", REQUEST_TIMEOUT, answer).await;
+    plain_http::serve(listener, "metrics.listen", REQUEST_TIMEOUT, answer).await;
 }
 
 async fn answer(asked: &Parts, registry: &Registry, pages: &Pages, facts: &Facts) -> Answer {
@@ -157,13 +159,14 @@ impl Telemetry {
     /// `followed` are the objects that reload files. `tls` is the acceptor for clients.
     pub(crate) fn new(
         facts: Arc<Facts>,
+        intake: Intake,
         callers: CallPolicy,
         trust: NodeTls,
         seal: Option<GossipKeys>,
         followed: Vec<Arc<dyn FileFollower>>,
         tls: Option<Acceptor>,
     ) -> Self {
-        Self { facts, callers, trust, seal, followed, tls, joined: OnceLock::new() }
+        Self { facts, intake, callers, trust, seal, followed, tls, joined: OnceLock::new() }
     }
 
     /// Adds the sources that exist once the node has joined.
@@ -190,6 +193,9 @@ impl Telemetry {
         page.gauge(about, [([], u64::from(self.joined.get().is_some()))])?;
         let about = Description("ingress_connections", "Open connections of clients.");
         page.gauge(about, [([], node.connections)])?;
+        let about =
+            Description("request_bytes", "The memory that unanswered requests of clients and nodes have reserved.");
+        page.gauge(about, [([], self.intake.used())])?;
         let about = Description("ingress_calls_in_flight", "Calls of clients that have not ended.");
         page.gauge(about, [([], node.calls_in_flight)])
     }

@@ -22,6 +22,11 @@ pub(crate) fn descriptors_file(package: &str) -> String {
     format!("{}.descriptors.bin", if package.is_empty() { "_" } else { package })
 }
 
+/// Returns the name of the file with the comments for a package's descriptors.
+pub(crate) fn comments_file(package: &str) -> String {
+    descriptors_file(package).replace(".descriptors.bin", ".comments.bin")
+}
+
 /// tonic's generator, with a handle added for each service.
 pub(crate) struct Generator {
     tonic: Box<dyn ServiceGenerator>,
@@ -72,6 +77,7 @@ fn add_handle(file: &mut File, service: &Service, options: &Options, suffix: &st
         service_trait: format_ident!("{}", service.name),
         service: full_name(service),
         descriptors: descriptors_file(&service.package),
+        comments: comments_file(&service.package),
     };
     let methods = methods(&server.service_trait(), service, options);
     let docs = server.docs();
@@ -109,6 +115,7 @@ struct Names {
     /// The full name: "shop.v1.Cart".
     service: String,
     descriptors: String,
+    comments: String,
 }
 
 fn full_name(service: &Service) -> String {
@@ -409,7 +416,7 @@ fn local_signature(method: &Method) -> proc_macro2::TokenStream {
 }
 
 fn handle_module(names: &Names, methods: &[Method], docs: &[Attribute], codec: Option<&Expr>) -> ItemMod {
-    let Names { handle_mod, handle, service, server_mod, server, descriptors, .. } = names;
+    let Names { handle_mod, handle, service, server_mod, server, descriptors, comments, .. } = names;
     let summary = format!(
         " Calls `{service}` wherever its module lives: directly when it is in this process, by gRPC when it is not. \
          Cheap to clone."
@@ -449,7 +456,11 @@ fn handle_module(names: &Names, methods: &[Method], docs: &[Attribute], codec: O
             }
 
             ::outpost::codegen::inventory::submit! {
-                ::outpost::codegen::ServiceDescriptors { service: #service, descriptors: include_bytes!(#descriptors) }
+                ::outpost::codegen::ServiceDescriptors {
+                    service: #service,
+                    descriptors: include_bytes!(#descriptors),
+                    comments: include_bytes!(#comments),
+                }
             }
 
             impl #handle {

@@ -33,6 +33,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use prost_reflect::prost::Message as _;
 use prost_types::{FileDescriptorProto, FileDescriptorSet};
 use protox::file::{ChainFileResolver, GoogleFileResolver, IncludeFileResolver};
 pub use tonic_prost_build;
@@ -146,11 +147,16 @@ impl Builder {
             Some(folder) => folder,
             None => PathBuf::from(std::env::var_os("OUT_DIR").ok_or(Error::NoOutDir)?),
         };
+        let comments = with_comments(&descriptors).encode_to_vec();
         let with_services = descriptors.file.iter().filter(|file| !file.service.is_empty());
         let packages: HashSet<&str> = with_services.map(FileDescriptorProto::package).collect();
         for package in packages {
-            let path = out_dir.join(handle::descriptors_file(package));
-            std::fs::write(&path, &embedded).map_err(|error| Error::Output { path, error })?;
+            for (file, bytes) in
+                [(handle::descriptors_file(package), &embedded), (handle::comments_file(package), &comments)]
+            {
+                let path = out_dir.join(file);
+                std::fs::write(&path, bytes).map_err(|error| Error::Output { path, error })?;
+            }
         }
 
         // Only this crate uses the file, and no message depends on it.
@@ -204,6 +210,17 @@ impl fmt::Debug for Error {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         fmt::Display::fmt(self, f)
     }
+}
+
+/// Returns the files with their comments, for OpenAPI. Leaves out the files of options and well-known types, and each
+/// location without a comment.
+fn with_comments(descriptors: &FileDescriptorSet) -> FileDescriptorSet {
+    let mut files = descriptors.clone();
+    files.file.retain(|file| !["google.protobuf", "google.api", "outpost.v1"].contains(&file.package()));
+    for info in files.file.iter_mut().filter_map(|file| file.source_code_info.as_mut()) {
+        info.location.retain(|location| location.leading_comments.is_some() || location.trailing_comments.is_some());
+    }
+    files
 }
 
 fn default_includes(files: &[impl AsRef<Path>]) -> Vec<PathBuf> {

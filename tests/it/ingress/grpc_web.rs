@@ -106,7 +106,12 @@ async fn a_page_may_call_if_its_origin_is_allowed() {
 
 #[tokio::test]
 async fn grpc_web_can_be_turned_off() {
-    let fixture = Fixture::new(&[("ingress.grpc_web", "false"), ("ingress.json", "false")]).await;
+    let fixture = Fixture::new(&[
+        ("ingress.grpc_web", "false"),
+        ("ingress.json", "false"),
+        ("ingress.grpc_web_origins", r#"["*"]"#),
+    ])
+    .await;
     let call = framed(&ask(Deed::Unspecified));
     for request in
         [post("application/grpc-web+proto"), post("application/grpc-web-text"), preflight("https://a.example")]

@@ -201,3 +201,34 @@ async fn stop_waits_for_calls_of_a_module_named_outpost() {
     let stopped = within("the stop", node.stop()).await;
     assert_eq!(stopped, StopReport { calls_cut: 1, ..StopReport::default() });
 }
+
+#[tokio::test]
+async fn both_health_checks_turn_while_the_port_still_serves() {
+    let settings = [("ingress.stop_delay", "10m"), ("node.stop_timeout", "1h"), ("health.listen", "127.0.0.1:0")];
+    let fixture = Fixture::new(&settings).await;
+    let address = fixture.address();
+    let probes = fixture.node.health_address().unwrap();
+    let by_h2c = async || Stranger::connect(probes).await.call("GET /readyz", &[], "").await.status;
+    assert_eq!(by_h2c().await, StatusCode::OK);
+    let mut health =
+        HealthClient::new(channel(address)).watch(HealthCheckRequest::default()).await.unwrap().into_inner();
+    assert_eq!(health.message().await.unwrap().unwrap().status(), ServingStatus::Serving);
+    let mut stopping = JoinSet::new();
+    stopping.spawn(fixture.node.stop());
+    assert_eq!(within("the turn", health.message()).await.unwrap().unwrap().status(), ServingStatus::NotServing);
+    assert_eq!(by_h2c().await, StatusCode::SERVICE_UNAVAILABLE);
+    KindsClient::new(channel(address)).unary(ask(Deed::Unspecified)).await.expect("a new connection is served");
+}
+
+#[tokio::test]
+async fn an_endless_stream_that_passes_through_does_not_hold_a_stop() {
+    let setup = nodes(2).set("node.stop_timeout", "1h").set("cluster.stream_grace", "50ms");
+    let mut cluster = setup.start(|| app(Obedient::default())).await;
+    if cluster.host_of("kinds").await != "n1" {
+        cluster.move_module("kinds", "n1").await;
+    }
+    let (_sender, mut answers) = open_call(&mut KindsClient::new(cluster.client("n2"))).await;
+    assert_eq!(within("the stop", cluster.stop("n2")).await, StopReport::default());
+    let status = answers.message().await.unwrap_err();
+    assert_eq!(crate::external::verdict(&status), (Code::Unavailable, "node-stops", "unknown"));
+}

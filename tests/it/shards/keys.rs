@@ -91,7 +91,7 @@ async fn bad_key_is_refused_with_its_field() {
     refused(cluster.handle::<VisitsHandle>("n1").visit(Guest::default()).await, invalid, "`owner.id` is missing");
     refused(client.visit(Guest::default()).await, invalid, "`owner.id` is missing");
     refused(client.upload(stream::empty()).await, invalid, "`owner.id` is missing: the call has no message");
-    refused(client.send_compressed(Gzip).visit(guest(1, 70_000)).await, Code::OutOfRange, "max_message_size");
+    refused(client.send_compressed(Gzip).visit(guest(1, 70_000)).await, Code::ResourceExhausted, "max_message_size");
     for (key, problem) in [(String::new(), "`key` is empty"), ("k".repeat(1025), "`key` is longer")] {
         refused(cluster.handle::<CounterHandle>("n1").add(add(&key, 1)).await, invalid, problem);
         refused(CounterClient::new(cluster.client("n1")).add(add(&key, 1)).await, invalid, problem);

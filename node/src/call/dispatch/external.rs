@@ -4,10 +4,11 @@ use http::{StatusCode, header::VIA};
 use tokio::time::Instant;
 use tonic::{Code, Status};
 
-use super::{Dispatch, Search};
+use super::{Dispatch, Search, external_body::ExternalBody};
 use crate::{
     call::{
         attempt::{Answer, Attempt, Responder, Retry},
+        outliers::Host,
         target::External,
     },
     context::{
@@ -28,14 +29,27 @@ impl Dispatch<'_> {
         search: &mut Search<'_>,
     ) -> Result<Attempt, Status> {
         let External { upstream, limiter } = external;
+        // A server may take another spelling for a method that the policy forbids.
+        if !self.slot.service.deliveries.knows(self.path) {
+            return Err(
+                CallError::UnknownMethod { module: self.slot.module().clone(), path: self.path.to_owned() }.into()
+            );
+        }
         let outgoing = search.request.remember();
         let mut permit = None;
         if let Some(limiter) = limiter {
-            let granted = self.slot.facts().host.permit(limiter, self.context.deadline, |cx| outgoing.read_ahead(cx));
+            let granted = self
+                .slot
+                .facts()
+                .host
+                .permit(limiter, self.claim(), self.context.deadline, |cx| outgoing.read_ahead(cx));
             permit = Some(granted.await?.used(self.method.unary));
         }
         let mut tried = Vec::new();
-        while let Some(connection) = upstream.choose(&tried) {
+        let outliers = &self.slot.facts().outliers;
+        let ejected = outliers.ejected();
+        let among = upstream.count();
+        while let Some(subchannel) = upstream.choose(&tried, |server| ejected.contains(&Host::Server(server))) {
             let mut request = self.take(search)?;
             if request.headers().get_all(VIA).iter().any(|via| via == upstream.via) {
                 return Err(
@@ -53,19 +67,27 @@ impl Dispatch<'_> {
             if let Some(deadline) = self.context.deadline {
                 deadline::write(deadline, request.headers_mut());
             }
-            let from = Responder::External(connection.server);
-            match connection.send(request).await {
+            let from = Responder::External(subchannel.server);
+            match subchannel.send(request).await {
                 Ok(response) => {
-                    let answer = Answer { from: Some(from), ..Answer::of(self.as_module(response)?) };
-                    return Ok(Attempt::Response(answer.holding((connection, permit))));
+                    let limit =
+                        |body| ExternalBody::wrap(body, self.slot.module(), upstream.max_message, self.method.unary);
+                    let answer = Answer { from: Some(from), ..Answer::of(self.as_module(response)?.map(limit)) };
+                    return Ok(Attempt::Response(answer.judged(self.slot, among).holding((subchannel, permit))));
                 }
-                Err(SendError::Broken(error)) => return Err(from.broken(self.slot, error).into()),
+                Err(SendError::Broken(error)) => {
+                    // A stream of requests also breaks by a fault of its client.
+                    if self.method.single_request {
+                        outliers.note(self.slot.module(), || Host::Server(subchannel.server), Code::Unavailable, among);
+                    }
+                    return Err(from.broken(self.slot, error).into());
+                }
                 // A request that was not sent has the token by now. The next try begins with the original.
                 Err(not_run) => {
-                    search.why = format!("{} did not take the call: {}", connection.server, not_run.reason()).into()
+                    search.why = format!("{} did not take the call: {}", subchannel.server, not_run.reason()).into()
                 }
             }
-            tried.push(connection.server);
+            tried.push(subchannel.server);
         }
         if tried.is_empty() {
             let problem = upstream.health().problem.unwrap_or_else(|| "no server has answered yet".to_owned());

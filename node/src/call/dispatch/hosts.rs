@@ -22,16 +22,16 @@ impl<'a> Dispatch<'a> {
     pub(super) async fn attempt_hosts(&self, hosts: &Hosts, search: &mut Search<'a>) -> Result<Attempt, Status> {
         search.request.remember();
         loop {
-            match hosts.choose(&search.nodes) {
+            match hosts.choose(&search.nodes, &self.slot.facts().outliers) {
                 Choice::There(link) => match self.attempt_node(hosts, link, search).await? {
                     Attempt::NotRun(_) => search.nodes.push(link.node.clone()),
-                    answered => return Ok(answered),
+                    answered => return Ok(answered.judged(self.slot, hosts.count())),
                 },
                 Choice::Here(local) => {
                     let _counted = hosts.count_here();
                     match self.attempt_here(local, search).await? {
                         Attempt::NotRun(_) => break,
-                        answered => return Ok(answered),
+                        answered => return Ok(answered.judged(self.slot, hosts.count())),
                     }
                 }
                 Choice::Nowhere => {

@@ -1,6 +1,9 @@
 //! Sends a call to a host of a pool, once a host has a seat for it.
 
-use std::sync::{Arc, atomic::Ordering};
+use std::{
+    sync::{Arc, atomic::Ordering},
+    time::Duration,
+};
 
 use tokio::time::{Instant, sleep, sleep_until};
 use tonic::Status;
@@ -12,9 +15,16 @@ use crate::{
         pool::{Pool, Seat},
         target::{PoolHosts, Target},
     },
-    context::error::{BudgetLimit, CallError},
+    context::{
+        arrival::Arrival,
+        error::{BudgetLimit, CallError},
+        requester::Requester,
+    },
     host::queue::QueueLimits,
 };
+
+/// How often a waiting call looks whether an ejection has ended.
+const LOOK_AGAIN: Duration = Duration::from_secs(1);
 
 impl<'a> Dispatch<'a> {
     /// Has the call served by the pool, unless the slot leads elsewhere before the call has a seat.
@@ -24,34 +34,34 @@ impl<'a> Dispatch<'a> {
         let QueueLimits { wait, most, most_bytes } = pool.limits;
         let (demand, calls) = pool.enter();
         let metrics = &self.slot.facts().observer.metrics;
-        let hosts = || self.pooled(pool).map_or(0, |pooled| pooled.count());
+        let hosts = || self.pooled(pool).map_or(0, |pooled| pooled.hosts.count());
         let refuse = |exceeded| {
+            let exceeded = pool.queue.blame(self.claim(), exceeded);
             metrics.over_budget.fetch_add(1, Ordering::Relaxed);
             Status::from(CallError::PoolFull { module: self.slot.module().clone(), hosts: hosts(), exceeded })
         };
-        if calls > most + hosts() * pool.concurrency {
-            return Err(refuse(BudgetLimit::Queue(most)));
-        }
         let until = Instant::now() + wait;
+        // The call has had its turn once it has a seat, so its host must not make it wait for its client's share.
+        let seated = Dispatch { arrival: Arrival { requester: Requester::default(), ..self.arrival }, ..*self };
+        // Each call passes the queue, so it has room for those that will find a free seat.
+        let running = (calls - 1).saturating_sub(pool.waiting());
+        let room = (most + hosts() * pool.concurrency).saturating_sub(running);
         loop {
-            let (mut place, _) = pool.queue.join();
+            let ticket = pool.queue.join(self.claim(), room).ok_or_else(|| refuse(BudgetLimit::Queue(most)))?;
             let outgoing = search.request.remember();
             let since = Instant::now();
-            let seat = tokio::select! {
+            let (seat, share) = tokio::select! {
                 biased;
                 () = sleep_until(until) => return Err(refuse(BudgetLimit::Timeout(wait))),
-                seat = self.seat(pool) => seat,
-                () = place.overflows(|cx| outgoing.read_ahead(cx), most_bytes) => {
-                    return Err(refuse(BudgetLimit::Bytes(most_bytes)));
-                }
+                () = self.leaves(pool) => return Ok(Attempt::NotRun(Retry::AtOnce)),
+                seat = ticket.wait(self.seat(pool), |cx| outgoing.read_ahead(cx), most_bytes) => seat.map_err(refuse)?,
             };
-            drop(place);
             metrics.queued(since);
             let Some(seat) = seat else { return Ok(Attempt::NotRun(Retry::AtOnce)) };
             search.why = "its host left while the request was sent".into();
             search.nodes.clear();
-            if let Ok(answer) = self.attempt_hosts(&seat.host, search).await?.into_answer() {
-                return Ok(Attempt::Response(answer.holding((seat, demand))));
+            if let Ok(answer) = seated.attempt_hosts(&seat.host, search).await?.into_answer() {
+                return Ok(Attempt::Response(answer.judged(self.slot, hosts()).holding((seat, share, demand))));
             }
             search.nodes.clear();
             drop(seat);
@@ -66,16 +76,28 @@ impl<'a> Dispatch<'a> {
         }
     }
 
-    /// Waits for the call's turn, and then for a seat. The call keeps its turn while hosts come and go.
+    /// Waits until the slot no longer leads to the pool.
+    async fn leaves(&self, pool: &Arc<Pool>) {
+        loop {
+            let changed = self.slot.changed();
+            if self.pooled(pool).is_none() {
+                return;
+            }
+            changed.await;
+        }
+    }
+
+    /// Waits for a seat, while hosts come and go.
     async fn seat(&self, pool: &Arc<Pool>) -> Option<Seat> {
-        let _turn = pool.turn.acquire().await;
         loop {
             let changed = self.slot.changed();
             let pooled = self.pooled(pool)?;
+            let ejected = self.slot.facts().outliers.ejected();
             tokio::select! {
                 biased;
-                seat = pool.reserve(self.slot.module(), &pooled.hosts) => return Some(seat),
+                seat = pool.reserve(self.slot.module(), &pooled.hosts, &ejected) => return Some(seat),
                 () = changed => {}
+                () = sleep(LOOK_AGAIN), if !ejected.is_empty() => {}
             }
         }
     }

@@ -7,15 +7,23 @@ use std::{
 };
 
 use bytes::Bytes;
+use futures_util::stream;
 use http::{HeaderMap, uri::PathAndQuery};
 use http_body::Frame;
+use http_body_util::{BodyExt as _, StreamBody};
 use tokio::time::{Instant, Sleep};
 use tonic::{Code, Status, body::Body};
 
 use super::remote_answer::fenced;
 use crate::{
-    call::{attempt::Responder, ending::InFlight, slot::Slot, stream::request_stream::CallGuard},
-    context::{CallContext, caller::BaggageGuard, error::CallError, headers, message::code_in},
+    call::{attempt::Responder, ending::InFlight, slot::Slot, stream::request_stream::CallGuard, upload::RequestFault},
+    context::{
+        CallContext,
+        caller::BaggageGuard,
+        error::CallError,
+        headers,
+        message::{Response, code_in},
+    },
     host::{gate::Pass, panics},
     machine::probes,
     observe::recorder::CallRecorder,
@@ -33,6 +41,7 @@ pub(crate) struct CallBody {
     timer: Option<Pin<Box<Sleep>>>,
     begun: bool,
     pub(crate) ongoing: Option<CallGuard>,
+    pub(crate) fault: Option<RequestFault>,
     pub(crate) pass: Option<Pass>,
     pub(crate) in_flight: Option<InFlight>,
     /// Keeps the client's identity for as long as the call lasts.
@@ -52,6 +61,7 @@ impl CallBody {
             timer: None,
             begun: false,
             ongoing: None,
+            fault: None,
             pass: None,
             in_flight: None,
             client: None,
@@ -83,11 +93,17 @@ impl CallBody {
         self.cut(error)
     }
 
+    fn node_stops(&self) -> CallError {
+        let module = self.slot.module().clone();
+        let is_passing = self.in_flight.as_ref().is_some_and(InFlight::is_passing);
+        if is_passing { CallError::StreamEnds { module } } else { CallError::NodeStops { module } }
+    }
+
     /// Ends a stream in the middle, with a status in its trailers.
-    fn cut(&mut self, error: CallError) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
+    fn cut(&mut self, error: impl Into<Status>) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
         panics::discard(self.slot.shard(), self.path.path(), self.body.take());
         let mut trailers = HeaderMap::new();
-        let written = Status::from(error).add_header(&mut trailers);
+        let written = error.into().add_header(&mut trailers);
         Poll::Ready(Some(written.map(|()| Frame::trailers(trailers))))
     }
 
@@ -109,17 +125,20 @@ impl CallBody {
         if self.pass.as_ref().is_some_and(Pass::is_cut) {
             return self.end();
         }
-        let node_stops = |slot: &Slot| CallError::NodeStops { module: slot.module().clone() };
         if self.in_flight.as_ref().is_some_and(InFlight::is_cut) {
-            return self.cut(node_stops(&self.slot));
+            return self.cut(self.node_stops());
         }
         let frame = panics::run(self.slot.shard(), self.path.path(), self.context, || {
             http_body::Body::poll_frame(Pin::new(body), cx)
         });
+        let is_data = matches!(&frame, Ok(Poll::Ready(Some(Ok(frame)))) if frame.is_data());
+        if let Some(fault) = self.fault.as_ref().filter(|_| !is_data).and_then(RequestFault::get) {
+            return self.cut(fault);
+        }
         match frame {
             Ok(Poll::Pending) if self.expired(cx) => self.cut(CallError::DeadlineExceeded),
             Ok(Poll::Pending) if self.in_flight.as_mut().is_some_and(|call| call.poll_cut(cx).is_ready()) => {
-                self.cut(node_stops(&self.slot))
+                self.cut(self.node_stops())
             }
             Ok(Poll::Pending) => {
                 let Some(pass) = &mut self.pass else { return Poll::Pending };
@@ -143,7 +162,7 @@ impl CallBody {
                 self.passes(frame.data_ref());
                 // A node's report on a call that the module made does not apply to this call: neither here nor in the
                 // headers.
-                if let (None | Some(Responder::External(_)), Some(trailers)) = (&self.from, frame.trailers_mut()) {
+                if let (None, Some(trailers)) = (&self.from, frame.trailers_mut()) {
                     headers::strip(trailers);
                 }
                 Poll::Ready(Some(Ok(frame)))
@@ -183,4 +202,22 @@ impl Drop for CallBody {
     fn drop(&mut self) {
         panics::discard(self.slot.shard(), self.path.path(), self.body.take());
     }
+}
+
+/// Reads a unary answer to its end, which ends its call. Otherwise a client that does not read would keep the call's
+/// permit or seat for as long as it likes.
+pub(crate) async fn drain(response: Response) -> Response {
+    if http_body::Body::is_end_stream(response.body()) {
+        return response;
+    }
+    let (parts, body) = response.into_parts();
+    let frames = match body.collect().await {
+        Ok(whole) => {
+            let trailers = whole.trailers().cloned().map(Frame::trailers);
+            let data = Some(whole.to_bytes()).filter(|data| !data.is_empty()).map(Frame::data);
+            [data.map(Ok), trailers.map(Ok)]
+        }
+        Err(status) => [Some(Err(status)), None],
+    };
+    Response::from_parts(parts, Body::new(StreamBody::new(stream::iter(frames.into_iter().flatten()))))
 }

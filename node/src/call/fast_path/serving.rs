@@ -24,10 +24,12 @@ use crate::{
         direct_answer::{as_from_wire, strip_response},
         message::{self, PREFIX, Reply, message_of},
         origin::Origin,
+        requester::Requester,
     },
     host::{
         admission::{AdmissionRequest, WholeRequest},
         encoded::EncodedWork,
+        fair_queue::Claim,
         gate::Pass,
         shard::Shard,
     },
@@ -47,6 +49,7 @@ const ENCODING: HeaderName = HeaderName::from_static("grpc-encoding");
 /// The facts of a call that has come from another node.
 pub(crate) struct MuxRequest {
     context: CallContext,
+    claim: Claim,
     _baggage: Option<BaggageGuard>,
     fields: HeaderMap,
     message: Bytes,
@@ -73,7 +76,8 @@ impl MuxRequest {
         let call_path = CallPath::from_bits(head.chain_low, head.chain_high);
         let held = BaggageGuard::decode(&head.client, &head.entities);
         let context = CallContext::of_carried(depth, call_path, held.as_ref().map(BaggageGuard::id), deadline).ok()?;
-        Some(Self { context, _baggage: held, fields, message, arrived })
+        let claim = Claim { requester: Requester(head.requester), is_stream: false };
+        Some(Self { context, claim, _baggage: held, fields, message, arrived })
     }
 }
 
@@ -125,7 +129,7 @@ impl MuxExecution {
     /// Dropping the future ends the call.
     pub(crate) async fn run(&mut self) -> Option<MuxAnswer> {
         let Self { slot, target, call, request, pass } = self;
-        let MuxRequest { context, fields, message, arrived, .. } = request;
+        let MuxRequest { context, claim, fields, message, arrived, .. } = request;
         let local = target.here()?;
         let service = local.encoded(message.len())?;
         let shard = slot.shard();
@@ -147,7 +151,7 @@ impl MuxExecution {
                 }
                 let locality = Locality::Local;
                 let admission =
-                    AdmissionRequest { shard, path, context, origin: Origin::Node, unary: true, locality, location };
+                    AdmissionRequest { shard, path, context, origin: Origin::Node, claim: *claim, locality, location };
                 let mut extensions = Extensions::default();
                 let mut whole = WholeRequest { headers: fields, extensions: &mut extensions, size: call.body.len() };
                 let Some(mut execution) = local.admit(&admission, &mut whole, || slot.leaves(local)).await? else {

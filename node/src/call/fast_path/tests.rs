@@ -36,6 +36,7 @@ use crate::{
     host::{
         bulkhead::{executor::Executor, limiter::Limiter},
         encoded::{EncodedFuture, EncodedService, carry},
+        fair_queue::Claim,
         local::{Direct, GrpcService, Local},
         queue::QueueLimits,
     },
@@ -107,7 +108,7 @@ fn module() -> ModuleName {
 
 fn slot(delivery: Delivery, target: Target) -> Arc<Slot> {
     let slot = Slot::starting("test.Echo".to_owned(), ModuleFacts::plain(module()), Arc::default());
-    slot.service.deliveries.declare(PATH, MethodDelivery { delivery, unary: true });
+    slot.service.deliveries.declare(PATH, MethodDelivery { delivery, unary: true, single_request: true });
     slot.set(target);
     Arc::new(slot)
 }
@@ -193,7 +194,7 @@ async fn until_one_waits(limiter: &Limiter) {
 async fn call_waits_for_its_permit_on_the_fast_path() {
     let limiter = limiter(1);
     let nodes = Nodes::start(Delivery::Once, Some(Arc::clone(&limiter)), None).await;
-    let permit = limiter.try_acquire().unwrap();
+    let permit = limiter.try_acquire(Claim::default()).unwrap();
     let (answer, ()) = tokio::join!(nodes.call(), async {
         until_one_waits(&limiter).await;
         assert_eq!(nodes.runs(), 0, "the module ran without a permit");
@@ -207,7 +208,7 @@ async fn call_waits_for_its_permit_on_the_fast_path() {
 async fn full_queue_refuses_a_call_of_the_fast_path() {
     let limiter = limiter(0);
     let nodes = Nodes::start(Delivery::Once, Some(Arc::clone(&limiter)), None).await;
-    let _permit = limiter.try_acquire().unwrap();
+    let _permit = limiter.try_acquire(Claim::default()).unwrap();
     assert_eq!(nodes.call().await.unwrap_err().code(), Code::ResourceExhausted);
     assert_eq!(nodes.runs(), 0);
     assert_eq!(nodes.host.facts().observer.metrics.over_budget.load(Ordering::Relaxed), 1);
@@ -217,7 +218,7 @@ async fn full_queue_refuses_a_call_of_the_fast_path() {
 async fn queued_call_follows_its_slot_to_the_general_path() {
     let limiter = limiter(1);
     let nodes = Nodes::start(Delivery::Once, Some(Arc::clone(&limiter)), None).await;
-    let _permit = limiter.try_acquire().unwrap();
+    let _permit = limiter.try_acquire(Claim::default()).unwrap();
     let (answer, ()) = tokio::join!(nodes.call(), async {
         until_one_waits(&limiter).await;
         nodes.host.set(Target::Local(Local::new(None, Box::new(GeneralPath))));

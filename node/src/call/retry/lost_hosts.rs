@@ -8,11 +8,11 @@ use crate::{call::slot::Slot, context::error::CallError};
 
 /// The host that was lost while one call was under way there.
 #[derive(Debug, Default)]
-pub(crate) struct LostHosts(Option<Host>);
+pub(crate) struct LostHosts(Option<LostHost>);
 
 /// A host of a module. A node that gets its module back after a crash has a new epoch, and so counts as another host.
 #[derive(Debug, PartialEq, Eq)]
-struct Host {
+struct LostHost {
     name: String,
     epoch: Option<HeaderValue>,
 }
@@ -24,7 +24,7 @@ impl LostHosts {
     /// The call has lost its second host, and must not be made again. A second broken connection to one host does not count.
     pub(crate) fn note(&mut self, fields: &HeaderMap, slot: &Slot, method: &str) -> Result<(), CallError> {
         let Some(name) = fields.get(keys::LOST_HOST).and_then(|name| name.to_str().ok()) else { return Ok(()) };
-        let host = Host { name: name.to_owned(), epoch: fields.get(keys::EPOCH).cloned() };
+        let host = LostHost { name: name.to_owned(), epoch: fields.get(keys::EPOCH).cloned() };
         let Some(first) = self.0.as_ref().filter(|first| **first != host) else {
             self.0 = Some(host);
             return Ok(());

@@ -17,6 +17,7 @@ use crate::{
     host::{
         admission::{AdmissionRequest, WholeRequest},
         execution::Execution,
+        fair_queue::Claim,
         local::Local,
     },
     machine::probes,
@@ -66,7 +67,7 @@ impl HandleCall<'_> {
                 path: self.path,
                 context: self.context,
                 origin: Origin::Here,
-                unary: true,
+                claim: Claim::default(),
                 locality: Locality::Direct,
                 location: &location,
             };

@@ -12,9 +12,10 @@ use http_body_util::{BodyExt as _, Full, StreamBody};
 use outpost_proto::shard::HashRange;
 use tonic::{Code, Status, body::Body};
 
-use super::first_message::{self, framed_size};
+use super::first_message;
 use crate::{
     call::{dispatch::Dispatch, incoming::IncomingCall},
+    context::message::framed_size,
     context::{
         arrival::Arrival,
         message::{self, Request, Response},

@@ -2,22 +2,18 @@
 
 use std::mem;
 
-use bytes::{Buf as _, Bytes, BytesMut};
+use bytes::{Bytes, BytesMut};
 use futures_util::{StreamExt as _, stream};
+use http::HeaderValue;
 use http_body::{Body as _, Frame};
 use http_body_util::{BodyExt as _, BodyStream, Full, StreamBody};
 use tonic::{Status, body::Body};
 
 use crate::context::{
-    compression::decompress,
+    compression::Encoding,
     error::CallError,
-    message::{PREFIX, Request},
+    message::{PREFIX, Request, framed_size},
 };
-
-/// Returns the size of the first message in `bytes` with its prefix, once the prefix is there.
-pub(super) fn framed_size(bytes: &[u8]) -> Option<usize> {
-    Some(PREFIX.saturating_add(bytes.get(1..PREFIX)?.get_u32() as usize))
-}
 
 /// Returns the first message without its compression, or `None` if the request ends before the message does.
 ///
@@ -44,6 +40,9 @@ pub(crate) async fn peek(request: &mut Request, most: usize) -> Result<Option<By
         true => Body::new(Full::new(read)),
         false => Body::new(StreamBody::new(stream::iter([Ok(Frame::data(read))]).chain(BodyStream::new(rest)))),
     };
-    let encoding = request.headers().get("grpc-encoding").and_then(|name| name.to_str().ok());
-    Ok(Some(if is_compressed { decompress(&message, encoding.unwrap_or_default(), most)? } else { message }))
+    if !is_compressed {
+        return Ok(Some(message));
+    }
+    let encoding = request.headers().get("grpc-encoding").map(HeaderValue::as_bytes).unwrap_or_default();
+    Ok(Some(Encoding::parse(encoding)?.ok_or(CallError::NoEncoding)?.decompress(&message, most)?.into()))
 }

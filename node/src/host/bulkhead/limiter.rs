@@ -1,4 +1,4 @@
-//! Limits the calls that a module runs at once, and the queue of those that wait. The queue is first in, first out.
+//! Limits the calls that a module runs at once, and the queue of those that wait.
 
 use std::{
     sync::{
@@ -16,7 +16,10 @@ use tokio::{
 
 use crate::{
     context::error::BudgetLimit,
-    host::queue::{Queue, QueueLimits},
+    host::{
+        fair_queue::{Claim, FairQueue, Share},
+        queue::QueueLimits,
+    },
 };
 
 /// The permits of one module on one node.
@@ -25,7 +28,7 @@ pub(crate) struct Limiter {
     concurrency: usize,
     limits: QueueLimits,
     permits: Arc<Semaphore>,
-    queue: Queue,
+    queue: Arc<FairQueue>,
     /// The moving average of the time for which unary calls hold a permit, in microseconds.
     usual_us: AtomicU64,
 }
@@ -33,7 +36,9 @@ pub(crate) struct Limiter {
 impl Limiter {
     pub(crate) fn new(concurrency: usize, limits: QueueLimits) -> Arc<Self> {
         let permits = Arc::new(Semaphore::new(concurrency));
-        Arc::new(Self { concurrency, limits, permits, queue: Queue::default(), usual_us: AtomicU64::new(0) })
+        let queue = Arc::<FairQueue>::default();
+        queue.set_capacity(concurrency);
+        Arc::new(Self { concurrency, limits, permits, queue, usual_us: AtomicU64::new(0) })
     }
 
     /// Returns the values that the limiter was made with.
@@ -47,12 +52,13 @@ impl Limiter {
     }
 
     /// Takes a permit, if one is free and no call waits for it.
-    pub(crate) fn try_acquire(self: &Arc<Self>) -> Option<Permit> {
-        Arc::clone(&self.permits).try_acquire_owned().ok().map(|free| self.permit(free))
+    pub(crate) fn try_acquire(self: &Arc<Self>, claim: Claim) -> Option<Permit> {
+        let share = self.queue.try_pass(claim)?;
+        Arc::clone(&self.permits).try_acquire_owned().ok().map(|free| self.permit(free, share))
     }
 
-    fn permit(self: &Arc<Self>, free: OwnedSemaphorePermit) -> Permit {
-        Permit { limiter: Arc::clone(self), since: None, _permit: free }
+    fn permit(self: &Arc<Self>, free: OwnedSemaphorePermit, share: Share) -> Permit {
+        Permit { limiter: Arc::clone(self), since: None, _permit: free, _share: share }
     }
 
     /// Waits for a permit. `size` returns the bytes of the request that are in this process.
@@ -61,24 +67,33 @@ impl Limiter {
     /// The queue has no room, or the permit does not come in time.
     pub(crate) async fn acquire(
         self: &Arc<Self>,
+        claim: Claim,
         deadline: Option<Instant>,
         size: impl FnMut(&mut Context<'_>) -> usize,
     ) -> Result<Permit, BudgetLimit> {
-        if let Some(permit) = self.try_acquire() {
-            return Ok(permit);
+        match self.try_acquire(claim) {
+            Some(permit) => Ok(permit),
+            None => self.wait(claim, deadline, size).await.map_err(|limit| self.queue.blame(claim, limit)),
         }
+    }
+
+    async fn wait(
+        self: &Arc<Self>,
+        claim: Claim,
+        deadline: Option<Instant>,
+        size: impl FnMut(&mut Context<'_>) -> usize,
+    ) -> Result<Permit, BudgetLimit> {
         let QueueLimits { wait, most, most_bytes } = self.limits;
-        let (mut place, position) = self.queue.join();
-        if position > most {
-            return Err(BudgetLimit::Queue(most));
-        }
+        // Waiting calls take free permits one after the other. So each such permit is a call that is about to leave.
+        let leaving = if claim.is_stream { 0 } else { self.permits.available_permits() };
+        let ticket = self.queue.join(claim, most + leaving).ok_or(BudgetLimit::Queue(most))?;
         let now = Instant::now();
         let usual = Duration::from_micros(self.usual_us.load(Ordering::Relaxed));
         let mut end = (wait, BudgetLimit::Timeout(wait));
         if let Some(deadline) = deadline {
             // Little's law gives the wait. A quarter of the time is kept for calls that take longer than usual.
             let may_wait = deadline.saturating_duration_since(now).saturating_sub(usual);
-            if usual.mul_f64(position as f64 / self.concurrency as f64) > may_wait.mul_f64(0.75) {
+            if usual.mul_f64(ticket.position() as f64 / self.concurrency as f64) > may_wait.mul_f64(0.75) {
                 return Err(BudgetLimit::Deadline(self.concurrency));
             }
             if may_wait < wait {
@@ -87,8 +102,9 @@ impl Limiter {
         }
         tokio::select! {
             biased;
-            Ok(free) = Arc::clone(&self.permits).acquire_owned() => Ok(self.permit(free)),
-            () = place.overflows(size, most_bytes) => Err(BudgetLimit::Bytes(most_bytes)),
+            granted = ticket.wait(Arc::clone(&self.permits).acquire_owned(), size, most_bytes) => {
+                granted.map(|(free, share)| self.permit(free.expect("nobody closes the permits"), share))
+            }
             () = sleep_until(now + end.0) => Err(end.1),
         }
     }
@@ -100,6 +116,7 @@ pub(crate) struct Permit {
     limiter: Arc<Limiter>,
     since: Option<Instant>,
     _permit: OwnedSemaphorePermit,
+    _share: Share,
 }
 
 impl Permit {
@@ -133,13 +150,16 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn each_bound_of_the_queue_refuses_by_its_name() {
         let limiter = Limiter::new(1, QueueLimits { wait: 50 * MS, most: 1, most_bytes: 10 });
-        let running = limiter.acquire(None, |_| 99).await.unwrap();
-        assert_eq!(limiter.acquire(None, |_| 11).await.unwrap_err(), BudgetLimit::Bytes(10));
-        let (first, second) = tokio::join!(limiter.acquire(None, |_| 10), limiter.acquire(None, |_| 0));
+        let running = limiter.acquire(Claim::default(), None, |_| 99).await.unwrap();
+        assert_eq!(limiter.acquire(Claim::default(), None, |_| 11).await.unwrap_err(), BudgetLimit::Bytes(10));
+        let (first, second) = tokio::join!(
+            limiter.acquire(Claim::default(), None, |_| 10),
+            limiter.acquire(Claim::default(), None, |_| 0)
+        );
         assert_eq!((first.unwrap_err(), second.unwrap_err()), (BudgetLimit::Timeout(50 * MS), BudgetLimit::Queue(1)));
         drop(running);
         assert_eq!(limiter.waiting(), 0);
-        assert!(limiter.acquire(None, |_| 0).now_or_never().unwrap().is_ok());
+        assert!(limiter.acquire(Claim::default(), None, |_| 0).now_or_never().unwrap().is_ok());
     }
 
     #[tokio::test(start_paused = true)]
@@ -149,7 +169,7 @@ mod tests {
         let call = async |number: u32| {
             sleep(number / 2 * 5 * MS).await;
             let came = Instant::now();
-            let Ok(permit) = limiter.acquire(Some(came + 100 * MS), |_| 0).await else {
+            let Ok(permit) = limiter.acquire(Claim::default(), Some(came + 100 * MS), |_| 0).await else {
                 assert_eq!(came.elapsed(), Duration::ZERO);
                 return 0;
             };

@@ -2,7 +2,15 @@
 //!
 //! It sends no pings: gRPC servers close a connection that pings more often than every five minutes.
 
-use std::{net::SocketAddr, sync::Arc, time::Duration};
+use std::{
+    future::poll_fn,
+    net::SocketAddr,
+    sync::{
+        Arc, Weak,
+        atomic::{AtomicUsize, Ordering},
+    },
+    time::Duration,
+};
 
 use futures_util::FutureExt as _;
 use http::{
@@ -17,10 +25,9 @@ use tokio::{
     time::timeout,
 };
 use tokio_util::{io::InspectReader, sync::CancellationToken};
-use tonic::{Status, body::Body};
-use tower::{service_fn, util::BoxCloneService};
+use tonic::body::Body;
 
-use super::Watcher;
+use super::{Externals, Watcher};
 use crate::{
     BoxError,
     context::message::{Request, Response, prepared},
@@ -35,23 +42,42 @@ const MAX_HEADERS: u32 = 256 << 10;
 
 /// A connection. It ends once this value is dropped and its last call has ended.
 #[derive(Debug)]
-pub(crate) struct Connection {
-    pub(crate) server: SocketAddr,
+pub(super) struct Connection {
     sender: http2::SendRequest<Body>,
     origin: (Scheme, Authority),
+}
+
+/// The maker of connections to one server, and the things that they share.
+#[derive(Debug)]
+pub(super) struct Dialer {
+    address: Address,
+    pub(super) server: SocketAddr,
     trust: ExternalTrust,
-    /// Notified when the connection may have ended.
+    externals: Weak<Externals>,
+    /// Notified when a connection may have ended.
     pub(super) doubt: Arc<Notify>,
-    /// Ends the connection with all its calls.
+    /// Ends the connections with all their calls.
     pub(super) abort: CancellationToken,
 }
 
-impl Watcher {
-    /// Connects, and waits for the server's first frame. A server sends that even if all its handlers are busy.
-    pub(super) async fn connect(&self, address: &Address, server: SocketAddr) -> Result<Arc<Connection>, String> {
-        let trust = self.contract.trust.clone();
-        let doubt = Arc::new(Notify::new());
-        let abort = CancellationToken::new();
+impl Dialer {
+    pub(super) fn new(watcher: &Watcher, address: &Address, server: SocketAddr) -> Self {
+        Self {
+            address: address.clone(),
+            server,
+            trust: watcher.contract.trust.clone(),
+            externals: Weak::clone(&watcher.externals),
+            doubt: Arc::default(),
+            abort: CancellationToken::new(),
+        }
+    }
+
+    /// Connects, and waits for the server's first frame. A server sends that even if all its handlers are busy. The
+    /// connection keeps `max_streams` at the number of calls that the server allows on it.
+    pub(super) async fn connect(&self, max_streams: Arc<AtomicUsize>) -> Result<Connection, String> {
+        let Self { address, trust, .. } = self;
+        let server = self.server;
+        let abort = self.abort.child_token();
         let unfinished = abort.clone().drop_guard();
         let connecting = async {
             let name = trust.server_name(address);
@@ -66,7 +92,7 @@ impl Watcher {
             });
             let streams = StreamExecutor::staying();
             let turn = YieldOnce::default();
-            let (sender, connection) = http2::Builder::new(streams.clone())
+            let (sender, mut connection) = http2::Builder::new(streams.clone())
                 .initial_stream_window_size(STREAM_WINDOW)
                 .initial_connection_window_size(CONNECTION_WINDOW)
                 .max_header_list_size(MAX_HEADERS)
@@ -74,7 +100,11 @@ impl Watcher {
                 .max_local_error_reset_streams(None)
                 .handshake(TokioIo::new(CoalescedWrites::new(stream, Some(turn.clone()))))
                 .await?;
-            let ended = Arc::clone(&doubt);
+            let connection = poll_fn(move |cx| {
+                max_streams.store(connection.current_max_send_streams(), Ordering::Relaxed);
+                connection.poll_unpin(cx)
+            });
+            let ended = Arc::clone(&self.doubt);
             let running =
                 PollLoop::with(turn).around(ConnectionTask::new(connection.map(move |_| ended.notify_one()), streams));
             self.externals
@@ -83,7 +113,7 @@ impl Watcher {
                 .spawn(abort.clone().run_until_cancelled_owned(running).map(drop).boxed());
             spoke.await.map_err(|_| "the server closed the connection; does it want TLS, or a client certificate?")?;
             unfinished.disarm();
-            Ok::<_, BoxError>(Arc::new(Connection { server, sender, origin, trust, doubt, abort }))
+            Ok::<_, BoxError>(Connection { sender, origin })
         };
         let late = |_| format!("no connection within {}", humantime::format_duration(CONNECT_LIMIT));
         timeout(CONNECT_LIMIT, connecting).await.map_err(late)?.map_err(|error| with_causes(&*error))
@@ -91,8 +121,12 @@ impl Watcher {
 }
 
 impl Connection {
+    pub(super) fn is_closed(&self) -> bool {
+        self.sender.is_closed()
+    }
+
     /// Sends a request, and returns the head of the answer. Dropping the future ends the call at the server.
-    pub(crate) async fn send(&self, request: Request) -> Result<Response, SendError> {
+    pub(super) async fn send(&self, request: Request, dialer: &Dialer) -> Result<Response, SendError> {
         let mut request = prepared(request);
         let mut uri = std::mem::take(request.uri_mut()).into_parts();
         uri.scheme = Some(self.origin.0.clone());
@@ -100,27 +134,18 @@ impl Connection {
         *request.uri_mut() = Uri::from_parts(uri).unwrap_or_default();
         *request.method_mut() = Method::POST;
         *request.version_mut() = Version::HTTP_2;
-        if let Some(token) = self.trust.token() {
+        if let Some(token) = dialer.trust.token() {
             request.headers_mut().insert(header::AUTHORIZATION, token);
         }
         let answer = self.sender.clone().try_send_request(request).await;
         answer.map(|response| response.map(ReceivedBody::of_stream)).map_err(|error| {
-            self.doubt.notify_one();
+            dialer.doubt.notify_one();
             match error.into() {
-                SendError::Broken(_) if self.abort.is_cancelled() => {
+                SendError::Broken(_) if dialer.abort.is_cancelled() => {
                     SendError::Broken("the server no longer answers".to_owned())
                 }
                 other => other,
             }
         })
-    }
-
-    /// Returns a transport for tonic's clients. A call without an answer is UNAVAILABLE.
-    pub(super) fn transport(self: &Arc<Self>) -> BoxCloneService<Request, Response, Status> {
-        let connection = Arc::clone(self);
-        BoxCloneService::new(service_fn(move |request| {
-            let connection = Arc::clone(&connection);
-            async move { connection.send(request).await.map_err(Status::from) }
-        }))
     }
 }

@@ -7,7 +7,7 @@ use tokio::time::{sleep, timeout};
 use tonic::Code;
 use tonic_health::pb::{HealthCheckRequest, health_check_response::ServingStatus, health_client::HealthClient};
 
-use super::{Server, Watcher, connection::Connection, interface};
+use super::{Server, Watcher, connection::Dialer, interface, subchannel::Subchannel};
 use crate::link::backoff;
 
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -35,13 +35,13 @@ impl Watcher {
         server: SocketAddr,
         failures: &mut u32,
     ) -> Result<std::convert::Infallible, String> {
-        let connection = self.connect(address, server).await?;
+        let subchannel = Subchannel::open(Dialer::new(self, address, server)).await?;
         let mut fit = None;
         loop {
             let check = async {
-                let unwell = self.check(&connection).await?;
+                let unwell = self.check(&subchannel).await?;
                 if fit.is_none() {
-                    fit = Some(interface::compare(&self.contract.descriptors, &connection).await?);
+                    fit = Some(interface::compare(&self.contract.descriptors, &subchannel).await?);
                 }
                 Ok::<_, String>(unwell)
             };
@@ -49,7 +49,7 @@ impl Watcher {
             let is_slow = checked.is_none();
             if is_slow {
                 // A busy server still takes connections. The calls of a dead one would wait for ever.
-                self.connect(address, server).await.inspect_err(|_| connection.abort.cancel())?;
+                subchannel.probe().await?;
             }
             let unwell = checked.flatten();
             let known = fit.as_ref();
@@ -60,24 +60,25 @@ impl Watcher {
             self.set(
                 server,
                 Server {
-                    connection: is_up.then(|| Arc::clone(&connection)),
+                    subchannel: is_up.then(|| Arc::clone(&subchannel)),
                     is_slow,
                     lacks_method,
                     problem,
                     priority: 0,
                 },
             );
-            if timeout(INTERVAL, connection.doubt.notified()).await.is_err() {
+            if timeout(INTERVAL, subchannel.doubted()).await.is_err() {
                 *failures = 0;
             }
+            subchannel.trim();
             // Another version may come behind a proxy that keeps the connection.
             fit.take_if(|fit| fit.breaks);
         }
     }
 
     /// Returns why the server should get no calls. The error is that of the connection.
-    async fn check(&self, connection: &Arc<Connection>) -> Result<Option<String>, String> {
-        let mut client = HealthClient::new(connection.transport());
+    async fn check(&self, subchannel: &Arc<Subchannel>) -> Result<Option<String>, String> {
+        let mut client = HealthClient::new(subchannel.transport());
         for service in &self.contract.services {
             let mut answer = client.check(HealthCheckRequest { service: service.clone() }).await;
             // Many servers report only their health as a whole.
@@ -100,11 +101,11 @@ impl Watcher {
     }
 
     fn set(&self, server: SocketAddr, now: Server) {
-        let state = |it: &Server| (it.connection.is_some(), it.problem.clone());
+        let state = |it: &Server| (it.subchannel.is_some(), it.problem.clone());
         if self.servers.borrow().all.get(&server).is_none_or(|known| state(known) == state(&now)) {
             return;
         }
-        match (&now.connection, &now.problem) {
+        match (&now.subchannel, &now.problem) {
             (Some(_), None) => tracing::info!(module = %self.module, %server, "an external server is up"),
             (Some(_), Some(problem)) => {
                 tracing::warn!(module = %self.module, %server, problem, "an external server is up")

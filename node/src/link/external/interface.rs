@@ -18,7 +18,7 @@ use tonic_reflection::pb::v1::{
     server_reflection_response::MessageResponse,
 };
 
-use super::connection::Connection;
+use super::subchannel::Subchannel;
 
 /// The two versions of the protocol have the same messages.
 const PATHS: [&str; 2] = [
@@ -35,10 +35,10 @@ pub(super) struct Fit {
 }
 
 /// Compares each service. A server that does not describe itself is taken to fit. The error is that of the connection.
-pub(super) async fn compare(ours: &BTreeMap<String, &[u8]>, connection: &Arc<Connection>) -> Result<Fit, String> {
+pub(super) async fn compare(ours: &BTreeMap<String, &[u8]>, subchannel: &Arc<Subchannel>) -> Result<Fit, String> {
     let mut differences = Vec::new();
     for (service, set) in ours {
-        let theirs = match describe(service, connection).await {
+        let theirs = match describe(service, subchannel).await {
             Ok(theirs) => theirs,
             Err(status) if status.code() == Code::Unavailable => return Err(status.message().to_owned()),
             Err(status) => {
@@ -62,15 +62,15 @@ pub(super) async fn compare(ours: &BTreeMap<String, &[u8]>, connection: &Arc<Con
 }
 
 /// Returns a service of the server, or `None` if the server has no such service.
-async fn describe(service: &str, connection: &Arc<Connection>) -> Result<Option<ServiceDescriptor>, Status> {
+async fn describe(service: &str, subchannel: &Arc<Subchannel>) -> Result<Option<ServiceDescriptor>, Status> {
     // A server in Python describes each service that its process has loaded, and lists only those that it serves.
     if let MessageResponse::ListServicesResponse(list) =
-        ask(MessageRequest::ListServices(String::new()), connection).await?
+        ask(MessageRequest::ListServices(String::new()), subchannel).await?
         && !list.service.iter().any(|listed| listed.name == service)
     {
         return Ok(None);
     }
-    let mut files = match files_for(MessageRequest::FileContainingSymbol(service.to_owned()), connection).await {
+    let mut files = match files_for(MessageRequest::FileContainingSymbol(service.to_owned()), subchannel).await {
         Err(status) if status.code() == Code::NotFound => return Ok(None),
         files => files?,
     };
@@ -78,7 +78,7 @@ async fn describe(service: &str, connection: &Arc<Connection>) -> Result<Option<
     loop {
         let is_missing = |name: &&String| !files.contains_key(*name) && pool.get_file_by_name(name).is_none();
         let Some(import) = files.values().flat_map(|file| &file.dependency).find(is_missing).cloned() else { break };
-        files.extend(files_for(MessageRequest::FileByFilename(import.clone()), connection).await?);
+        files.extend(files_for(MessageRequest::FileByFilename(import.clone()), subchannel).await?);
         if !files.contains_key(&import) {
             return Err(Status::internal(format!("it has no file `{import}`")));
         }
@@ -88,9 +88,9 @@ async fn describe(service: &str, connection: &Arc<Connection>) -> Result<Option<
 
 async fn files_for(
     question: MessageRequest,
-    connection: &Arc<Connection>,
+    subchannel: &Arc<Subchannel>,
 ) -> Result<BTreeMap<String, FileDescriptorProto>, Status> {
-    let MessageResponse::FileDescriptorResponse(answer) = ask(question, connection).await? else {
+    let MessageResponse::FileDescriptorResponse(answer) = ask(question, subchannel).await? else {
         return Err(Status::internal("it has answered another question"));
     };
     let files = answer.file_descriptor_proto.iter().map(|file| FileDescriptorProto::decode(&**file));
@@ -98,13 +98,13 @@ async fn files_for(
     files.collect::<Result<_, _>>().map_err(|error| Status::internal(error.to_string()))
 }
 
-async fn ask(question: MessageRequest, connection: &Arc<Connection>) -> Result<MessageResponse, Status> {
+async fn ask(question: MessageRequest, subchannel: &Arc<Subchannel>) -> Result<MessageResponse, Status> {
     let request = ServerReflectionRequest { host: String::new(), message_request: Some(question) };
     for path in PATHS {
         let request = Request::new(stream::iter([request.clone()]));
         let codec = ProstCodec::<_, ServerReflectionResponse>::default();
         let answer =
-            Grpc::new(connection.transport()).client_streaming(request, PathAndQuery::from_static(path), codec).await;
+            Grpc::new(subchannel.transport()).client_streaming(request, PathAndQuery::from_static(path), codec).await;
         match answer.map(|answer| answer.into_inner().message_response) {
             Ok(Some(MessageResponse::ErrorResponse(error))) => {
                 return Err(Status::new(error.error_code.into(), error.error_message));

@@ -25,6 +25,11 @@ const LOOKUP_LIMIT: Duration = Duration::from_secs(3);
 impl Watcher {
     /// Watches each server that the address stands for. Never returns for a valid address.
     pub(super) async fn discover(self: Arc<Self>, address: String) {
+        if let Some(service) = &self.contract.undescribed {
+            let problem =
+                format!("the program does not know the methods of `{service}`; give its module `.descriptors(..)`");
+            return self.change(|servers| servers.lookup = Some(problem));
+        }
         let address = match address.parse::<Address>() {
             Ok(address) => address,
             Err(error) => return self.change(|servers| servers.lookup = Some(error.to_string())),
@@ -59,7 +64,7 @@ impl Watcher {
             sleep(RETRY).await;
             // A server that is down may have a successor.
             let trouble =
-                servers.wait_for(|it| it.lookup.is_some() || it.all.values().any(|server| server.connection.is_none()));
+                servers.wait_for(|it| it.lookup.is_some() || it.all.values().any(|server| server.subchannel.is_none()));
             drop(timeout(REFRESH - RETRY, trouble).await);
         }
     }

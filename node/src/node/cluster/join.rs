@@ -41,7 +41,7 @@ use crate::{
     module::StartError,
     node::credentials::Credentials,
     security::Acceptor,
-    server::{Facts, Front, MuxServer, Server, View, reports, seats},
+    server::{Facts, Front, Intake, MuxServer, Server, View, reports, seats},
 };
 
 /// How often a node logs that it waits for a cluster.
@@ -68,6 +68,7 @@ pub(crate) struct Applicant<'a> {
     pub(crate) credentials: Credentials,
     pub(crate) table: Arc<Table>,
     pub(crate) facts: Arc<Facts>,
+    pub(crate) intake: Intake,
     pub(crate) runtimes: Runtimes,
     /// The last entry of the log that the gates reflect.
     pub(crate) obeyed: Arc<AtomicU64>,
@@ -232,6 +233,7 @@ impl Applicant<'_> {
         // The node's own services come last, so that no module can replace them.
         let slots = self.table.slots().filter(|slot| !slot.is_built_in()).cloned();
         let front = Front::for_nodes(Arc::new(Table::new(slots.chain(built_in)))).of_cluster(log.cluster());
+        let front = front.with_intake(self.intake.clone());
         let table = front.table().slots().cloned();
         let carried = MuxServer::new(front.clone()).slot();
         let front = front.with(Arc::new(Table::new(table.chain([carried]))));

@@ -1,17 +1,25 @@
 //! Admits gRPC requests by the policy, and passes them to the services of a table.
 
-use std::{convert::Infallible, future::ready, sync::Arc};
+use std::{
+    convert::Infallible,
+    future::ready,
+    net::{IpAddr, SocketAddr},
+    sync::Arc,
+};
 
 use bytes::Bytes;
 use futures_util::{FutureExt as _, future::BoxFuture, stream};
-use http::{HeaderMap, Request, Response, header};
+use http::{HeaderMap, HeaderName, Request, Response, header};
 use http_body::Frame;
 use http_body_util::StreamBody;
 use tokio::sync::watch;
 use tokio_util::task::TaskTracker;
-use tonic::{Status, body::Body};
+use tonic::{Status, body::Body, metadata::MetadataValue};
 
-use super::mux_server::LargeResponses;
+use super::{
+    intake::{Format, Intake},
+    mux_server::LargeResponses,
+};
 use crate::{
     call::{
         ending::{CutOff, InFlight, Signal},
@@ -19,8 +27,12 @@ use crate::{
         incoming::IncomingCall,
         slot::Slot,
         table::Table,
+        upload::Upload,
     },
-    context::{arrival::Arrival, caller::BaggageGuard, error::CallError, headers, origin::Origin},
+    context::{
+        arrival::Arrival, caller::BaggageGuard, compression::ENCODINGS, error::CallError, headers, origin::Origin,
+        requester::Requester,
+    },
     machine::StreamExecutor,
     observe::figures::Source,
     security::{CallPolicy, Client, ClientCertificate},
@@ -39,6 +51,10 @@ pub(super) struct Calls {
     pub(super) policy: CallPolicy,
     /// Maximum size of the headers of a client's call.
     pub(super) max_headers: usize,
+    /// The header in which a proxy names the address of a client.
+    pub(super) address_header: Option<HeaderName>,
+    /// The bounds for requests. Operators have none: their listener must not read for a stranger.
+    pub(super) intake: Option<Intake>,
     pub(super) refusing: Arc<Signal>,
     pub(super) parcels: LargeResponses,
     /// The id of this node's cluster, if calls for other clusters are to be refused.
@@ -49,13 +65,22 @@ pub(super) struct Calls {
 pub(super) struct AdmittedCall {
     slot: Arc<Slot>,
     client: Option<Arc<Client>>,
+    upload: Upload,
 }
 
-impl AdmittedCall {
-    /// Counts a client's call that does not begin after all.
-    pub(super) fn refuse(&self, request: &Request<Body>, status: Status) -> Status {
-        self.slot.service.refused_client(request.uri().path(), status.code());
-        status
+/// The connection that a request has come by.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Peer {
+    /// Ends all calls of the connection.
+    pub(super) cut: CutOff,
+    pub(super) requester: Requester,
+}
+
+/// Returns the part of an address that stands for a client. One client may have a whole network of IPv6.
+pub(super) fn network(address: IpAddr) -> u128 {
+    match address.to_canonical() {
+        IpAddr::V4(address) => address.to_ipv6_mapped().to_bits(),
+        IpAddr::V6(address) => address.to_bits() >> 64,
     }
 }
 
@@ -77,8 +102,8 @@ impl tower::Service<Request<Body>> for Calls {
     }
 
     fn call(&mut self, mut request: Request<Body>) -> Self::Future {
-        let cut = request.extensions_mut().remove::<CutOff>().unwrap_or_default();
-        Calls::call(self, request, None, cut)
+        let peer = request.extensions_mut().remove::<Peer>().unwrap_or_default();
+        Calls::call(self, request, None, peer)
     }
 }
 
@@ -90,6 +115,8 @@ impl Calls {
             callers,
             policy: CallPolicy::default(),
             max_headers: usize::MAX,
+            address_header: None,
+            intake: None,
             refusing: Arc::default(),
             parcels: LargeResponses::default(),
             cluster: None,
@@ -119,45 +146,80 @@ impl Calls {
     /// Serves a call. `streams` is the executor of the connection, if the call has a stream there.
     pub(super) fn call(
         &self,
-        request: Request<Body>,
+        mut request: Request<Body>,
         streams: Option<&StreamExecutor>,
-        cut: CutOff,
+        peer: Peer,
     ) -> BoxFuture<'static, Result<Response<Body>, Infallible>> {
         if self.callers == Callers::Nodes
             && let Some(parcel) = self.parcels.fetch(request.uri().path())
         {
             return Box::pin(ready(Ok(parcel)));
         }
-        let (admitted, callers) = match self.admit(&request) {
-            Ok(admitted) => (admitted, self.callers),
+        let admitted = match self.admit(&mut request, grpc_format) {
+            Ok(admitted) => admitted,
             Err(status) => return Box::pin(ready(Ok(status.into_http()))),
         };
+        let callers = self.callers;
         let finish = move |response| Ok(if callers == Callers::Clients { with_trailers(response) } else { response });
-        self.serve(admitted, request, streams, cut).map(finish).boxed()
+        self.serve(admitted, request, streams, peer).map(finish).boxed()
     }
 
-    /// Finds the service of a call, and checks that the caller may call it now.
-    pub(super) fn admit(&self, request: &Request<Body>) -> Result<AdmittedCall, Status> {
-        let call = AdmittedCall { slot: Arc::clone(self.table.find(request.uri().path())?), client: None };
-        let slot = &call.slot;
+    /// Finds the service of a call, checks that the caller may call it now, and begins to receive the request. `format`
+    /// reads the rest of the head.
+    pub(super) fn admit(
+        &self,
+        request: &mut Request<Body>,
+        format: impl FnOnce(&mut Request<Body>) -> Result<Format, CallError>,
+    ) -> Result<AdmittedCall, Status> {
+        let slot = self.table.find(request.uri().path())?;
         let is_client = self.callers == Callers::Clients;
-        let refused = match if is_client { self.client(slot, request) } else { Ok(None) } {
-            Ok(client) if slot.is_built_in() || !self.refusing.is_given() => {
-                return Ok(AdmittedCall { client, ..call });
+        let admit = || {
+            let client = if is_client { self.client(slot, request)? } else { None };
+            if self.refusing.is_given() && !slot.is_built_in() {
+                return Err(CallError::Stopped { module: slot.module().clone(), epoch: slot.epoch() });
             }
-            Ok(_) => CallError::Stopped { module: slot.module().clone(), epoch: slot.epoch() },
-            Err(refused) => refused,
+            // The services between nodes have limits of their own, and must work on a node that is full.
+            let Some(intake) = self.intake.as_ref().filter(|_| is_client || !slot.is_built_in()) else {
+                return Ok(AdmittedCall { slot: Arc::clone(slot), client, upload: Upload::Trusted });
+            };
+            let format = format(request)?;
+            let is_single = slot.service.deliveries.of(request.uri().path()).single_request;
+            Ok(AdmittedCall { slot: Arc::clone(slot), client, upload: intake.open(request, format, is_single)? })
         };
-        Err(if is_client { call.refuse(request, refused.into()) } else { refused.into() })
+        admit().map_err(|error| {
+            let lists_encodings = matches!(error, CallError::UnknownEncoding(_));
+            let mut status = Status::from(error);
+            if lists_encodings {
+                status.metadata_mut().insert("grpc-accept-encoding", MetadataValue::from_static(ENCODINGS));
+            }
+            if is_client {
+                slot.service.refused_client(request.uri().path(), status.code());
+            }
+            status
+        })
+    }
+
+    /// Returns the requester of a client's call. The client is known by its name, by the address that a proxy tells, or by
+    /// the address of its connection.
+    fn requester(&self, of_connection: Requester, client: Option<&Client>, headers: &HeaderMap) -> Requester {
+        if let Some(client) = client {
+            return of_connection.with_client(client.key());
+        }
+        let told = || {
+            let list = headers.get_all(self.address_header.as_ref()?).iter().next_back()?.to_str().ok()?;
+            let last = list.rsplit(',').next()?.trim();
+            last.parse().ok().or_else(|| Some(last.parse::<SocketAddr>().ok()?.ip()))
+        };
+        told().map_or(of_connection, |address| of_connection.with_client(network(address)))
     }
 
     /// Serves a call that was admitted.
     pub(super) fn serve(
         &self,
-        AdmittedCall { slot, client }: AdmittedCall,
+        AdmittedCall { slot, client, upload }: AdmittedCall,
         mut request: Request<Body>,
         streams: Option<&StreamExecutor>,
-        cut: CutOff,
+        Peer { cut, requester }: Peer,
     ) -> impl Future<Output = Response<Body>> + Send + use<> {
         let in_flight = InFlight::new((!slot.is_built_in()).then(|| self.in_flight.token()), cut.clone());
         let mut stays = None;
@@ -170,8 +232,10 @@ impl Calls {
                 if let Some(streams) = &stays {
                     streams.next_stays();
                 }
+                let requester = self.requester(requester, client.as_deref(), request.headers());
                 let held = client.map(BaggageGuard::of);
-                (Origin::Client, (Arrival { baggage: held.as_ref().map(BaggageGuard::id), ..Arrival::default() }, held))
+                let baggage = held.as_ref().map(BaggageGuard::id);
+                (Origin::Client, (Arrival { baggage, requester, ..Arrival::default() }, held))
             }
         };
         let module = slot.module().clone();
@@ -179,6 +243,7 @@ impl Calls {
         let served = IncomingCall {
             slot,
             request,
+            upload,
             origin,
             source,
             observation: None,
@@ -192,6 +257,13 @@ impl Calls {
         async move {
             cut.unless_cut(served).await.unwrap_or_else(|| Status::from(CallError::NodeStops { module }).into_http())
         }
+    }
+}
+
+fn grpc_format(request: &mut Request<Body>) -> Result<Format, CallError> {
+    match request.uri().query() {
+        Some(query) => Err(CallError::NotAMethod(format!("{}?{query:.80}", request.uri().path()))),
+        None => Format::of_grpc(request),
     }
 }
 

@@ -2,24 +2,64 @@
 //!
 //! The accept loop is ours. tonic's loop spins when file descriptors run out, has no limit on connections, and finally
 //! waits for clients that never answer.
+//!
+//! When all places are taken, a new connection displaces an idle one. A request that is only half sent does not make its
+//! connection busy. So it costs a stranger more than an open socket to keep others out.
 
 use std::{
+    collections::VecDeque,
     io,
     sync::{
-        Arc,
+        Arc, Weak,
         atomic::{AtomicUsize, Ordering},
     },
     time::Duration,
 };
 
 use futures_util::FutureExt as _;
-use tokio::task::JoinSet;
+use tokio::{task::JoinSet, time::Instant};
 use tokio_util::sync::CancellationToken;
 
-use super::{Connection, LogThrottle};
-use crate::machine::{TcpListener, TcpStream, net};
+use super::{Connection, LogThrottle, connection::Admission};
+use crate::{
+    call::ending::Activity,
+    machine::{TcpListener, TcpStream, net},
+};
 
-/// Serves at most `most` connections at a time. After `stopping`, returns once the last connection has ended.
+/// A connection may be displaced once it has run no call for this long.
+const IDLE: Duration = Duration::from_secs(1);
+/// The number of connections among which the one that has been idle longest is displaced.
+const SAMPLE: usize = 128;
+
+/// The open connections, in the order in which they are sampled.
+#[derive(Default)]
+struct Candidates(VecDeque<Weak<Activity>>);
+
+impl Candidates {
+    /// Adds a connection. `open` is the number of connections that have not ended.
+    fn add(&mut self, activity: &Arc<Activity>, open: usize) {
+        if self.0.len() > 2 * open + SAMPLE {
+            self.0.retain(|activity| activity.strong_count() > 0);
+        }
+        self.0.push_back(Arc::downgrade(activity));
+    }
+
+    /// Tells an idle connection to end. Returns whether there is one.
+    fn displace(&mut self) -> bool {
+        let mut sample = Vec::new();
+        while sample.len() < SAMPLE
+            && let Some(next) = self.0.pop_front()
+        {
+            sample.extend(next.upgrade().filter(|activity| !activity.displaced.is_cancelled()));
+        }
+        self.0.extend(sample.iter().map(Arc::downgrade));
+        let idle = sample.iter().filter_map(|activity| Some((activity.idle_since()?, activity)));
+        let longest = idle.min_by_key(|(since, _)| *since).filter(|(since, _)| *since + IDLE <= Instant::now());
+        longest.inspect(|(_, activity)| activity.displaced.cancel()).is_some()
+    }
+}
+
+/// Serves at most `most` connections, beside displaced ones, which end within a second. After `stopping`, returns once the last connection has ended.
 pub(super) async fn accept(
     listener: TcpListener,
     connection: Connection,
@@ -29,9 +69,15 @@ pub(super) async fn accept(
 ) {
     let mut open = JoinSet::new();
     let mut refusals = LogThrottle::default();
+    let mut candidates = Candidates::default();
+    let mut number = 0_u32;
     let mut admit = |open: &mut JoinSet<()>, stream: TcpStream| {
-        if open.len() < most {
-            open.spawn(connection.clone().serve(stream).boxed());
+        // Only the calls of clients tell whether a connection is in use.
+        if open.len() < most || connection.front.has_clients() && candidates.displace() {
+            let activity = Activity::new();
+            candidates.add(&activity, open.len());
+            number = number.wrapping_add(1);
+            open.spawn(connection.clone().serve(stream, Admission { number, activity }).boxed());
             return;
         }
         // The connection is closed, not left in the backlog, so that the client learns at once that it should go

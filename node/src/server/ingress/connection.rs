@@ -25,13 +25,14 @@ use tonic::transport::server::Connected;
 
 use super::{
     LogThrottle,
-    calls::Callers,
-    front::{Ending, Front},
+    calls::{Callers, Peer, network},
+    front::{ConnectionService, Ending, Front},
     idle_stream::WatchedStream,
 };
 use crate::{
-    call::ending::CutOff,
+    call::ending::{Activity, CutOff},
     config::IngressSettings,
+    context::requester::Requester,
     link::{CONNECTION_WINDOW, MAX_FORGOTTEN, MAX_HEADERS, MAX_IN_A_FRAME, STREAM_WINDOW},
     machine::{
         CoalescedWrites, ConnectionTask, MovableStream, PollLoop, Relocation, Runtimes, StreamExecutor, TcpStream,
@@ -87,13 +88,21 @@ pub(super) struct Connection {
     /// before, the new connections would be reset.
     pub(super) port_closed: CancellationToken,
     pub(super) cut: CancellationToken,
+    /// Cancelled when the streams of responses that pass through are to end.
+    pub(super) cut_passing: CancellationToken,
     pub(super) refusals: Arc<Mutex<LogThrottle>>,
     /// The runtimes, if connections begin on the control threads.
     pub(super) runtimes: Option<Runtimes>,
 }
 
+/// The facts that the listener has about a connection.
+pub(super) struct Admission {
+    pub(super) number: u32,
+    pub(super) activity: Arc<Activity>,
+}
+
 impl Connection {
-    pub(super) async fn serve(self, stream: TcpStream) {
+    pub(super) async fn serve(self, stream: TcpStream, admission: Admission) {
         // A reply must not wait for the next one to fill a packet. This fails if the peer is gone.
         if stream.set_nodelay(true).is_err() {
             return;
@@ -102,19 +111,23 @@ impl Connection {
         let stream = MovableStream::new(stream, relocation.clone());
         let streams = StreamExecutor::following(relocation.clone());
         match relocation {
-            Some(relocation) => relocation.run(self.serve_tls(stream, streams)).await,
-            None => self.serve_tls(stream, streams).await,
+            Some(relocation) => relocation.run(self.serve_tls(stream, streams, admission)).await,
+            None => self.serve_tls(stream, streams, admission).await,
         }
     }
 
-    async fn serve_tls(self, stream: MovableStream, streams: StreamExecutor) {
+    async fn serve_tls(self, stream: MovableStream, streams: StreamExecutor, admission: Admission) {
         let peer_address = stream.connect_info().remote_addr();
+        let Admission { number, activity } = admission;
+        let requester = Requester::new(peer_address.map_or(0, |address| network(address.ip())), number);
         let Some(acceptor) = &self.tls else {
-            return self.serve_http(stream, streams, None, ConnectionLifetime::default()).await;
+            return self.serve_http(stream, streams, requester, activity, None, ConnectionLifetime::default()).await;
         };
         let handshake = tokio::time::timeout(self.settings.handshake_timeout.get(), acceptor.accept(stream));
-        match self.cut.run_until_cancelled(handshake).await {
-            Some(Ok(Ok((stream, accepted, until)))) => self.serve_http(stream, streams, accepted, until).await,
+        match self.cut.run_until_cancelled(activity.displaced.run_until_cancelled(handshake)).await.flatten() {
+            Some(Ok(Ok((stream, accepted, until)))) => {
+                self.serve_http(stream, streams, requester, activity, accepted, until).await
+            }
             Some(Ok(Err(error))) if error.kind() == io::ErrorKind::PermissionDenied => {
                 let may_log = self.refusals.lock().may_log();
                 let peer = peer_address.map(tracing::field::display);
@@ -132,6 +145,8 @@ impl Connection {
         self,
         stream: S,
         streams: StreamExecutor,
+        requester: Requester,
+        activity: Arc<Activity>,
         accepted: Option<RemoteEnd>,
         mut until: ConnectionLifetime,
     ) where
@@ -139,15 +154,17 @@ impl Connection {
     {
         let ending = Ending::default();
         let turn = YieldOnce::default();
-        let calls = CutOff::of_connection();
-        let service = self.front.for_connection(
-            stream.connect_info(),
+        let calls = CutOff::of_connection(Arc::clone(&activity));
+        let service = ConnectionService {
+            front: self.front.clone(),
+            info: stream.connect_info(),
             accepted,
-            ending.clone(),
-            calls.clone(),
-            streams.clone(),
-            turn.clone(),
-        );
+            ending: ending.clone(),
+            peer: Peer { cut: calls.clone(), requester },
+            activity: Arc::clone(&activity),
+            streams: streams.clone(),
+            turn: turn.clone(),
+        };
         let idle = calls.holders();
         let spoke = CancellationToken::new();
         let stream = WatchedStream::new(stream, &self.settings, self.moved, spoke.clone());
@@ -163,6 +180,8 @@ impl Connection {
         let cut = self.cut.child_token();
         let age = self.settings.max_connection_age.map(|age| age.get().mul_f64(rand::random_range(0.9..1.1)));
         let mut old = false;
+        let mut is_displaced = false;
+        let mut streams_pass = true;
         let mut old_at = age.map(|age| Instant::now() + age);
         loop {
             tokio::select! {
@@ -199,6 +218,17 @@ impl Connection {
                         old_at = Some(Instant::now() + self.settings.max_connection_age_grace.get());
                         ends = true;
                     }
+                }
+                // The client hears of the end first, since it may have a call on its way.
+                () = activity.displaced.cancelled(), if !is_displaced => {
+                    is_displaced = true;
+                    ends = true;
+                    old = true;
+                    old_at = Some(Instant::now() + LAST_WORDS);
+                }
+                () = self.cut_passing.cancelled(), if streams_pass => {
+                    streams_pass = false;
+                    calls.cut_passing();
                 }
                 () = self.port_closed.cancelled(), if !ends => ends = true,
                 () = spoke.cancelled(), if ends && !told => {

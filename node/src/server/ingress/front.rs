@@ -5,27 +5,28 @@ use std::{collections::BTreeMap, convert::Infallible, future::ready, sync::Arc};
 use futures_util::future::{BoxFuture, FutureExt as _, TryFutureExt as _};
 use http::{HeaderValue, Method, Request, Response, StatusCode, Version, header};
 use hyper::body::Incoming;
-use outpost_proto::{
-    cluster::v1::{MuxCall, consensus_server, placement_server, supervision_server},
-    keys::metadata as keys,
-};
+use outpost_proto::cluster::v1::{MuxCall, consensus_server, placement_server, supervision_server};
 use tokio::sync::watch;
-use tokio_util::task::TaskTracker;
+use tokio_util::task::{TaskTracker, task_tracker::TaskTrackerToken};
 use tonic::{Status, body::Body};
-use tonic_web::{GrpcWebLayer, GrpcWebService};
+use tonic_web::GrpcWebLayer;
 use tower::{Layer as _, ServiceExt as _};
-use tower_http::cors::{AllowHeaders, AllowMethods, AllowOrigin, Cors, CorsLayer, ExposeHeaders};
+use tower_http::cors::{CorsLayer, ExposeHeaders};
 
 use super::{
-    calls::{Callers, Calls},
+    calls::{Callers, Calls, Peer},
     early_answer,
-    json::JsonIngress,
+    intake::Intake,
+    json::{self, JsonIngress},
     mux_server::LargeResponses,
+    origins::Origins,
+    unread_answer::CountedBody,
 };
 use crate::{
     call::{
-        ending::{CutOff, InFlight, Signal},
+        ending::{Activity, Signal},
         fast_path::serving::MuxExecution,
+        memory::{MemoryLimit, Reservation},
         table::Table,
     },
     config::IngressSettings,
@@ -33,10 +34,8 @@ use crate::{
     link::{CARRY, cluster_check, received_body::ReceivedBody},
     machine::{StreamExecutor, YieldOnce},
     security::{CallPolicy, RemoteEnd},
-    server::http1::Answer,
+    server::plain_http::Answer,
 };
-
-type Web = Cors<GrpcWebService<Calls>>;
 
 /// The services that the control threads serve. They run no code of a module, and have connections of their own.
 const CONTROL: [&str; 3] =
@@ -46,8 +45,12 @@ const CONTROL: [&str; 3] =
 #[derive(Clone)]
 pub(crate) struct Front {
     calls: Calls,
-    web: Option<Web>,
+    /// The rules for pages, if they may call by gRPC-Web.
+    web: Option<CorsLayer>,
     json: Option<Arc<JsonService>>,
+    origins: Arc<Origins>,
+    /// The memory for answers that clients have yet to read.
+    answers: Arc<MemoryLimit>,
 }
 
 /// The service for all requests that are neither gRPC nor gRPC-Web.
@@ -58,14 +61,14 @@ struct JsonService {
 }
 
 impl JsonService {
-    async fn serve(self: Arc<Self>, request: Request<Body>, cut: CutOff) -> Result<Response<Body>, Infallible> {
-        Ok(self.door.serve(&self.calls, request, cut).await)
+    async fn serve(self: Arc<Self>, request: Request<Body>, peer: Peer) -> Result<Response<Body>, Infallible> {
+        Ok(self.door.serve(&self.calls, request, peer).await)
     }
 
     /// Serves a page. The page may read each header, since a unary call has its trailers there.
-    async fn serve_page(self: Arc<Self>, request: Request<Body>, cut: CutOff) -> Result<Response<Body>, Infallible> {
+    async fn serve_page(self: Arc<Self>, request: Request<Body>, peer: Peer) -> Result<Response<Body>, Infallible> {
         let cors = self.cors.clone().expose_headers(ExposeHeaders::any());
-        cors.layer(tower::service_fn(move |request| Arc::clone(&self).serve(request, cut.clone()).boxed()))
+        cors.layer(tower::service_fn(move |request| Arc::clone(&self).serve(request, peer.clone()).boxed()))
             .oneshot(request)
             .await
     }
@@ -81,23 +84,30 @@ impl Front {
         policy: CallPolicy,
         in_flight: TaskTracker,
     ) -> Self {
-        let max_headers = usize::try_from(settings.max_header_list_size.bytes()).unwrap_or(usize::MAX);
-        let calls = Calls { policy, max_headers, in_flight, ..Calls::of(table, Callers::Clients) };
-        let web_origins = settings.grpc_web.then_some(settings.grpc_web_origins.as_slice());
-        let web = web_origins.map(|origins| (cors(origins), GrpcWebLayer::new()).layer(calls.clone()));
-        Self { calls, web, json: None }
+        let max_headers = settings.max_header_list_size.in_memory();
+        let address_header = settings.client_address_header.as_deref().and_then(|name| name.parse().ok());
+        let calls = Calls { policy, max_headers, in_flight, address_header, ..Calls::of(table, Callers::Clients) };
+        let origins = Arc::new(Origins::new(&settings.grpc_web_origins));
+        let web = settings.grpc_web.then(|| origins.cors());
+        Self { calls, web, json: None, origins, answers: MemoryLimit::new(settings.max_response_bytes.in_memory()) }
+    }
+
+    /// Receives requests within these bounds.
+    pub(crate) fn with_intake(self, intake: Intake) -> Self {
+        Self { calls: Calls { intake: Some(intake), ..self.calls }, ..self }
     }
 
     /// Serves the Connect protocol and HTTP rules too, if the settings allow it. Each service comes with its descriptors.
     pub(crate) fn with_json(self, descriptors: BTreeMap<String, &'static [u8]>, settings: &IngressSettings) -> Self {
         let door = JsonIngress::new(descriptors, settings);
-        let json = JsonService { door, calls: self.calls.clone(), cors: cors(&settings.grpc_web_origins) };
+        let json = JsonService { door, calls: self.calls.clone(), cors: self.origins.cors() };
         Self { json: settings.json.then(|| Arc::new(json)), ..self }
     }
 
     /// Makes a front for other nodes. It trusts what they report about a call.
     pub(crate) fn for_nodes(table: Arc<Table>) -> Self {
-        Self { calls: Calls::of(table, Callers::Nodes), web: None, json: None }
+        let calls = Calls::of(table, Callers::Nodes);
+        Self { calls, web: None, json: None, origins: Arc::default(), answers: MemoryLimit::new(usize::MAX) }
     }
 
     pub(crate) fn table(&self) -> &Table {
@@ -141,26 +151,35 @@ impl Front {
         if request.uri().path().starts_with("/outpost.cluster.") {
             return Status::unimplemented("this service is not called by way of a link").into_http();
         }
-        let Ok(response) = self.calls.call(request, None, CutOff::default()).await;
+        let Ok(response) = self.calls.call(request, None, Peer::default()).await;
         response
     }
 
     /// Takes a call that another node has sent in the shared stream, or returns it: see [`MuxExecution::of`].
-    pub(crate) fn enter(&self, call: MuxCall) -> Result<(MuxExecution, InFlight), MuxCall> {
+    pub(crate) fn enter(&self, call: MuxCall) -> Result<(MuxExecution, CarriedCall), MuxCall> {
         let path = str::from_utf8(&call.path).unwrap_or_default();
-        let entered = match self.calls.table.find(path) {
-            Ok(slot) if !slot.is_built_in() && !self.calls.refusing.is_given() => {
-                let method = slot.service.deliveries.of(path);
-                MuxExecution::of(slot, method, call)?
-            }
-            _ => return Err(call),
+        let slot = self.calls.table.find(path).ok().filter(|slot| !slot.is_built_in() && !self.refuses());
+        let Some(slot) = slot else { return Err(call) };
+        let reservation = match &self.calls.intake {
+            Some(intake) => match intake.reserve(&call.body) {
+                None => return Err(call),
+                reserved => reserved,
+            },
+            None => None,
         };
-        Ok((entered, InFlight::new(Some(self.calls.in_flight.token()), CutOff::default())))
+        let method = slot.service.deliveries.of(path);
+        let entered = MuxExecution::of(slot, method, call)?;
+        Ok((entered, CarriedCall { _in_flight: self.calls.in_flight.token(), _reservation: reservation }))
     }
 
     /// Returns the answers that other nodes may fetch.
     pub(crate) fn parcels(&self) -> &LargeResponses {
         &self.calls.parcels
+    }
+
+    /// Returns whether this is the listener for clients, and not one for nodes or operators.
+    pub(super) fn has_clients(&self) -> bool {
+        self.calls.callers == Callers::Clients && self.calls.intake.is_some()
     }
 
     pub(crate) fn callers(&self) -> Callers {
@@ -172,41 +191,33 @@ impl Front {
     pub(crate) fn calls(&self) -> &TaskTracker {
         &self.calls.in_flight
     }
+}
 
-    /// Makes the service of one connection.
-    ///
-    /// - `info` is tonic's connect info, which `Request::remote_addr` reads.
-    /// - `accepted` is the identity of the peer, if it is known.
-    /// - `ending` tells calls of other nodes that the connection ends. `cut` ends all calls of the connection.
-    /// - `streams` keeps the shared stream in the connection's task. `turn` then lets its answers go out at once.
-    pub(crate) fn for_connection<I>(
-        &self,
-        info: I,
-        accepted: Option<RemoteEnd>,
-        ending: Ending,
-        cut: CutOff,
-        streams: StreamExecutor,
-        turn: YieldOnce,
-    ) -> ConnectionService<I>
-    where
-        I: Clone + Send + Sync + 'static,
-    {
-        ConnectionService { front: self.clone(), info, accepted, ending, cut, streams, turn }
-    }
+/// A call of the shared stream, which is in flight and has its memory until this value is dropped.
+#[derive(Debug)]
+pub(crate) struct CarriedCall {
+    _in_flight: TaskTrackerToken,
+    _reservation: Option<Reservation>,
 }
 
 /// A signal that a connection is to get no more calls.
 pub(crate) type Ending = Arc<Signal>;
 
+/// The service of one connection.
 #[derive(Clone)]
-pub(crate) struct ConnectionService<I> {
-    front: Front,
-    info: I,
-    accepted: Option<RemoteEnd>,
-    ending: Ending,
-    cut: CutOff,
-    streams: StreamExecutor,
-    turn: YieldOnce,
+pub(super) struct ConnectionService<I> {
+    pub(super) front: Front,
+    /// tonic's connect info, which `Request::remote_addr` reads.
+    pub(super) info: I,
+    /// The identity of the peer, if it is known.
+    pub(super) accepted: Option<RemoteEnd>,
+    /// Tells calls of other nodes that the connection ends.
+    pub(super) ending: Ending,
+    pub(super) peer: Peer,
+    pub(super) activity: Arc<Activity>,
+    /// Keeps the shared stream in the connection's task. `turn` then lets its answers go out at once.
+    pub(super) streams: StreamExecutor,
+    pub(super) turn: YieldOnce,
 }
 
 impl<I: Clone + Send + Sync + 'static> hyper::service::Service<Request<Incoming>> for ConnectionService<I> {
@@ -235,7 +246,14 @@ impl<I: Clone + Send + Sync + 'static> hyper::service::Service<Request<Incoming>
         }
         let (mut request, progress) = early_answer::watch(request);
         request.extensions_mut().insert(self.info.clone());
-        self.answer(request).map_ok(|response| progress.answer(response)).boxed()
+        let memory = Arc::clone(&self.front.answers);
+        let connection = Arc::clone(&self.activity);
+        let is_head = request.method() == Method::HEAD;
+        let finish = move |response: Response<Body>| match is_head {
+            true => without_body(response),
+            false => response.map(|body| Body::new(CountedBody { body, memory, connection })),
+        };
+        self.answer(request).map_ok(|response| progress.answer(finish(response))).boxed()
     }
 }
 
@@ -246,18 +264,22 @@ impl<I> ConnectionService<I> {
             Some(RemoteEnd::Client(certified)) => drop(request.extensions_mut().insert(certified.clone())),
             None => {}
         }
+        if let Some(origin) = self.front.origins.foreign(&request) {
+            return Box::pin(ready(Ok(json::foreign_page(origin))));
+        }
         match (kind(&request), &self.front.web) {
-            (Kind::Grpc, _) => self.front.calls.call(request, Some(&self.streams), self.cut.clone()),
+            (Kind::Grpc, _) if request.method() != Method::POST => Box::pin(ready(Ok(not_post()))),
+            (Kind::Grpc, _) => self.front.calls.call(request, Some(&self.streams), self.peer.clone()),
             (Kind::Web, Some(web)) => {
-                request.extensions_mut().insert(self.cut.clone());
-                web.clone().oneshot(request).boxed()
+                request.extensions_mut().insert(self.peer.clone());
+                (web, GrpcWebLayer::new()).layer(self.front.calls.clone()).oneshot(request).boxed()
             }
             (Kind::Web, None) | (Kind::Other, _) => {
                 match self.front.json.clone().filter(|_| !content_type(&request).starts_with(b"application/grpc")) {
                     Some(json) if request.headers().contains_key(header::ORIGIN) => {
-                        json.serve_page(request, self.cut.clone()).boxed()
+                        json.serve_page(request, self.peer.clone()).boxed()
                     }
-                    Some(json) => json.serve(request, self.cut.clone()).boxed(),
+                    Some(json) => json.serve(request, self.peer.clone()).boxed(),
                     None => Box::pin(ready(Ok(not_grpc()))),
                 }
             }
@@ -276,11 +298,17 @@ fn content_type(request: &Request<Body>) -> &[u8] {
     request.headers().get(header::CONTENT_TYPE).map(HeaderValue::as_bytes).unwrap_or_default()
 }
 
+/// Returns whether a content type is that of gRPC with protobuf messages. Parameters may follow it.
+fn is_grpc(content_type: &[u8]) -> bool {
+    let media_type = content_type.split(|byte| *byte == b';').next().unwrap_or_default();
+    matches!(media_type.trim_ascii_end(), b"application/grpc" | b"application/grpc+proto")
+}
+
 fn kind(request: &Request<Body>) -> Kind {
     let content_type = content_type(request);
     if let Some(codec) = content_type.strip_prefix(b"application/grpc-web") {
         if matches!(codec, b"" | b"+proto" | b"-text" | b"-text+proto") { Kind::Web } else { Kind::Other }
-    } else if content_type.starts_with(b"application/grpc") && request.version() == Version::HTTP_2 {
+    } else if is_grpc(content_type) && request.version() == Version::HTTP_2 {
         Kind::Grpc
     } else if request.method() == Method::OPTIONS && request.headers().contains_key(header::ORIGIN) {
         Kind::Web
@@ -292,31 +320,21 @@ fn kind(request: &Request<Body>) -> Kind {
 /// Returns the answer to a request that is not gRPC. The gRPC specification asks for status 415, so that no HTTP client
 /// takes the answer for a success.
 fn not_grpc() -> Response<Body> {
-    const TEXT: &str = "This is a gRPC server: call it by gRPC over HTTP/2, or by gRPC-Web with protobuf messages.\n";
+    const TEXT: &str = "This is a gRPC server: call it by gRPC over HTTP/2, or by gRPC-Web, with protobuf messages.\n";
     let answer = Answer { status: StatusCode::UNSUPPORTED_MEDIA_TYPE, content_type: "text/plain", text: TEXT.into() };
     answer.into_response().map(Body::new)
 }
 
-fn cors(origins: &[String]) -> CorsLayer {
-    let origins = if origins.iter().any(|origin| origin == "*") {
-        AllowOrigin::any()
-    } else {
-        AllowOrigin::list(origins.iter().filter_map(|origin| HeaderValue::from_str(origin).ok()))
-    };
-    CorsLayer::new()
-        .allow_origin(origins)
-        .allow_methods(AllowMethods::mirror_request())
-        .allow_headers(AllowHeaders::mirror_request())
-        .expose_headers(ExposeHeaders::list(
-            [
-                "grpc-status",
-                "grpc-message",
-                "grpc-status-details-bin",
-                keys::OUTCOME,
-                keys::REASON,
-                keys::EPOCH,
-                keys::CALL_ID,
-            ]
-            .map(header::HeaderName::from_static),
-        ))
+fn not_post() -> Response<Body> {
+    let mut response = Answer::text(StatusCode::METHOD_NOT_ALLOWED, "A gRPC call is a POST.\n").into_response();
+    response.headers_mut().insert(header::ALLOW, HeaderValue::from_static("POST"));
+    response.map(Body::new)
+}
+
+/// Returns the answer to a HEAD. hyper would send its body over HTTP/2.
+fn without_body(mut response: Response<Body>) -> Response<Body> {
+    if let Some(length) = http_body::Body::size_hint(response.body()).exact() {
+        response.headers_mut().insert(header::CONTENT_LENGTH, length.into());
+    }
+    response.map(|_| Body::empty())
 }

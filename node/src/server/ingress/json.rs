@@ -1,10 +1,11 @@
 //! Serves calls by the Connect protocol (<https://connectrpc.com/docs/protocol>), and by `google.api.http` rules.
 //!
 //! ```text
-//! HTTP request ─▶ request: which method, which codec ─▶ policy ─▶ gRPC call, to wherever the module is ─▶ response
+//! HTTP request ─▶ request: which method, which codec ─▶ policy ─▶ intake ─▶ gRPC call, to wherever the module is ─▶ response
 //! ```
 //! **Invariant:** the policy admits a call before its body is read. From there on, it is a gRPC call like any other.
 
+mod connect_head;
 mod envelope;
 mod error;
 mod request;
@@ -16,17 +17,18 @@ use std::{
 };
 
 use http::{HeaderValue, header};
-use outpost_json::{Api, HttpRule, Method};
+use outpost_json::{Api, HttpRule, Method, UnknownNames};
+use outpost_proto::descriptors::decode;
 
-use super::calls::Calls;
+use super::calls::{Calls, Peer};
 use crate::{
-    call::ending::CutOff,
     config::IngressSettings,
     context::{
         error::CallError,
         message::{Request, Response},
     },
 };
+pub(super) use error::foreign_page;
 use request::Translation;
 
 /// The door for clients that do not speak gRPC.
@@ -35,7 +37,7 @@ pub(super) struct JsonIngress {
     descriptors: BTreeMap<String, &'static [u8]>,
     /// The tables, which the first request builds. A program without JSON clients never pays for them.
     api: OnceLock<Arc<Api>>,
-    max_message: usize,
+    unknown: UnknownNames,
 }
 
 /// The encoding of a call's messages.
@@ -47,29 +49,39 @@ enum Codec {
 }
 
 impl Codec {
-    /// Appends a response, as the client reads it.
-    fn write(&self, message: &[u8], out: &mut Vec<u8>) -> Result<(), CallError> {
+    /// Appends a response, as the client reads it. Returns its content type, if the response itself names one.
+    fn write(&self, message: &[u8], out: &mut Vec<u8>) -> Result<Option<HeaderValue>, CallError> {
         match self {
             Self::Proto => out.extend_from_slice(message),
             Self::Json(api, method) => api.write(method, None, message, out).map_err(CallError::BadResponse)?,
+            Self::Rule(api, rule) if rule.gives_bytes => {
+                let body = api.body_of(rule, message).map_err(CallError::BadResponse)?;
+                out.extend_from_slice(body.data);
+                let named = Some(body.content_type).filter(|name| !name.is_empty()).map(HeaderValue::try_from);
+                let invalid = |_| CallError::BadResponse("its `content_type` can't be a header".to_owned());
+                return Ok(Some(named.transpose().map_err(invalid)?.unwrap_or(response::BYTES)));
+            }
             Self::Rule(api, rule) => {
                 api.write(&rule.method, rule.response_field, message, out).map_err(CallError::BadResponse)?
             }
         }
-        Ok(())
+        Ok(None)
     }
 }
 
 impl JsonIngress {
     /// Offers the services that have these encoded descriptors. Other services take binary messages only.
     pub(super) fn new(descriptors: BTreeMap<String, &'static [u8]>, settings: &IngressSettings) -> Self {
-        let max_message = usize::try_from(settings.max_message_size.bytes()).unwrap_or(usize::MAX);
-        Self { descriptors, api: OnceLock::new(), max_message }
+        Self { descriptors, api: OnceLock::new(), unknown: settings.json_unknown_names }
     }
 
     fn api(&self) -> &Arc<Api> {
         self.api.get_or_init(|| {
-            let api = Api::new(&self.descriptors, outpost_proto::descriptors::decode);
+            let mut api = Api::new(&self.descriptors, decode);
+            // The standard details of errors are in no file of the program.
+            if let Ok(details) = decode(tonic_types::pb::FILE_DESCRIPTOR_SET) {
+                api.add_messages(&details);
+            }
             for problem in api.problems.iter() {
                 tracing::warn!("{problem}");
             }
@@ -78,27 +90,23 @@ impl JsonIngress {
     }
 
     /// Answers a request. Dropping the future, or the body of the response, ends the call.
-    pub(super) async fn serve(&self, calls: &Calls, mut request: Request, cut: CutOff) -> Response {
+    pub(super) async fn serve(&self, calls: &Calls, mut request: Request, peer: Peer) -> Response {
         let translation = match Translation::of(self, &calls.table, &mut request) {
             Ok(translation) => translation,
             Err(refused) => return refused,
         };
-        let called = async {
-            let admitted = calls.admit(&request)?;
-            match translation.apply(&mut request).await {
-                Ok(()) => Ok(calls.serve(admitted, request, None, cut).await),
-                Err(status) => Err(admitted.refuse(&request, status)),
-            }
+        let answer = match calls.admit(&mut request, |request| translation.apply(request)) {
+            Ok(admitted) => calls.serve(admitted, request, None, peer).await,
+            Err(status) => status.into_http(),
         };
-        let answer = called.await.unwrap_or_else(tonic::Status::into_http);
         let Translation { codec, streams, gzip, is_get, .. } = translation;
         // A plain HTTP client learns of an early error by the status.
-        let fails = matches!(codec, Codec::Rule(..))
-            && answer.headers().get(tonic::Status::GRPC_STATUS).is_some_and(|code| code != "0");
-        let mut response = if streams && !fails {
-            response::stream(codec, answer)
-        } else {
-            response::unary(&codec, gzip, answer).await
+        let fails = answer.headers().get(tonic::Status::GRPC_STATUS).is_some_and(|code| code != "0");
+        let mut response = match &codec {
+            Codec::Rule(..) if fails => response::unary(&codec, gzip, answer).await,
+            Codec::Rule(_, rule) if streams && rule.gives_bytes => response::download(codec, answer).await,
+            _ if streams => response::stream(codec, answer),
+            _ => response::unary(&codec, gzip, answer).await,
         };
         if is_get {
             response.headers_mut().append(header::VARY, HeaderValue::from_static("accept-encoding, origin"));

@@ -1,13 +1,15 @@
-//! Reads and writes envelopes, which gRPC and Connect's streams share: a byte of flags, four bytes of length, a message.
+//! Reads and writes the envelopes of responses, which gRPC and Connect's streams share: a byte of flags, four bytes of length, a message.
 
-use bytes::{Buf as _, Bytes, BytesMut};
+use bytes::{Bytes, BytesMut};
 use http::HeaderMap;
 use http_body_util::BodyExt as _;
 use tonic::{Status, body::Body};
 
-use crate::context::{error::CallError, message::PREFIX};
+use crate::context::{
+    error::CallError,
+    message::{PREFIX, framed_size},
+};
 
-pub(super) const COMPRESSED: u8 = 1;
 /// The flag of the last envelope of a Connect stream.
 pub(super) const END: u8 = 2;
 
@@ -25,30 +27,21 @@ pub(super) fn around<E>(flags: u8, size: usize, write: impl FnOnce(&mut Vec<u8>)
 pub(super) struct Envelopes {
     body: Body,
     read: Bytes,
-    /// The most bytes of a message.
-    most: usize,
-    /// The error for a body that ends within an envelope.
-    broken: fn(String) -> CallError,
     /// The trailers, once the body has ended.
     pub(super) trailers: HeaderMap,
 }
 
 impl Envelopes {
-    pub(super) fn new(body: Body, most: usize, broken: fn(String) -> CallError) -> Self {
-        Self { body, read: Bytes::new(), most, broken, trailers: HeaderMap::new() }
+    pub(super) fn new(body: Body) -> Self {
+        Self { body, read: Bytes::new(), trailers: HeaderMap::new() }
     }
 
     /// Returns the flags and the message of the next envelope.
     pub(super) async fn next(&mut self) -> Result<Option<(u8, Bytes)>, Status> {
         loop {
-            match self.read.get(1..PREFIX).map(|mut length| length.get_u32() as usize) {
-                Some(length) if length > self.most => return Err(CallError::TooLarge { most: self.most }.into()),
-                Some(length) if length <= self.read.len() - PREFIX => {
-                    let flags = self.read[0];
-                    self.read.advance(PREFIX);
-                    return Ok(Some((flags, self.read.split_to(length))));
-                }
-                _ => {}
+            if let Some(size) = framed_size(&self.read).filter(|size| *size <= self.read.len()) {
+                let framed = self.read.split_to(size);
+                return Ok(Some((framed[0], framed.slice(PREFIX..))));
             }
             match self.body.frame().await.transpose()?.map(http_body::Frame::into_data) {
                 Some(Ok(data)) => append(&mut self.read, data),
@@ -60,14 +53,14 @@ impl Envelopes {
                     }
                 }
                 None if self.read.is_empty() => return Ok(None),
-                None => return Err((self.broken)("it ends within a message".to_owned()).into()),
+                None => return Err(CallError::BadResponse("it ends within a message".to_owned()).into()),
             }
         }
     }
 }
 
 /// Appends a part of a body. The first part is not copied.
-pub(super) fn append(read: &mut Bytes, data: Bytes) {
+fn append(read: &mut Bytes, data: Bytes) {
     if read.is_empty() {
         *read = data;
     } else {

@@ -1,17 +1,41 @@
-//! Writes errors as the Connect protocol has them.
+//! Writes errors: as the Connect protocol has them, or as the clients of `google.api.http` rules read them.
 
-use data_encoding::BASE64_NOPAD;
-use http::StatusCode;
-use outpost_json::CODE_NAMES;
+use data_encoding::{BASE64, BASE64_NOPAD};
+use http::{HeaderValue, StatusCode};
+use outpost_json::{Api, CODE_NAMES};
 use prost::Message as _;
 use serde_json::{Value, json};
 use tonic::{Code, Status, body::Body};
 
-use crate::{context::message::Response, server::http1::Answer};
+use crate::{context::message::Response, server::plain_http::Answer};
 
-pub(super) fn to_json(status: &Status) -> Value {
+fn details(status: &Status) -> Vec<prost_types::Any> {
+    tonic_types::Status::decode(status.details()).unwrap_or_default().details
+}
+
+/// Returns the JSON of a `google.rpc.Status`. A detail of an unknown type keeps its bytes.
+pub(super) fn rpc_status(api: &Api, status: &Status) -> Value {
+    let detail =
+        |any| api.detail(&any).unwrap_or_else(|| json!({"@type": any.type_url, "value": BASE64.encode(&any.value)}));
+    let details: Vec<Value> = details(status).into_iter().map(detail).collect();
+    json!({"code": status.code() as i32, "message": status.message(), "details": details})
+}
+
+/// Returns the body of a rule's error. Clients of grpc-gateway and Envoy read a `google.rpc.Status`. Google's own
+/// libraries read the member `error` (<https://google.aip.dev/193>). Each ignores the other's part.
+pub(super) fn of_rule(api: &Api, status: &Status, http: StatusCode) -> Value {
+    let mut body = rpc_status(api, status);
+    let mut error = body.clone();
+    error["code"] = http.as_u16().into();
+    error["status"] = CODE_NAMES[status.code() as usize].replace("canceled", "cancelled").to_uppercase().into();
+    body["error"] = error;
+    body
+}
+
+/// Returns an error of the Connect protocol.
+pub(super) fn of_connect(status: &Status) -> Value {
     let mut error = json!({"code": CODE_NAMES[status.code() as usize], "message": status.message()});
-    let details = tonic_types::Status::decode(status.details()).unwrap_or_default().details;
+    let details = details(status);
     if !details.is_empty() {
         let detail = |any: &prost_types::Any| json!({"type": any.type_url.rsplit('/').next(), "value": BASE64_NOPAD.encode(&any.value)});
         error["details"] = details.iter().map(detail).collect();
@@ -36,8 +60,19 @@ pub(super) fn http_status(code: Code) -> StatusCode {
     }
 }
 
-/// Returns the answer to a request that is no call of any method.
-pub(super) fn no_call(status: StatusCode, message: String) -> Response {
-    let text = to_json(&Status::unimplemented(message)).to_string();
-    Answer { status, content_type: "application/json", text: text.into() }.into_response().map(Body::new)
+/// Returns the answer to a request that is no call of any method. With an `api`, the request has the path of a rule.
+pub(super) fn no_call(api: Option<&Api>, http: StatusCode, message: String) -> Response {
+    let status = Status::unimplemented(message);
+    answer(http, &api.map_or_else(|| of_connect(&status), |api| of_rule(api, &status, http)))
+}
+
+/// Returns the answer to a page that may not call.
+pub(in crate::server::ingress) fn foreign_page(origin: &HeaderValue) -> Response {
+    let origin = String::from_utf8_lossy(origin.as_bytes());
+    let message = format!("pages of the origin `{origin:.200}` may not call; list it in `ingress.grpc_web_origins`");
+    answer(StatusCode::FORBIDDEN, &of_connect(&Status::permission_denied(message)))
+}
+
+fn answer(status: StatusCode, body: &Value) -> Response {
+    Answer { status, content_type: "application/json", text: body.to_string().into() }.into_response().map(Body::new)
 }

@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, convert::Infallible, io::Read as _, mem};
 
 use bytes::Bytes;
 use flate2::{Compression, bufread::GzEncoder};
-use futures_util::stream;
+use futures_util::{StreamExt as _, stream};
 use http::{HeaderMap, HeaderName, HeaderValue, header};
 use http_body::Frame;
 use http_body_util::{Full, StreamBody};
@@ -21,10 +21,13 @@ use crate::context::{error::CallError, message::Response};
 /// The size from which a response is worth compressing.
 const COMPRESS_FROM: usize = 1 << 10;
 
+/// The type of a `google.api.HttpBody` that names none.
+pub(super) const BYTES: HeaderValue = HeaderValue::from_static("application/octet-stream");
+
 /// Returns the metadata and the messages of a response. The headers of a response without a body are its trailers.
 fn open(answer: Response) -> (HeaderMap, Envelopes) {
     let (mut parts, body) = answer.into_parts();
-    let mut messages = Envelopes::new(body, usize::MAX, CallError::BadResponse);
+    let mut messages = Envelopes::new(body);
     if parts.headers.contains_key(Status::GRPC_STATUS) {
         messages.trailers = mem::take(&mut parts.headers);
     }
@@ -63,37 +66,72 @@ pub(super) async fn unary(codec: &Codec, gzip: bool, answer: Response) -> Respon
         match next(&mut messages).await? {
             Some(message) if next(&mut messages).await?.is_none() => {
                 let mut body = Vec::with_capacity(2 * message.len() + 64);
-                codec.write(&message, &mut body)?;
-                Ok::<_, Status>(body)
+                let media_type = codec.write(&message, &mut body)?;
+                Ok::<_, Status>((body, media_type))
             }
             _ => Err(CallError::BadResponse("it is not exactly one message".to_owned()).into()),
         }
     };
-    let (code, mut body, trailers) = match read.await {
-        Ok(body) => (Code::Ok, body, messages.trailers),
-        Err(status) => {
-            (status.code(), error::to_json(&status).to_string().into(), status.metadata().clone().into_headers())
-        }
+    let (mut body, media_type) = match read.await {
+        Ok(read) => read,
+        Err(status) => return failure(codec, headers, &status),
     };
-    for (name, value) in &metadata(trailers) {
-        if let Ok(name) = HeaderName::try_from(format!("trailer-{name}")) {
-            headers.append(name, value.clone());
-        }
-    }
+    add_trailers(&mut headers, messages.trailers);
     let mut packed = Vec::new();
+    // A body of another type may be compressed already.
     if gzip
-        && code == Code::Ok
+        && media_type.is_none()
         && body.len() >= COMPRESS_FROM
         && GzEncoder::new(&*body, Compression::fast()).read_to_end(&mut packed).is_ok()
     {
         body = packed;
         headers.insert(header::CONTENT_ENCODING, HeaderValue::from_static("gzip"));
     }
-    let media_type =
-        if let (Codec::Proto, Code::Ok) = (codec, code) { "application/proto" } else { "application/json" };
-    let mut response = respond(headers, media_type, Body::new(Full::from(body)));
-    *response.status_mut() = error::http_status(code);
+    let usual = if let Codec::Proto = codec { "application/proto" } else { "application/json" };
+    respond(headers, media_type.unwrap_or_else(|| HeaderValue::from_static(usual)), Body::new(Full::from(body)))
+}
+
+/// Returns an error that has an HTTP status of its own.
+fn failure(codec: &Codec, mut headers: HeaderMap, status: &Status) -> Response {
+    let http = error::http_status(status.code());
+    let body = match codec {
+        Codec::Rule(api, _) => error::of_rule(api, status, http),
+        Codec::Proto | Codec::Json(..) => error::of_connect(status),
+    };
+    add_trailers(&mut headers, status.metadata().clone().into_headers());
+    let mut response =
+        respond(headers, HeaderValue::from_static("application/json"), Body::new(Full::from(body.to_string())));
+    *response.status_mut() = http;
     response
+}
+
+fn add_trailers(headers: &mut HeaderMap, trailers: HeaderMap) {
+    for (name, value) in &metadata(trailers) {
+        if let Ok(name) = HeaderName::try_from(format!("trailer-{name}")) {
+            headers.append(name, value.clone());
+        }
+    }
+}
+
+/// Returns a stream of `google.api.HttpBody` as one body, with the type of the first message. A later error breaks the
+/// body off, since it has no place for one.
+pub(super) async fn download(codec: Codec, answer: Response) -> Response {
+    async fn part(codec: &Codec, messages: &mut Envelopes) -> Result<Option<(Frame<Bytes>, HeaderValue)>, Status> {
+        let Some(message) = next(messages).await? else { return Ok(None) };
+        let mut data = Vec::new();
+        let media_type = codec.write(&message, &mut data)?;
+        Ok(Some((Frame::data(data.into()), media_type.unwrap_or(BYTES))))
+    }
+    let (headers, mut messages) = open(answer);
+    let (first, media_type) = match part(&codec, &mut messages).await {
+        Ok(Some(first)) => first,
+        Ok(None) => return respond(headers, BYTES, Body::empty()),
+        Err(status) => return failure(&codec, headers, &status),
+    };
+    let rest = stream::try_unfold((codec, messages), async |(codec, mut messages)| {
+        Ok::<_, Status>(part(&codec, &mut messages).await?.map(|(frame, _)| (frame, (codec, messages))))
+    });
+    respond(headers, media_type, Body::new(StreamBody::new(stream::iter([Ok(first)]).chain(rest))))
 }
 
 /// Returns a stream. It has HTTP status 200, and any error at its end.
@@ -113,11 +151,13 @@ pub(super) fn stream(codec: Codec, answer: Response) -> Response {
             Err(status) => (Frame::data(end(&codec, Some(&status), status.metadata().clone().into_headers())), None),
         }))
     });
-    respond(headers, media_type, Body::new(StreamBody::new(frames)))
+    respond(headers, HeaderValue::from_static(media_type), Body::new(StreamBody::new(frames)))
 }
 
 fn item(codec: &Codec, message: &[u8]) -> Result<Bytes, CallError> {
-    let Codec::Rule(..) = codec else { return envelope::around(0, 2 * message.len(), |out| codec.write(message, out)) };
+    let Codec::Rule(..) = codec else {
+        return envelope::around(0, 2 * message.len(), |out| codec.write(message, out).map(drop));
+    };
     let mut line = br#"{"result":"#.to_vec();
     codec.write(message, &mut line)?;
     line.extend_from_slice(b"}\n");
@@ -125,7 +165,11 @@ fn item(codec: &Codec, message: &[u8]) -> Result<Bytes, CallError> {
 }
 
 fn end(codec: &Codec, error: Option<&Status>, trailers: HeaderMap) -> Bytes {
-    let mut end = error.map_or(json!({}), |status| json!({"error": error::to_json(status)}));
+    let mut end = match (codec, error) {
+        (_, None) => json!({}),
+        (Codec::Rule(api, _), Some(status)) => json!({"error": error::rpc_status(api, status)}),
+        (_, Some(status)) => json!({"error": error::of_connect(status)}),
+    };
     let trailers = metadata(trailers);
     let mut lists = BTreeMap::<_, Vec<_>>::new();
     for (name, value) in trailers.iter() {
@@ -141,8 +185,8 @@ fn end(codec: &Codec, error: Option<&Status>, trailers: HeaderMap) -> Bytes {
     }
 }
 
-fn respond(mut headers: HeaderMap, media_type: &'static str, body: Body) -> Response {
-    headers.insert(header::CONTENT_TYPE, HeaderValue::from_static(media_type));
+fn respond(mut headers: HeaderMap, media_type: HeaderValue, body: Body) -> Response {
+    headers.insert(header::CONTENT_TYPE, media_type);
     let mut response = Response::new(body);
     *response.headers_mut() = headers;
     response

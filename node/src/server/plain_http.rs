@@ -1,4 +1,4 @@
-//! Serves short answers by plain HTTP/1.1, for orchestrators and monitoring.
+//! Serves short answers by HTTP/1.1 or HTTP/2 in plain text, for orchestrators, balancers and monitoring.
 //!
 //! Everybody who can connect gets an answer, so no client may keep others out. Each connection serves one request,
 //! which must arrive in time, and the number of open connections is limited.
@@ -7,19 +7,22 @@ use std::{collections::VecDeque, convert::Infallible, time::Duration};
 
 use bytes::Bytes;
 use futures_util::FutureExt as _;
-use http::{HeaderValue, Request, Response, StatusCode, header, request::Parts};
+use http::{HeaderValue, Method, Request, Response, StatusCode, header, request::Parts};
 use http_body_util::Full;
-use hyper::{body::Incoming, server::conn::http1, service::service_fn};
-use hyper_util::rt::{TokioIo, TokioTimer};
+use hyper::{body::Incoming, service::service_fn};
+use hyper_util::{rt::TokioIo, server::conn::auto};
 use tokio::{
     task::{AbortHandle, JoinSet},
-    time::sleep,
+    time::{sleep, timeout},
 };
+use tokio_util::sync::CancellationToken;
 
-use crate::machine::TcpListener;
+use crate::machine::{ConnectionTask, StreamExecutor, TcpListener, TcpStream};
 
 /// Time limit for the head of a request.
 const PATIENCE: Duration = Duration::from_secs(1);
+/// The most bytes of the head of a request.
+const MAX_HEAD: u32 = 8 << 10;
 /// Maximum number of open connections. A further one closes the oldest, so that no client can keep others out.
 const MAX_CONNECTIONS: usize = 64;
 
@@ -66,18 +69,45 @@ where
                 continue;
             }
         };
-        let answer = answer.clone();
-        let answer = service_fn(move |request: Request<Incoming>| {
-            let answer = answer(request.into_parts().0);
-            async move { Ok::<_, Infallible>(answer.await.into_response()) }
-        });
-        let mut http = http1::Builder::new();
-        http.timer(TokioTimer::new()).header_read_timeout(PATIENCE).keep_alive(false).max_buf_size(8 << 10);
-        let served = tokio::time::timeout(limit, http.serve_connection(TokioIo::new(stream), answer));
+        let served = timeout(limit, serve_connection(stream, answer.clone()));
         oldest.retain(|connection| !connection.is_finished());
         while oldest.len() >= MAX_CONNECTIONS {
             oldest.pop_front().inspect(AbortHandle::abort);
         }
         oldest.push_back(open.spawn(async move { drop(served.await) }.boxed()));
     }
+}
+
+async fn serve_connection<F, A>(stream: TcpStream, answer: F)
+where
+    F: Fn(Parts) -> A + Send + 'static,
+    A: Future<Output = Answer> + Send + 'static,
+{
+    let asked = CancellationToken::new();
+    let asks = asked.clone();
+    let answer = service_fn(move |request: Request<Incoming>| {
+        asks.cancel();
+        let is_head = request.method() == Method::HEAD;
+        let answer = answer(request.into_parts().0).map(Answer::into_response);
+        // hyper would send the body of a HEAD over HTTP/2.
+        answer.map(move |response| {
+            Ok::<_, Infallible>(if is_head { response.map(|_| Full::default()) } else { response })
+        })
+    });
+    let streams = StreamExecutor::staying();
+    let mut http = auto::Builder::new(streams.clone());
+    http.http1().keep_alive(false).max_buf_size(MAX_HEAD as usize);
+    http.http2().max_concurrent_streams(1).max_header_list_size(MAX_HEAD);
+    let mut connection = ConnectionTask::new(http.serve_connection(TokioIo::new(stream), answer), streams);
+    tokio::select! {
+        biased;
+        _ = &mut connection => return,
+        () = asked.cancelled() => {}
+        () = sleep(PATIENCE) => return,
+    }
+    // A client of HTTP/2 would keep the connection, and its next probe would meet the end of the time limit.
+    if let Some(connection) = connection.connection() {
+        connection.graceful_shutdown();
+    }
+    let _ = connection.await;
 }

@@ -1,0 +1,142 @@
+//! The fuzz targets of the door for JSON. They use the service `Library` of the tests, which has a field of each type.
+
+use std::{
+    collections::BTreeMap,
+    future::ready,
+    sync::{Arc, LazyLock},
+};
+
+use bytes::Bytes;
+use futures_util::{FutureExt as _, future::BoxFuture, stream};
+use http::{Uri, Version, header};
+use http_body::Frame;
+use http_body_util::{BodyExt as _, StreamBody};
+use outpost_json::{Api, HttpBody, UnknownNames, parameters};
+use outpost_proto::descriptors::decode;
+use prost_reflect::{DescriptorPool, DynamicMessage};
+use tokio::runtime::{Builder, Runtime};
+use tonic::{Status, body::Body};
+
+use super::{
+    calls::{Callers, Calls, Peer},
+    intake::Intake,
+    json::JsonIngress,
+};
+use crate::{
+    BoxError,
+    call::{slot::Slot, table::Table},
+    config::{IngressSettings, Size},
+    context::message::{Request, Response},
+    host::local::GrpcService,
+    link::frame,
+};
+
+const SERVICE: &str = "library.v1.Library";
+
+static DESCRIPTORS: LazyLock<Vec<u8>> = LazyLock::new(|| {
+    let mut compiler =
+        protox::Compiler::new([concat!(env!("CARGO_MANIFEST_DIR"), "/../tests/proto")]).expect("a folder");
+    compiler
+        .include_imports(true)
+        .open_file("library/v1/library.proto")
+        .expect("a valid file")
+        .encode_file_descriptor_set()
+});
+static POOL: LazyLock<DescriptorPool> = LazyLock::new(|| decode(&DESCRIPTORS).expect("valid descriptors"));
+static API: LazyLock<Api> = LazyLock::new(|| Api::new(&services(), decode));
+
+fn services() -> BTreeMap<String, &'static [u8]> {
+    [(SERVICE.to_owned(), DESCRIPTORS.as_slice())].into()
+}
+
+/// A module that answers with the bytes of its request.
+struct Echo;
+
+impl GrpcService for Echo {
+    fn call(&self, request: Request) -> BoxFuture<'static, Result<Response, BoxError>> {
+        let body = request.into_body().with_trailers(ready(Some(Ok(frame::ok()))));
+        ready(Ok(Response::new(Body::new(body)))).boxed()
+    }
+}
+
+/// Splits an input as HTTP/1.1 would: a verb and a URL, headers, an empty line, and a body.
+fn request(data: &[u8]) -> Option<http::Request<&[u8]>> {
+    let end = data.windows(2).position(|pair| pair == b"\n\n").unwrap_or(data.len());
+    let mut lines = str::from_utf8(&data[..end]).ok()?.lines();
+    let (verb, url) = lines.next()?.split_once(' ')?;
+    let head = http::Request::builder().method(verb).uri(url).version(Version::HTTP_2);
+    let head =
+        lines.filter_map(|line| line.split_once(": ")).fold(head, |head, (name, value)| head.header(name, value));
+    head.body(data.get(end + 2..).unwrap_or_default()).ok()
+}
+
+/// Serves a request twice: with its body in one frame, and in many. The answers must be the same, an answer that calls itself
+/// JSON must be JSON, and no memory may stay reserved.
+pub fn json_door(data: &[u8]) {
+    static DOOR: LazyLock<(JsonIngress, Calls, Runtime)> = LazyLock::new(|| {
+        let settings = IngressSettings { max_message_size: Size::kibibytes(64), ..IngressSettings::default() };
+        let slot = Slot::built_in(SERVICE, Box::new(Echo));
+        slot.service.deliveries.learn(SERVICE, &DESCRIPTORS);
+        let calls = Calls::of(Arc::new(Table::new([Arc::new(slot)])), Callers::Clients);
+        let runtime = Builder::new_current_thread().enable_time().build().expect("a runtime");
+        (JsonIngress::new(services(), &settings), Calls { intake: Some(Intake::new(&settings)), ..calls }, runtime)
+    });
+    let (door, calls, runtime) = &*DOOR;
+    let Some(request) = request(data) else { return };
+    let serve = async |frame_size: usize| {
+        let frames =
+            request.body().chunks(frame_size).map(|part| Ok::<_, Status>(Frame::data(Bytes::copy_from_slice(part))));
+        let frames: Vec<_> = frames.collect();
+        let body = if frames.is_empty() { Body::empty() } else { Body::new(StreamBody::new(stream::iter(frames))) };
+        let (head, body) = door.serve(calls, request.clone().map(|_| body), Peer::default()).await.into_parts();
+        (head, body.collect().await.map(|whole| whole.to_bytes()).ok())
+    };
+    let (head, body) = runtime.block_on(serve(usize::MAX));
+    let (other_head, other_body) = runtime.block_on(serve(3));
+    let has_deadline = ["connect-timeout-ms", "grpc-timeout"].iter().any(|name| request.headers().contains_key(*name));
+    assert!(has_deadline || (head.status, &body) == (other_head.status, &other_body), "{body:?} is not {other_body:?}");
+    let is_json = head.headers[header::CONTENT_TYPE] == "application/json"
+        && !head.headers.contains_key(header::CONTENT_ENCODING);
+    if is_json && !(head.status.is_success() && request.uri().path().starts_with("/v1/scans")) {
+        serde_json::from_slice::<serde::de::IgnoredAny>(&body.expect("a whole body")).expect("JSON");
+    }
+    assert_eq!(calls.intake.as_ref().map(Intake::used), Some(0));
+}
+
+/// Reads a request by its rule. Returns the path of the method, and the message.
+fn read_by_rule(verb: &str, url: &Uri, data: &[u8]) -> Option<(&'static str, Vec<u8>)> {
+    let rule = API.rule(verb, url.path()).ok()?;
+    let mut message = Vec::new();
+    let body = HttpBody { content_type: String::new(), data };
+    API.read_by(rule, UnknownNames::default().into(), url, &body, &mut message).ok()?;
+    Some((&rule.method.path, message))
+}
+
+/// Reads a query. If it is accepted, each parameter that begins with a field must have changed the message.
+pub fn json_query(data: &[u8]) {
+    let read = |query: &str| Some(read_by_rule("GET", &format!("/v1/books/tags?{query}").parse().ok()?, b"")?.1);
+    let Some(query) = str::from_utf8(data).ok().filter(|query| query.len() < 2000 && !query.contains('#')) else {
+        return;
+    };
+    let Some(whole) = read(query) else { return };
+    let book = POOL.get_message_by_name("library.v1.Book").expect("the request");
+    let pairs: Vec<&str> = query.split('&').collect();
+    for (index, pair) in pairs.iter().enumerate() {
+        let Some((name, _)) = parameters(pair).next() else { continue };
+        let name = String::from_utf8_lossy(&name);
+        let first = name.split(['.', '[']).next().unwrap_or_default();
+        let is_field = book.get_field_by_name(first).or_else(|| book.get_field_by_json_name(first)).is_some();
+        let without =
+            read(&[&pairs[..index], &pairs[index + 1..]].concat().join("&")).expect("fewer parameters are valid too");
+        assert_eq!(without != whole, is_field, "`{pair}`");
+    }
+}
+
+/// Reads a request by its rule. If it is accepted, another decoder of protobuf must accept the message.
+pub fn json_rules(data: &[u8]) {
+    let Some(request) = request(data) else { return };
+    let Some((path, message)) = read_by_rule(request.method().as_str(), request.uri(), request.body()) else { return };
+    let service = POOL.get_service_by_name(SERVICE).expect("the service");
+    let method = service.methods().find(|method| path.rsplit('/').next() == Some(method.name())).expect("the method");
+    DynamicMessage::decode(method.input(), message.as_slice()).expect("a message of the method");
+}

@@ -1,0 +1,317 @@
+//! Receives the messages of requests within the node's bounds, whichever door they come by.
+//!
+//! ```text
+//! body ─▶ whole message: size, time, memory ─▶ decompressed ─▶ translated ─▶ plain message of gRPC
+//! ```
+//! **Invariant (INV-14):** no part of a message goes on before all of it is there. Its bytes are reserved as they come, and
+//! stay reserved until the answer begins.
+
+use std::{future::poll_fn, mem, pin::Pin, sync::Arc, task::Poll, time::Duration};
+
+use bytes::Bytes;
+use futures_util::{FutureExt as _, stream};
+use http_body::{Body as _, Frame};
+use http_body_util::{BodyExt as _, StreamBody};
+use outpost_proto::keys::metadata as keys;
+use tokio::time::{Instant, sleep_until};
+use tokio_util::sync::CancellationToken;
+use tonic::{Code, Status, body::Body, metadata::MetadataValue};
+
+use crate::{
+    call::{
+        memory::{MemoryLimit, Reservation},
+        upload::{RequestFault, Upload},
+    },
+    config::IngressSettings,
+    context::{
+        compression::Encoding,
+        error::CallError,
+        headers,
+        message::{PREFIX, Request, framed_size, put_prefix, resetting},
+    },
+};
+
+/// The bytes that a call with a stream of its own takes beside its headers and its message: its task and its buffers.
+const CALL_SIZE: usize = 8 << 10;
+/// The same for a call in the shared stream of another node.
+const CARRIED_SIZE: usize = 2 << 10;
+/// When memory is short, a message is given up that has taken this long, or whose sender has been silent for that long.
+const SLOW: Duration = Duration::from_secs(1);
+const SILENT: Duration = Duration::from_millis(100);
+
+/// The flag of a compressed message.
+const COMPRESSED: u8 = 1;
+
+/// The bounds for the requests of a node. All clones share the memory.
+#[derive(Debug, Clone)]
+pub(crate) struct Intake {
+    memory: Arc<MemoryLimit>,
+    max_message: usize,
+    timeout: Duration,
+}
+
+/// A function that appends the wire bytes of a message, or says why it has none. It may give up at the size that it is told.
+pub(super) type Translator = Box<dyn Fn(&[u8], usize, &mut Vec<u8>) -> Result<(), String> + Send + Sync>;
+
+/// The form in which a body has its messages.
+pub(super) struct Format {
+    /// Whether each message has a prefix. Otherwise the body is one message.
+    pub(super) has_envelopes: bool,
+    pub(super) encoding: Option<Encoding>,
+    pub(super) translator: Option<Translator>,
+}
+
+impl Format {
+    /// Reads the format of a gRPC request, and leaves the headers of one that is not compressed.
+    pub(super) fn of_grpc(request: &mut Request) -> Result<Self, CallError> {
+        let encoding = request.headers_mut().remove("grpc-encoding");
+        let encoding = encoding.map(|name| Encoding::parse(name.as_bytes())).transpose()?.flatten();
+        Ok(Self { has_envelopes: true, encoding, translator: None })
+    }
+}
+
+impl Intake {
+    pub(crate) fn new(settings: &IngressSettings) -> Self {
+        Self {
+            memory: MemoryLimit::new(settings.max_request_bytes.in_memory()),
+            max_message: settings.max_message_size.in_memory(),
+            timeout: settings.message_timeout.get(),
+        }
+    }
+
+    /// Returns the bytes that unanswered requests have now.
+    pub(crate) fn used(&self) -> usize {
+        self.memory.used()
+    }
+
+    /// Reserves the memory of a call that has come whole, in the shared stream of another node. Returns `None` if the call
+    /// has to take the general path, which refuses it.
+    pub(super) fn reserve(&self, body: &[u8]) -> Option<Reservation> {
+        let mut reservation = self.memory.reservation(false);
+        (body.len() <= PREFIX + self.max_message && reservation.grow_to(CARRIED_SIZE + body.len()).is_ok())
+            .then_some(reservation)
+    }
+
+    /// Takes over the body of a request. `is_single` says that its method takes exactly one message.
+    ///
+    /// # Errors
+    /// The node has no room for another call.
+    pub(super) fn open(&self, request: &mut Request, format: Format, is_single: bool) -> Result<Upload, CallError> {
+        let is_single = is_single || !format.has_envelopes;
+        let head = CALL_SIZE + headers::size(request.headers()) + request.uri().path().len();
+        let mut reservation = self.memory.reservation(!is_single);
+        reservation.grow_to(head)?;
+        request.headers_mut().remove(http::header::CONTENT_LENGTH);
+        let messages = Messages {
+            body: mem::take(request.body_mut()),
+            unread: Bytes::new(),
+            format,
+            max_message: self.max_message,
+            timeout: self.timeout,
+            head,
+            reservation,
+            is_due: is_single,
+            waits_since: None,
+        };
+        if is_single {
+            return Ok(Upload::Message(messages.only().boxed()));
+        }
+        let fault = RequestFault::default();
+        *request.body_mut() = messages.into_body(fault.clone());
+        Ok(Upload::Stream(fault))
+    }
+}
+
+/// The reader of one request.
+struct Messages {
+    body: Body,
+    /// The rest of the last frame.
+    unread: Bytes,
+    format: Format,
+    max_message: usize,
+    timeout: Duration,
+    /// The reserved bytes that are no part of a message.
+    head: usize,
+    /// A stream keeps the room for its largest message, as the buffer of its module does.
+    reservation: Reservation,
+    /// Whether the sender owes a message, or the rest of one. It may pause between two messages of a stream.
+    is_due: bool,
+    /// The time at which the node first had to wait for the current message.
+    waits_since: Option<Instant>,
+}
+
+impl Messages {
+    /// Reads a request to its end, and returns its only message.
+    async fn only(mut self) -> Result<(Bytes, Reservation), Status> {
+        let framed = match self.format.has_envelopes {
+            true => self.envelope().await?.ok_or(CallError::NotOneMessage("none"))?,
+            false => self.bare().await?,
+        };
+        if self.has_more().await? {
+            return Err(CallError::NotOneMessage("more").into());
+        }
+        Ok((self.decode(framed)?, self.reservation))
+    }
+
+    /// Returns a body that has one message in each frame.
+    fn into_body(self, fault: RequestFault) -> Body {
+        let frames = stream::try_unfold(self, async |mut messages| {
+            let Some(framed) = messages.envelope().await? else { return Ok(None) };
+            messages.is_due = false;
+            messages.waits_since = None;
+            Ok::<_, Status>(Some((Frame::data(messages.decode(framed)?), messages)))
+        });
+        Body::new(StreamBody::new(frames).map_err(move |mut status| {
+            if !headers::is_of_a_node(status.metadata().as_ref()) {
+                return status;
+            }
+            // The module may have had earlier messages.
+            status.metadata_mut().insert(keys::OUTCOME, MetadataValue::from_static(headers::UNKNOWN));
+            fault.set(status.clone());
+            resetting(status)
+        }))
+    }
+
+    /// Returns the next message with its prefix, or `None` at the end.
+    async fn envelope(&mut self) -> Result<Option<Bytes>, Status> {
+        if !self.has_more().await? {
+            return Ok(None);
+        }
+        self.is_due = true;
+        // Whoever sends no envelope at all must not learn that its first letters are too large a length.
+        if let flags @ 2.. = self.unread[0] {
+            let problem =
+                format!("it begins with the byte {flags}; a message needs an envelope, which begins with 0 or 1");
+            return Err(CallError::BadRequest(problem).into());
+        }
+        // Most messages come in one frame, and need no copy.
+        if let Some(size) = framed_size(&self.unread).filter(|size| *size <= self.unread.len()) {
+            self.reserve(size)?;
+            return Ok(Some(self.unread.split_to(size)));
+        }
+        let mut framed = Vec::new();
+        self.fill(&mut framed, PREFIX).await?;
+        let size = framed_size(&framed).unwrap_or(PREFIX);
+        self.check(size)?;
+        self.fill(&mut framed, size).await?;
+        if framed.len() < size {
+            return Err(CallError::BadRequest("it ends within a message".to_owned()).into());
+        }
+        Ok(Some(framed.into()))
+    }
+
+    /// Returns the whole body, as a message with a prefix.
+    async fn bare(&mut self) -> Result<Bytes, Status> {
+        let announced = self.body.size_hint().exact().and_then(|size| usize::try_from(size).ok());
+        let most = PREFIX.saturating_add(announced.unwrap_or(self.max_message));
+        self.check(most)?;
+        let mut framed = vec![0; PREFIX];
+        self.fill(&mut framed, most).await?;
+        if self.has_more().await? {
+            return Err(CallError::TooLarge { most: self.max_message }.into());
+        }
+        seal(&mut framed);
+        framed[0] = if self.format.encoding.is_some() { COMPRESSED } else { 0 };
+        Ok(framed.into())
+    }
+
+    /// Reads until `buffer` has this size, or the body ends. The buffer grows with what has come, and not with what the
+    /// sender has announced.
+    async fn fill(&mut self, buffer: &mut Vec<u8>, size: usize) -> Result<(), Status> {
+        while buffer.len() < size && self.has_more().await? {
+            let part = self.unread.split_to(self.unread.len().min(size - buffer.len()));
+            if buffer.len() + part.len() > buffer.capacity() {
+                let capacity = (buffer.len() + part.len()).max(2 * buffer.capacity()).min(size);
+                self.reserve(capacity)?;
+                buffer.reserve_exact(capacity - buffer.len());
+            }
+            buffer.extend_from_slice(&part);
+        }
+        Ok(())
+    }
+
+    /// Waits until there are unread bytes. Returns `false` at the end of the body.
+    async fn has_more(&mut self) -> Result<bool, Status> {
+        while self.unread.is_empty() {
+            // An empty rest would keep the buffer that its frame was read into.
+            self.unread = Bytes::new();
+            let frame = match poll_fn(|cx| Poll::Ready(Pin::new(&mut self.body).poll_frame(cx))).await {
+                Poll::Ready(frame) => frame,
+                // The wait is boxed, so that other calls do not carry its size.
+                Poll::Pending if self.is_due => Box::pin(self.late_frame()).await?,
+                Poll::Pending => self.body.frame().await,
+            };
+            let Some(frame) = frame else {
+                self.body = Body::empty();
+                return Ok(false);
+            };
+            self.unread = frame.map_err(unreadable)?.into_data().unwrap_or_default();
+        }
+        Ok(true)
+    }
+
+    /// Waits for a frame that the sender owes, unless the time for its message ends, or others need its memory.
+    async fn late_frame(&mut self) -> Result<Option<Result<Frame<Bytes>, Status>>, CallError> {
+        let now = Instant::now();
+        let since = *self.waits_since.get_or_insert(now);
+        let evicted = CancellationToken::new();
+        self.reservation.lag((since + SLOW).min(now + SILENT), evicted.clone());
+        let frame = tokio::select! {
+            biased;
+            () = sleep_until(since + self.timeout) => Err(CallError::SlowRequest(self.timeout)),
+            // The reservation has the error.
+            () = evicted.cancelled() => Ok(None),
+            frame = self.body.frame() => Ok(frame),
+        };
+        self.reservation.catch_up()?;
+        frame
+    }
+
+    /// Returns a message as its module takes it.
+    fn decode(&mut self, framed: Bytes) -> Result<Bytes, CallError> {
+        let plain = match (framed[0], self.format.encoding) {
+            (COMPRESSED, Some(encoding)) => Some(encoding.decompress(&framed[PREFIX..], self.max_message)?),
+            (COMPRESSED, None) => return Err(CallError::NoEncoding),
+            _ if self.format.translator.is_none() => return Ok(framed),
+            _ => None,
+        };
+        let message = plain.as_deref().unwrap_or(&framed[PREFIX..]);
+        self.reserve(PREFIX + message.len())?;
+        let mut out = Vec::with_capacity(PREFIX + message.len());
+        out.resize(PREFIX, 0);
+        match &self.format.translator {
+            None => out.extend_from_slice(message),
+            Some(translate) => {
+                let translated = translate(message, PREFIX + self.max_message, &mut out);
+                self.reserve(out.len())?;
+                translated.map_err(CallError::BadRequest)?;
+                out.shrink_to(PREFIX + message.len());
+            }
+        }
+        seal(&mut out);
+        Ok(out.into())
+    }
+
+    /// Checks the size of a message with its prefix.
+    fn check(&self, size: usize) -> Result<(), CallError> {
+        if size - PREFIX > self.max_message { Err(CallError::TooLarge { most: self.max_message }) } else { Ok(()) }
+    }
+
+    fn reserve(&mut self, size: usize) -> Result<(), CallError> {
+        self.check(size.max(PREFIX))?;
+        self.reservation.grow_to(self.head + size)
+    }
+}
+
+/// Writes the prefix of a message, for which the first bytes were left free.
+fn seal(framed: &mut [u8]) {
+    put_prefix(framed.len() - PREFIX, &mut &mut *framed);
+}
+
+/// Returns the error of a body as a fault of the request, unless the sender has given the call up.
+fn unreadable(error: Status) -> Status {
+    match error.code() {
+        Code::Cancelled | Code::Aborted => error,
+        _ => CallError::BadRequest(error.message().to_owned()).into(),
+    }
+}

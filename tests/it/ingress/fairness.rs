@@ -1,0 +1,108 @@
+//! INV-14: one client can't keep the others from a module's budget or pool.
+
+use outpost::Budget;
+use outpost_testkit::TestCluster;
+
+use super::*;
+
+/// Starts two nodes, of which one hosts `kinds` with a budget. Returns the addresses of the host and of the other node.
+async fn budgeted(budget: Budget, settings: &[(&str, &str)]) -> (TestCluster, Obedient, [SocketAddr; 2]) {
+    let kinds = Obedient::default();
+    let service = kinds.clone();
+    let program = move || {
+        let service = service.clone();
+        let new = move || std::future::ready(Ok::<_, BoxError>(KindsServer::new(service.clone())));
+        App::new("kinds", "1").add(Module::new("kinds", new).stateless().budget(budget.clone()))
+    };
+    let setup = nodes(2).set("metrics.listen", "127.0.0.1:0");
+    let cluster = settings.iter().fold(setup, |setup, (key, value)| setup.set(key, value)).start(program).await;
+    let names = [cluster.host_of("kinds").await, cluster.node_without("kinds").await];
+    let addresses = names.map(|name| cluster.node(&name).ingress_address());
+    (cluster, kinds, addresses)
+}
+
+async fn assert_served(address: SocketAddr) {
+    KindsClient::new(channel(address)).unary(ask(Deed::Unspecified)).await.unwrap();
+}
+
+#[tokio::test]
+async fn a_call_takes_no_permit_and_no_seat_before_its_request_has_ended() {
+    let (cluster, _, addresses) = budgeted(Budget::new().concurrency(1).queue(0), &[]).await;
+    for placement in ["", "kind = 'pool'\nmin = 1\nmax = 1"] {
+        if !placement.is_empty() {
+            cluster.apply(&format!("[module.kinds]\n{placement}")).await;
+            cluster.hosts_of("kinds", 1).await;
+        }
+        for address in addresses {
+            let stranger = Stranger::connect(address).await;
+            let mut begun = Vec::new();
+            for line in [UNARY, "POST /kinds.v1.Kinds/ServerStream"] {
+                for content_type in ["application/grpc", "application/grpc-web"] {
+                    for sent in [Vec::new(), vec![0, 0], framed(&sized(100_000))] {
+                        let mut exchange = stranger.begin(line, &[("content-type", content_type)]).await;
+                        exchange.write(sent);
+                        begun.push(exchange);
+                    }
+                }
+            }
+            // This call comes after the others, on the same connection.
+            assert_eq!(stranger.call(UNARY, &[GRPC], framed(&sized(100_000))).await.verdict(), "0", "{placement}");
+            assert_served(address).await;
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_unary_answer_that_nobody_reads_holds_no_permit() {
+    let (_cluster, _, addresses) = budgeted(Budget::new().concurrency(1).queue(0), &[]).await;
+    for address in addresses {
+        let stranger = Stranger::deaf(address).await;
+        let mut unread = stranger.send(UNARY, &[GRPC], framed(&sized(2 << 20))).await;
+        let head = within("the head of the answer", &mut unread.response).await.unwrap();
+        assert!(!head.headers().contains_key("grpc-status"), "{head:?}");
+        assert_served(address).await;
+    }
+}
+
+#[tokio::test]
+async fn a_flood_on_one_connection_yields_its_place_in_the_queue() {
+    let budget = Budget::new().concurrency(1).queue(3).queue_timeout(std::time::Duration::from_secs(60));
+    let (_cluster, kinds, addresses) = budgeted(budget, &[]).await;
+    for address in addresses {
+        let stranger = Stranger::connect(address).await;
+        let running = stranger.send(UNARY, &[GRPC], framed(&ask(Deed::Hang))).await;
+        kinds.seen.running(1).await;
+        let mut flood = JoinSet::new();
+        for _ in 0..4 {
+            flood.spawn(stranger.send(UNARY, &[GRPC], framed(&ask(Deed::Unspecified))).await.reply());
+        }
+        assert_eq!(flood.join_next().await.unwrap().unwrap().verdict(), "8 over-budget", "the queue is full");
+        let displacement = async {
+            let displaced = flood.join_next().await.unwrap().unwrap();
+            assert!(displaced.field("grpc-message").contains("more%20calls"), "{displaced:?}");
+            drop(running);
+        };
+        tokio::join!(assert_served(address), displacement);
+        assert!(flood.join_all().await.iter().all(|reply| reply.verdict() == "0"));
+    }
+}
+
+#[tokio::test]
+async fn the_streams_of_one_client_leave_a_permit_for_others() {
+    const BIDI: &str = "POST /kinds.v1.Kinds/Bidi";
+    let settings = [("ingress.client_address_header", "x-forwarded-for")];
+    let (_cluster, kinds, addresses) = budgeted(Budget::new().concurrency(3).queue(0), &settings).await;
+    let [host, other] = [Stranger::connect(addresses[0]).await, Stranger::connect(addresses[1]).await];
+    let _open = [host.begin(BIDI, &[GRPC]).await, other.begin(BIDI, &[GRPC]).await];
+    kinds.seen.running(2).await;
+    for address in addresses {
+        let stranger = Stranger::connect(address).await;
+        // Only the proxy's own entry counts.
+        let refused = stranger.call(BIDI, &[GRPC, ("x-forwarded-for", "192.0.2.1, 127.0.0.1")], "").await;
+        assert_eq!(refused.verdict(), "8 over-budget");
+        assert!(refused.field("grpc-message").contains("2%20streams"), "{refused:?}");
+        assert_eq!(stranger.call(BIDI, &[GRPC, ("x-forwarded-for", "192.0.2.1")], "").await.verdict(), "0");
+        kinds.seen.running(2).await;
+        assert_served(address).await;
+    }
+}

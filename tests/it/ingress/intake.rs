@@ -1,0 +1,168 @@
+//! INV-14: the memory and the time of requests are bounded, and a request is understood whole or refused.
+
+use super::*;
+
+const MEMORY: [(&str, &str); 4] = [
+    ("ingress.max_message_size", "256KiB"),
+    ("ingress.max_request_bytes", "1MiB"),
+    ("ingress.message_timeout", "1h"),
+    ("metrics.listen", "127.0.0.1:0"),
+];
+/// A message of which four fit into the memory, with room left for a fifth that is smaller.
+const LARGE: usize = 190 << 10;
+const PROTO: (&str, &str) = ("content-type", "application/proto");
+const WEB: (&str, &str) = ("content-type", "application/grpc-web");
+const STREAM: (&str, &str) = ("content-type", "application/connect+json");
+const UPLOAD: &str = "POST /kinds.v1.Kinds/ClientStream";
+
+fn hanging(bytes: usize) -> Ask {
+    Ask { payload: vec![0; bytes], ..ask(Deed::Hang) }
+}
+
+#[tokio::test]
+async fn compressed_requests_of_all_doors_share_one_bound() {
+    let fixture = Fixture::new(&MEMORY).await;
+    let stranger = Stranger::connect(fixture.address()).await;
+    let binary = compressed(&hanging(LARGE).encode_to_vec());
+    let json = compressed(format!(r#"{{"deed":"DEED_HANG","text":"{}"}}"#, "a".repeat(LARGE)).as_bytes());
+    let doors = [
+        ([GRPC, ("grpc-encoding", "zstd")], envelope(1, &binary), "8 no-room"),
+        ([WEB, ("grpc-encoding", "zstd")], envelope(1, &binary), "8 no-room"),
+        ([PROTO, ("content-encoding", "zstd")], binary, "429 no-room"),
+        ([JSON, ("content-encoding", "zstd")], json, "429 no-room"),
+    ];
+    let mut running = Vec::new();
+    for (headers, body, _) in &doors {
+        running.push(stranger.send(UNARY, headers, body.clone()).await);
+    }
+    fixture.seen.running(4).await;
+    for (headers, body, verdict) in doors {
+        assert_eq!(stranger.call(UNARY, &headers, body).await.verdict(), verdict, "{headers:?}");
+    }
+    fixture.client().unary(ask(Deed::Unspecified)).await.expect("a small call has room");
+    drop(running);
+    scrape::until(&fixture.node, "outpost_request_bytes", &[], |bytes| bytes == 0.0).await;
+}
+
+#[tokio::test]
+async fn calls_of_other_nodes_count_against_the_bound_of_their_host() {
+    let kinds = Obedient::default();
+    let service = kinds.clone();
+    let setup = MEMORY.iter().fold(nodes(2), |setup, (key, value)| setup.set(key, value));
+    let cluster = setup.start(move || app(service.clone())).await;
+    let handle: KindsHandle = cluster.handle(&cluster.node_without("kinds").await);
+    // Small calls take the shared stream, and large ones have their own.
+    for (bytes, calls) in [(30 << 10, 40), (LARGE, 6)] {
+        let hanging = (0..calls).map(|_| handle.unary(hanging(bytes)).boxed());
+        let (first, ..) = within("a refusal", futures_util::future::select_all(hanging)).await;
+        assert_eq!(crate::external::verdict(&first.unwrap_err()), (Code::ResourceExhausted, "no-room", "not-executed"));
+    }
+    kinds.seen.running(0).await;
+}
+
+#[tokio::test]
+async fn unfinished_requests_yield_their_memory() {
+    let fixture = Fixture::new(&MEMORY).await;
+    let stranger = Stranger::connect(fixture.address()).await;
+    let mut unfinished = JoinSet::new();
+    for _ in 0..4 {
+        let mut exchange = stranger.begin(UNARY, &[GRPC]).await;
+        exchange.write(framed(&sized(LARGE))[..LARGE].to_vec());
+        unfinished.spawn(exchange.reply());
+    }
+    scrape::until(&fixture.node, "outpost_request_bytes", &[], |bytes| bytes >= 4.0 * LARGE as f64).await;
+    let call = async || fixture.client().unary(sized(LARGE)).await.map_err(|status| status.to_string());
+    until("a large call to have room", call).await;
+    assert_eq!(unfinished.join_next().await.unwrap().unwrap().verdict(), "8 no-room");
+}
+
+#[tokio::test]
+async fn a_client_that_reads_no_answers_loses_its_connection_to_others() {
+    let fixture = Fixture::new(&[("ingress.max_response_bytes", "1MiB")]).await;
+    let stranger = Stranger::deaf(fixture.address()).await;
+    let mut unread = stranger.send(UNARY, &[GRPC], framed(&sized(1 << 20))).await;
+    let _head = within("the head of the answer", &mut unread.response).await.unwrap();
+    let mut client = fixture.client();
+    until("the node to close the connection", async || {
+        client.unary(sized(10_000)).await.expect("others are served meanwhile");
+        if stranger.connection.is_finished() { Ok(()) } else { Err("it is open".to_owned()) }
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn the_deadline_and_the_time_limit_run_while_a_message_comes() {
+    let patient = Fixture::new(&MEMORY).await;
+    let stranger = Stranger::connect(patient.address()).await;
+    for (headers, verdict) in
+        [([GRPC, ("grpc-timeout", "50m")], "4 deadline"), ([JSON, ("connect-timeout-ms", "50")], "504 deadline")]
+    {
+        assert_eq!(stranger.begin(UNARY, &headers).await.reply().await.verdict(), verdict);
+    }
+
+    let fixture = Fixture::new(&[("ingress.message_timeout", "500ms")]).await;
+    let (sender, mut answers) = open_call(&mut fixture.client()).await;
+    let stranger = Stranger::connect(fixture.address()).await;
+    let slow = async |line, header| {
+        let mut exchange = stranger.begin(line, &[header]).await;
+        exchange.write(vec![0]);
+        exchange.reply().await.verdict()
+    };
+    let verdicts = tokio::join!(slow(UNARY, GRPC), slow(UNARY, JSON), slow(UPLOAD, GRPC));
+    assert_eq!(<[String; 3]>::from(verdicts), ["4 slow-request", "504 slow-request", "4 slow-request"]);
+    sender.send(ask(Deed::Unspecified)).await.unwrap();
+    answers.message().await.expect("a stream may pause between its messages");
+}
+
+#[tokio::test]
+async fn a_fault_of_a_request_has_the_same_answer_at_each_node() {
+    let cluster = nodes(2).set("ingress.max_message_size", "64KiB").start(|| app(Obedient::default())).await;
+    let good = framed(&ask(Deed::Unspecified));
+    let too_large = framed(&sized(64 << 10));
+    let zstd = ("grpc-encoding", "zstd");
+    for node in cluster.names() {
+        let stranger = Stranger::connect(cluster.node(&node).ingress_address()).await;
+        for line in [UNARY, UPLOAD, "POST /kinds.v1.Kinds/Bidi"] {
+            for (headers, body, verdict) in [
+                (&[GRPC][..], too_large.clone(), "8 too-large"),
+                (&[GRPC, zstd], envelope(1, &compressed(&too_large)), "8 too-large"),
+                (&[GRPC, zstd], envelope(1, b"no zstd"), "3 bad-request"),
+                (&[GRPC], envelope(1, b"x"), "13 no-encoding"),
+                (&[GRPC, ("grpc-encoding", "br")], good.clone(), "12 unknown-encoding"),
+                (&[GRPC], good[..good.len() - 1].to_vec(), "3 bad-request"),
+                (&[GRPC], b"{}".to_vec(), "3 bad-request"),
+            ] {
+                let before = if line == UNARY { &[][..] } else { &good };
+                let reply = stranger.call(line, headers, [before, &body].concat()).await;
+                assert_eq!(reply.verdict(), verdict, "{line} at {node}: {reply:?}");
+            }
+        }
+        let late = stranger.call(UPLOAD, &[GRPC], [&good[..], b"x"].concat()).await;
+        assert_eq!(late.field("outpost-outcome"), "unknown", "the module may have had the first message");
+        for body in [Vec::new(), good.repeat(2)] {
+            assert_eq!(stranger.call(UNARY, &[GRPC], body).await.verdict(), "12 not-one-message");
+        }
+        for (body, text) in [(envelope(0, b"x"), "expected value"), (b"{\"text\":1}".to_vec(), "needs an envelope")] {
+            let end = stranger.call(UPLOAD, &[STREAM], body).await.text();
+            assert!(end.contains("invalid_argument") && end.contains(text), "at {node}: {end}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn grpc_takes_only_posts_of_protobuf_to_plain_paths() {
+    let fixture = Fixture::new(&[]).await;
+    let stranger = Stranger::connect(fixture.address()).await;
+    for (line, content_type, verdict) in [
+        (UNARY, "application/grpc+proto", "0"),
+        ("GET /kinds.v1.Kinds/Unary", "application/grpc", "405"),
+        ("PUT /kinds.v1.Kinds/Unary", "application/grpc", "405"),
+        ("GET /kinds.v1.Kinds/Unary", "application/grpc-web", "405"),
+        (UNARY, "application/grpc+json", "415"),
+        (UNARY, "application/grpcx", "415"),
+        ("POST /kinds.v1.Kinds/Unary?text=a", "application/grpc", "12 not-a-method"),
+    ] {
+        let reply = stranger.call(line, &[("content-type", content_type)], framed(&ask(Deed::Unspecified))).await;
+        assert_eq!(reply.verdict(), verdict, "{line} as {content_type}");
+    }
+}

@@ -1,0 +1,69 @@
+//! A host that passes its health check, and fails its calls at once, must not get most of them.
+
+use std::{
+    net::Ipv4Addr,
+    sync::{Arc, atomic::Ordering},
+};
+
+use futures_util::{StreamExt as _, stream};
+use outpost_testkit::{TestCluster, view::module};
+use outpost_tests::{
+    Obedient, app,
+    cluster::nodes,
+    nameserver::{self, NameServer},
+    outside::Outside,
+    ports,
+    v1::{Ask, KindsHandle},
+};
+use tonic::transport::Server;
+
+use crate::external::explains;
+
+/// Makes 100 calls from a node, four at a time. The first five at the sick host fail, and those that are under way then.
+async fn assert_avoided(cluster: &TestCluster, from: &str, host: &str) {
+    let kinds: KindsHandle = cluster.handle(from);
+    let calls = stream::iter(0..100).map(|_| kinds.unary(Ask::default())).buffer_unordered(4);
+    let failed = calls.filter(|answer| std::future::ready(answer.is_err())).count().await;
+    // A slow machine may outlast the first ejection.
+    assert!((5..=16).contains(&failed), "{failed} calls from {from} have failed");
+    let shows = |view: &_| {
+        let troubles = format!("{:?}", module(view, "kinds")?);
+        if troubles.contains(&format!("avoids {host}")) { Ok(()) } else { Err(troubles) }
+    };
+    cluster.wait_until("the status to show the ejection", shows).await;
+}
+
+#[tokio::test]
+async fn an_external_server_is_ejected() {
+    let names = NameServer::on_free_port().await;
+    let port = ports::reserve().port();
+    let start = |last| Outside::at((Ipv4Addr::new(127, 0, 0, last), port).into(), Server::builder(), &Arc::default());
+    let servers = [1, 2, 3].map(start);
+    servers[1].kinds.is_sick.store(true, Ordering::SeqCst);
+    names.publish(servers.iter().map(|server| server.address.ip()));
+    let address = format!("dns+http://{}/{}.:{port}", names.address, nameserver::NAME);
+    let cluster = nodes(1).set("external.kinds.address", &address).start(|| app(Obedient::default())).await;
+    cluster.move_module("kinds", "external").await;
+    explains(&cluster, "kinds", "it reaches 3 of 3 servers").await;
+    assert_avoided(&cluster, "n1", &format!("the server {}", servers[1].address)).await;
+}
+
+#[tokio::test]
+async fn a_replica_and_a_host_of_a_pool_are_ejected() {
+    for kind in ["kind = 'replicated'\nreplicas = 2", "kind = 'pool'\nmin = 2"] {
+        let program = |node: &str| {
+            let kinds = Obedient::default();
+            kinds.is_sick.store(node == "n2", Ordering::SeqCst);
+            app(kinds)
+        };
+        let setup = nodes(3).set("node.labels.works", "\"yes\"").set_on("n1", "node.labels.works", "\"no\"");
+        let cluster = setup.start_each(program).await;
+        cluster.apply(&format!("[module.kinds]\n{kind}\nrequire = {{ works = 'yes' }}")).await;
+        let on_both = |view: &_| {
+            let hosts = outpost_testkit::view::serves(view, "kinds", 2)?;
+            if hosts == ["n2", "n3"] { Ok(()) } else { Err(hosts.join(", ")) }
+        };
+        cluster.wait_until_at("n1", "both hosts", on_both).await;
+        assert_avoided(&cluster, "n1", "node `n2`").await;
+    }
+}
