@@ -1,5 +1,6 @@
 #!/usr/bin/env bash
-# Calls a node with Connect's official clients for Node, browsers and Python, and validates the OpenAPI documents.
+# Calls a node with Connect's official clients for Node, browsers and Python, and with clients that are generated from
+# its OpenAPI document.
 # Needs npm, Chromium, and a Python with tests/connect/requirements.txt.
 set -euo pipefail
 source "$(dirname "$0")/lib.sh"
@@ -26,3 +27,12 @@ node node.bundle.mjs "http://$address"
 echo "ok: node client"
 python clients.py "http://$address"
 buf curl --http2-prior-knowledge -d '{"text":"by reflection"}' "http://$address/kinds.v1.Kinds/Unary" | grep "by reflection"
+
+openapi-python-client generate --path library.json --meta none --output-path library_client --fail-on-warning >/dev/null
+openapi-python-client generate --path shop.json --meta none --output-path shop_client --fail-on-warning >/dev/null
+python operations.py "http://$address"
+openapi-typescript library.json --output library.d.ts >/dev/null
+tsc --noEmit --strict --skipLibCheck --module preserve --target es2022 operations.ts
+bundle operations.ts --platform=node --format=esm --define:NODE_URL="'http://$address'" --outfile=operations.bundle.mjs
+node operations.bundle.mjs
+echo "ok: openapi-typescript"

@@ -148,7 +148,7 @@ impl<'s> Document<'s> {
     }
 
     /// Adds a rule. OpenAPI forbids paths that differ only in names, so `shapes` has the first names of each path.
-    fn rule(&mut self, rule: &HttpRule, shapes: &mut BTreeMap<Vec<Segment>, Vec<String>>) {
+    fn rule(&mut self, rule: &HttpRule, shapes: &mut BTreeMap<(Vec<Segment>, String), Vec<String>>) {
         let schema = self.schema;
         let template = &rule.template;
         let method = &rule.method;
@@ -156,7 +156,7 @@ impl<'s> Document<'s> {
         if !["get", "put", "post", "delete", "patch", "head", "options"].contains(&verb.as_str()) {
             return;
         }
-        let names = shapes.entry(template.segments.clone()).or_default();
+        let names = shapes.entry((template.segments.clone(), template.verb.clone())).or_default();
         let mut path = String::new();
         let mut parameters = Vec::new();
         for (index, segment) in template.segments.iter().enumerate() {
