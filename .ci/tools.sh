@@ -37,6 +37,14 @@ system_tool() {
   DEBIAN_FRONTEND=noninteractive apt-get -qq -o Acquire::Retries=3 install --no-install-recommends "$2" >/dev/null
 }
 
+# conda_tool COMMAND VERSION: installs a program of conda-forge that is missing, or fails.
+conda_tool() {
+  command -v "$1" >/dev/null && return
+  command -v micromamba >/dev/null || return 1
+  micromamba create --quiet --yes --prefix "$tools/conda/$1" --channel conda-forge "$1=$2" >/dev/null || return 1
+  mkdir -p "$tools/bin" && ln -sf "$tools/conda/$1/bin/$1" "$tools/bin"
+}
+
 # Tests of networks that fail need root and two programs. Without them they are skipped, and say so.
 network_tools() {
   if [ "$(id -u)" = 0 ] && system_tool ip iproute2 && system_tool iptables iptables; then

@@ -1,6 +1,6 @@
 """Uses the shop through proxies: `calls` makes calls of each kind, and `streams COMMAND...` breaks streams by a command.
 
-The streams are read by the loop of docs/errors.md. tests/proxies.sh starts the shop and the proxies.
+`load` calls until its input ends. The streams are read by the loop of docs/errors.md. tests/proxies.sh starts the shop and the proxies.
 """
 
 import argparse
@@ -8,6 +8,7 @@ import collections
 import itertools
 import re
 import subprocess
+import sys
 import threading
 import time
 import types
@@ -20,8 +21,9 @@ from shop_client import Stubs, check, step
 
 TIMEOUT_S = 30
 UPLOADS = 20
-# One through each node: the proxies take turns.
-STREAMS = 3
+# Some through each node. The proxies take turns, but Traefik changes the order from round to round.
+STREAMS = 6
+CALLERS = 4
 
 Event = collections.namedtuple("Event", "sequence")
 Place = collections.namedtuple("Place", "after")
@@ -125,8 +127,30 @@ def streams(pb, channels, command):
     for name, of_proxy in read_by.items():
         errors = sorted(error for stub, _ in of_proxy for error in stub.errors)
         check(errors, f"streams through {name} broke: {', '.join(errors)}")
-        for _, messages in of_proxy:
-            check(messages.result() == [1, 2, 3, 4, 5], "all messages came, each once")
+        check(all(messages.result() == [1, 2, 3, 4, 5] for _, messages in of_proxy), "all messages came, each once")
+
+
+def load(pb, channels):
+    done = threading.Event()
+
+    def call(channel):
+        codes = collections.Counter()
+        while not done.wait(0.02):
+            try:
+                pb.catalog_rpc.CatalogStub(channel).List(pb.catalog.CatalogListRequest(), timeout=TIMEOUT_S)
+                codes["OK"] += 1
+            except grpc.RpcError as error:
+                codes[f"{error.code().name}: {error.details()}"] += 1
+        return codes
+
+    with ThreadPoolExecutor(len(channels) * CALLERS) as threads:
+        callers = {name: [threads.submit(call, channel) for _ in range(CALLERS)] for name, channel in channels.items()}
+        step("calling")
+        sys.stdin.read()
+        done.set()
+    for name, of_proxy in callers.items():
+        codes = sum((caller.result() for caller in of_proxy), collections.Counter())
+        check(list(codes) == ["OK"], f"calls through {name} ended with {dict(codes)}")
 
 
 def errors_of_modules(pb, channels):
@@ -145,11 +169,23 @@ def errors_of_modules(pb, channels):
             raise AssertionError("the loop hides an error of the module")
 
 
+def wait_for_route(pb, channel):
+    """A gateway listens before it has read its routes."""
+    end = time.monotonic() + TIMEOUT_S
+    while True:
+        try:
+            return pb.catalog_rpc.CatalogStub(channel).List(pb.catalog.CatalogListRequest(), timeout=TIMEOUT_S)
+        except grpc.RpcError:
+            if time.monotonic() > end:
+                raise
+            time.sleep(0.05)
+
+
 def main():
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--proxy", action="append", required=True, help="NAME=HOST:PORT; may be given many times")
     parser.add_argument("--stubs", type=Path, required=True, help="folder for the generated stubs")
-    parser.add_argument("what", choices=["calls", "streams"])
+    parser.add_argument("what", choices=["calls", "streams", "load"])
     parser.add_argument("command", nargs=argparse.REMAINDER, help="what breaks the streams")
     arguments = parser.parse_args()
     pb = Stubs(arguments.stubs)
@@ -158,9 +194,12 @@ def main():
         name, address = proxy.split("=")
         channels[name] = grpc.insecure_channel(address)
         grpc.channel_ready_future(channels[name]).result(timeout=TIMEOUT_S)
+        wait_for_route(pb, channels[name])
     if arguments.what == "calls":
         calls(pb, channels)
         errors_of_modules(pb, channels)
+    elif arguments.what == "load":
+        load(pb, channels)
     else:
         streams(pb, channels, arguments.command)
 
