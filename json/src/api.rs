@@ -69,8 +69,8 @@ impl Api {
             is_safe: options.is_some_and(|it| it.idempotency_level() == IdempotencyLevel::NoSideEffects),
         });
         let url = |rule: &HttpRule| (rule.verb.clone(), rule.template.segments.clone(), rule.template.verb.clone());
-        for option in http_rule::options(described) {
-            let rule = HttpRule::new(&self.schema, &method, &option).and_then(|rule| {
+        for (binding, option) in http_rule::options(described).iter().enumerate() {
+            let rule = HttpRule::new(&self.schema, &method, binding, option).and_then(|rule| {
                 match self.rules.iter().find(|other| url(other) == url(&rule)) {
                     Some(other) => Err(format!("{} has the same URL", other.method.path)),
                     None => Ok(rule),
@@ -99,7 +99,10 @@ impl Api {
     /// # Errors
     /// The HTTP methods that have a rule for the path.
     pub fn rule(&self, verb: &str, path: &str) -> Result<&Arc<HttpRule>, Vec<&str>> {
-        let matching = || self.rules.iter().filter(|rule| rule.template.matches(path).is_some());
+        let fitting = || self.rules.iter().filter(|rule| rule.template.matches(path).is_some());
+        // A custom verb, such as `:archive`, must not pass for a part of a name under another HTTP method.
+        let custom = fitting().next().map(|rule| &rule.template.verb);
+        let matching = || fitting().filter(|rule| Some(&rule.template.verb) == custom);
         let of = |verb| matching().find(|rule| rule.verb == verb || rule.verb == "*");
         let found = of(verb).or_else(|| of("GET").filter(|_| verb == "HEAD"));
         found.ok_or_else(|| matching().map(|rule| rule.verb.as_str()).collect())

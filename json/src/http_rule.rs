@@ -7,13 +7,13 @@ use std::sync::Arc;
 use prost_reflect::{DynamicMessage, MethodDescriptor, Value};
 
 use crate::{
+    field_mask,
     http_body::{self, HttpBody},
     method::Method,
     query::{self, Claims, Source, Target},
     reader::{Part, ReadOptions, Reader, UnknownNames},
     schema::{Field, Form, Message, Schema, Shape},
     template::Template,
-    update_mask,
 };
 
 /// A URL of a method.
@@ -21,6 +21,8 @@ use crate::{
 pub struct HttpRule {
     /// The method that the URL calls.
     pub method: Arc<Method>,
+    /// The number of the rule among those of its method. Additional bindings begin at 1.
+    pub(crate) binding: usize,
     /// The HTTP method, such as `GET`; `*` stands for each.
     pub(crate) verb: String,
     pub(crate) template: Template,
@@ -54,7 +56,12 @@ pub(crate) fn options(method: &MethodDescriptor) -> Vec<DynamicMessage> {
 }
 
 impl HttpRule {
-    pub(crate) fn new(schema: &Schema, method: &Arc<Method>, option: &DynamicMessage) -> Result<Self, String> {
+    pub(crate) fn new(
+        schema: &Schema,
+        method: &Arc<Method>,
+        binding: usize,
+        option: &DynamicMessage,
+    ) -> Result<Self, String> {
         let text = |of: &DynamicMessage, name: &str| {
             Some(of.get_field_by_name(name)?.as_str()?.to_owned()).filter(|text| !text.is_empty())
         };
@@ -98,7 +105,7 @@ impl HttpRule {
             Body::Field(field) => is_bytes(method.input, Some(field)),
         };
         let gives_bytes = is_bytes(method.output, response_field);
-        Ok(Self { method: Arc::clone(method), verb, template, body, response_field, takes_bytes, gives_bytes })
+        Ok(Self { method: Arc::clone(method), binding, verb, template, body, response_field, takes_bytes, gives_bytes })
     }
 
     /// Appends the request. The path's variables come after the body, so they replace what the body says.
@@ -111,6 +118,7 @@ impl HttpRule {
         out: &mut Vec<u8>,
     ) -> Result<(), String> {
         let input = schema.get(self.method.input);
+        let output = schema.get(self.method.output);
         self.read_body(input, body, &mut Reader::new(schema, options, out))?;
 
         // An unknown value in a URL is an error, whatever the options say.
@@ -144,14 +152,22 @@ impl HttpRule {
                     return Err(query::IN_THE_BODY.to_owned());
                 }
                 claims.add(schema, &target, Source::Query)?;
-                reader.parameter(&target.path, target.key, text).map(drop).map_err(|error| error.to_string())
+                let is_mask = target.path.last().is_some_and(|field| field_mask::is_one(schema, field));
+                let about = [mask.map_or(output, |(_, resource)| resource), input];
+                let paths = is_mask.then(|| field_mask::from_url(schema, about, text));
+                let hint = if text.contains(' ') { "; a `+` in a URL is a space, so write `%2B`" } else { "" };
+                let set = reader.parameter(&target.path, target.key, paths.as_deref().unwrap_or(text));
+                set.map(drop).map_err(|error| format!("{error}{hint}"))
             };
             set().map_err(|problem| wrong(&name, &problem))?;
         }
         if let Some((mask, resource)) = mask.filter(|(mask, _)| !claims.has(mask)) {
-            let paths = update_mask::paths(schema, resource, body.data).map_err(|error| error.to_string())?;
+            let paths = field_mask::paths(schema, resource, body.data).map_err(|error| error.to_string())?;
             if paths.is_empty() {
-                return Err(format!("the body names no field to change; name some, or set `{}`", mask.json_name));
+                return Err(format!(
+                    "the body names no field of a `{}`; name some, or set `{}` in the query",
+                    resource.name, mask.json_name
+                ));
             }
             reader.mask(mask, &paths).map_err(|error| error.to_string())?;
         }
@@ -183,7 +199,7 @@ impl HttpRule {
             return None;
         };
         let resource = schema.single(&input.fields[field]).filter(|message| message.form == Form::Object)?;
-        Some((update_mask::field(schema, input)?, resource))
+        Some((field_mask::field(schema, input)?, resource))
     }
 }
 

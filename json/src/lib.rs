@@ -15,6 +15,7 @@ mod api;
 mod code;
 mod comments;
 mod error;
+mod field_mask;
 mod http_body;
 mod http_rule;
 mod mapping;
@@ -27,7 +28,6 @@ mod schema;
 mod template;
 #[cfg(test)]
 mod tests;
-mod update_mask;
 mod well_known;
 mod writer;
 

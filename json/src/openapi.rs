@@ -1,9 +1,12 @@
 //! Describes a program's JSON API in OpenAPI 3.1.
 //!
 //! **Invariant:** a generated client can call each listed operation. So the document lacks streams, Connect's GET, and
-//! maps in a query: OpenAPI has no words for the first two, and generators disagree about the third.
+//! paths with `**`, for which OpenAPI has no words. It lacks maps in a query too, about which generators disagree.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use serde_json::{Map, Value, json};
 
@@ -30,7 +33,11 @@ pub fn openapi(api: &Api, comments: &Comments, title: &str, version: &str) -> Va
         Document { schema: &api.schema, comments, paths: json!({}), components: Map::new(), ids: BTreeSet::new() };
     // Rules come first, and so get the plain names in generated clients.
     let mut shapes = BTreeMap::new();
-    for rule in api.rules.iter().filter(|rule| rule.method.is_unary()) {
+    let is_callable =
+        |rule: &&Arc<HttpRule>| rule.method.is_unary() && !rule.template.segments.contains(&Segment::Many);
+    let mut rules: Vec<_> = api.rules.iter().filter(is_callable).collect();
+    rules.sort_by_key(|rule| rule.binding);
+    for rule in rules {
         document.rule(rule, &mut shapes);
     }
     let methods = || api.methods.values().filter(|method| method.is_unary());
@@ -177,9 +184,7 @@ impl<'s> Document<'s> {
             let value = field.map_or(json!({"type": "string"}), |field| self.field(field));
             let parameter = json!({"name": name, "in": "path", "required": true, "schema": value});
             let comment = field.and_then(|field| self.comment(schema.get(method.input), field));
-            let many =
-                (*segment == Segment::Many).then_some("It may have several segments. An escaped `/` stays escaped.");
-            parameters.push(described(parameter, comment.into_iter().chain(many)));
+            parameters.push(described(parameter, comment));
             path += &format!("/{{{name}}}");
         }
         let input = schema.get(method.input);

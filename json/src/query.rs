@@ -8,9 +8,9 @@ use std::collections::{HashMap, HashSet};
 use percent_encoding::percent_decode_str;
 
 use crate::{
-    reader::UnknownNames,
+    reader::{NOT_IN_A_URL, UnknownNames},
     scalar,
-    schema::{Field, MAX_DEPTH, Message, Schema, Shape},
+    schema::{Field, Form, Kind, MAX_DEPTH, Message, Schema, Shape},
 };
 
 pub(crate) const IN_THE_BODY: &str = "the body has this field; set it there";
@@ -51,7 +51,9 @@ impl<'s, 'n> Target<'s, 'n> {
                 // Google's clients add parameters of their own, such as `$alt`.
                 let is_ignored = path.is_empty() && (unknown != UnknownNames::Refuse || step.starts_with('$'));
                 let missing = format!("`{}` has no field `{step:.40}`", message.name);
-                return match similar(message, step) {
+                // A filter such as `pages>3` begins with a field too.
+                let start = step.split(|sign: char| !sign.is_alphanumeric() && !matches!(sign, '_' | '-')).next();
+                return match similar(message, step).or_else(|| similar(message, start?)) {
                     Some(field) => Err(format!("{missing}; write `{}`", field.json_name)),
                     None if is_ignored => Ok(None),
                     None => Err(missing),
@@ -65,6 +67,10 @@ impl<'s, 'n> Target<'s, 'n> {
                     return Ok(Some(Self { path, key: Some(key) }));
                 }
                 _ if after.is_empty() => return Ok(Some(Self { path, key: None })),
+                (_, Some(inner), _) if inner.name == "google.protobuf.Struct" || inner.form == Form::Any => {
+                    return Err(NOT_IN_A_URL.to_owned());
+                }
+                (Shape::List, ..) if matches!(field.kind, Kind::Message(_)) => return Err(NOT_IN_A_URL.to_owned()),
                 (_, Some(inner), Some(more)) => {
                     message = inner;
                     rest = more;

@@ -23,6 +23,8 @@ use crate::{
 /// The most `Any`s within one another. The text of each is scanned again, since its type may come last.
 const MAX_ANYS: usize = 16;
 
+pub(crate) const NOT_IN_A_URL: &str = "a URL can't set a field of this type; call the method with a body";
+
 /// The treatment of a field or an enum's value whose name the schema lacks.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
@@ -113,6 +115,12 @@ impl<'s> Reader<'s> {
             return match (&field.kind, text) {
                 (Kind::Bool, "1" | "True" | "TRUE") => self.scalar(field, "true"),
                 (Kind::Bool, "0" | "False" | "FALSE") => self.scalar(field, "false"),
+                // Generated code would take an unknown number for the first value, which stands for no filter.
+                (Kind::Enum(values), _)
+                    if scalar::is_number(text) && text.parse().ok().and_then(|it| values.get_value(it)).is_none() =>
+                {
+                    Err(Error::custom(scalar::no_value(&field.kind, text)))
+                }
                 _ => self.scalar(field, text),
             };
         };
@@ -126,27 +134,26 @@ impl<'s> Reader<'s> {
             ([], None, Form::Unwrapped) if message.fields[0].shape == Shape::Implicit => {
                 reader.parameter(&[&message.fields[0]], None, text)
             }
-            ([], None, Form::Object | Form::Unwrapped | Form::Any) => {
+            ([], None, Form::Object) if field.shape == Shape::Optional => {
                 Err(Error::custom(format!("a `{}` has no form as a text; name one of its fields", message.name)))
             }
-            ([], None, Form::FieldMask) => {
-                // A URL may have the names of the `.proto` file, which JSON forbids.
-                let path =
-                    |path: &str| if path.contains('_') { Some(path.to_owned()) } else { well_known::read_path(path) };
-                let paths: Option<Vec<_>> = text.split_terminator(',').map(path).collect();
-                reader.put_paths(&paths.ok_or_else(|| serde_json::Error::custom("one of its paths is empty"))?)
-            }
+            ([], None, Form::Object | Form::Unwrapped | Form::Any) => Err(Error::custom(NOT_IN_A_URL)),
+            // The rule has translated the names.
+            ([], None, Form::FieldMask) => reader.put_paths(text.split_terminator(',')),
             ([], None, _) => Seed(reader, Part::Message(message)).visit_str(text),
         })
     }
 
     /// Sets a field of the type `google.protobuf.FieldMask`.
     pub(crate) fn mask(&mut self, field: &Field, paths: &[String]) -> serde_json::Result<bool> {
-        self.nest(field, |reader| reader.put_paths(paths))
+        self.nest(field, |reader| reader.put_paths(paths.iter().map(String::as_str)))
     }
 
-    fn put_paths(&mut self, paths: &[String]) -> serde_json::Result<bool> {
+    fn put_paths<'p>(&mut self, paths: impl Iterator<Item = &'p str>) -> serde_json::Result<bool> {
         for path in paths {
+            if path.is_empty() {
+                return Err(Error::custom("one of its paths is empty"));
+            }
             put_bytes(1, path.as_bytes(), self.out);
         }
         Ok(true)

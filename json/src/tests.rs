@@ -230,6 +230,7 @@ fn a_rule_builds_the_request_from_path_query_and_body() {
         POST /v1/books/a:publish?$alt=json {"name":"b","int32":2} => Publish {"name":"a","int32":2}"#;
     check_rules(UnknownNames::default(), table);
     assert_eq!(API.rule("PUT", "/v1/shelves/1/books/2").unwrap_err(), ["GET", "PATCH"]);
+    assert_eq!(API.rule("GET", "/v1/books/1:publish").unwrap_err(), ["POST"]);
     assert!(API.rule("GET", "/v1/shelves//books/2").unwrap_err().is_empty());
 }
 
@@ -251,9 +252,13 @@ fn a_parameter_that_names_a_field_is_used_or_refused() {
         GET /v1/books/7?byName=a => Get parameter `byName`: it is a map; write `byName[KEY]=VALUE`
         GET /v1/books/7?byNumber[x]=a => Get parameter `byNumber[x]`: `x` is not a whole number
         GET /v1/books/7?tags[]=a => Get parameter `tags[]`: a URL can't name a part of a list
-        GET /v1/books/7?parts.name=a => Get parameter `parts.name`: a URL can't name a part of a list
+        GET /v1/books/7?parts.name=a => Get parameter `parts.name`: a URL can't set a field of this type
         GET /v1/books/7?name.first=a => Get parameter `name.first`: `name` has no part `.first`
         GET /v1/books/7?sequel=a => Get parameter `sequel`: a `library.v1.Book` has no form as a text
+        GET /v1/books/7?int32!=3 => Get parameter `int32!`: `library.v1.Book` has no field `int32!`; write `int32`
+        GET /v1/books/7?color=99 => Get parameter `color`: its enum has no value `99`
+        GET /v1/books/7?mask=name,,tags => Get parameter `mask`: one of its paths is empty
+        GET /v1/books/7?struct.a=1 => Get parameter `struct.a`: a URL can't set a field of this type
         GET /v1/books/7?name=%FF => Get parameter `name`: it is not UTF-8
         GET /v1/books/7 {"name":"a"} => Get this URL takes no body
         POST /v1/books/a:publish?uint32=1 {} => Publish parameter `uint32`: the body has this field
@@ -266,6 +271,17 @@ fn a_parameter_that_names_a_field_is_used_or_refused() {
 }
 
 #[test]
+fn a_mask_in_a_url_gets_the_names_of_the_fields_and_keeps_its_keys() {
+    let url = "/v1/books/tags?mask=sequel.inPrint,other+name,byName.myKey,struct.fooBar,noSuch,*".parse().unwrap();
+    let mut bytes = Vec::new();
+    let rule = API.rule("GET", "/v1/books/tags").unwrap();
+    API.read_by(rule, UnknownNames::default().into(), &url, &HttpBody::default(), &mut bytes).unwrap();
+    let mask = crate::writer::occurrences(&bytes, 32).unwrap()[0];
+    let paths = <prost_types::FieldMask as prost::Message>::decode(mask).unwrap().paths;
+    assert_eq!(paths, ["sequel.in_print", "renamed", "by_name.myKey", "struct.fooBar", "no_such", "*"]);
+}
+
+#[test]
 fn a_patch_without_a_mask_gets_one_from_its_body() {
     let patch = "PATCH /v1/shelves/1/books/2";
     let sequel = r#"Update {"sequel":{"name":"shelves/1/books/2""#;
@@ -275,8 +291,8 @@ fn a_patch_without_a_mask_gets_one_from_its_body() {
         {patch}?mask= {{"int32":3}} => {sequel},"int32":3}},"mask":"int32"}}
         {patch} {{"tags":[],"in_print":false,"x":1,"time":null}} => {sequel}}},"mask":"inPrint,tags,time"}}
         {patch} {{"sequel":{{"sequel":{{}},"byName":{{}}}}}} => {sequel},"sequel":{{"sequel":{{}}}}}},"mask":"sequel.byName,sequel.sequel"}}
-        {patch} {{"sequel":{{"nmae":"a"}}}} => Update the body names no field to change; name some, or set `mask`
-        {patch} => Update the body names no field to change
+        {patch} {{"sequel":{{"nmae":"a"}}}} => Update the body names no field of a `library.v1.Book`; name some, or set `mask`
+        {patch} => Update the body names no field
         PUT /v1/sequels/a {{"int32":3}} => Update {{"sequel":{{"name":"a","int32":3}}}}"#
     );
     check_rules(UnknownNames::default(), &table);
@@ -297,6 +313,7 @@ fn openapi_has_the_comments_and_only_unary_operations() {
     let paths = document["paths"].as_object().unwrap();
     assert!(paths.contains_key("/v1/sequels/{sequel_name}"));
     assert!(!paths.keys().any(|path| path.to_lowercase().contains("watch")));
+    assert_eq!(paths["/v1/shelves/{shelvesId}/books/{booksId}"]["get"]["operationId"], "library.v1.Library.Get");
     assert!(paths["/library.v1.Library/Get"].get("get").is_none());
 }
 

@@ -16,6 +16,7 @@
 //! [`dedupe`](crate::host::dedupe) keeps answers, so that no call is executed twice, and [`stream::resume`] continues a
 //! stream.
 
+pub(crate) mod activity;
 pub(crate) mod attempt;
 pub(crate) mod balance;
 pub(crate) mod channel;

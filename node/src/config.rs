@@ -252,8 +252,8 @@ pub(crate) struct IngressSettings {
     /// The most bytes of all unanswered requests on this node, from clients and from other nodes. Further calls fail with
     /// RESOURCE_EXHAUSTED.
     pub(crate) max_request_bytes: Size,
-    /// The most bytes of answers that wait for clients to read them. Beyond that, the node closes the connections whose
-    /// answers have waited for more than a second.
+    /// The most bytes of answers that wait for clients to read them. Beyond that, the node closes the connections on which
+    /// an answer makes no progress.
     pub(crate) max_response_bytes: Size,
     /// How long a message of a request may take to come. The pauses between the messages of a stream do not count.
     pub(crate) message_timeout: Span,

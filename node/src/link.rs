@@ -14,6 +14,7 @@ pub(crate) mod cluster_check;
 pub(crate) mod external;
 pub(crate) mod frame;
 pub(crate) mod mux_client;
+pub(crate) mod outgoing_stream;
 pub(crate) mod received_body;
 pub(crate) mod send_queue;
 
@@ -259,7 +260,10 @@ impl Link {
         unary: bool,
     ) -> Result<message::Response, SendError> {
         let _counted = CountGuard::new(&self.in_flight);
-        if unary { self.carry(module, request, way).await } else { self.stream(request, way).await }
+        match unary {
+            true => self.carry(module, request, way).await,
+            false => outgoing_stream::send(request, |request| self.stream(request, way)).await,
+        }
     }
 
     /// Sends a request on the shared stream if it is small, and on a stream of its own otherwise.

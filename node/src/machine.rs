@@ -19,6 +19,7 @@ mod relocation;
 #[cfg(feature = "simulation")]
 #[doc(hidden)]
 pub(crate) mod simulated;
+mod stream_end;
 mod switch;
 pub(crate) mod thread_line;
 mod threads;
@@ -33,6 +34,7 @@ pub(crate) use lease_end::LeaseEnd;
 pub(crate) use net::{TcpListener, TcpSocket, TcpStream, UdpTransport};
 pub(crate) use opaque::Opaque;
 pub(crate) use relocation::{MovableStream, Relocation, Runtimes};
+pub(crate) use stream_end::end_stream_at;
 pub use switch::Switch;
 pub(crate) use switch::SwitchedTransport;
 pub(crate) use threads::Threads;

@@ -28,7 +28,6 @@ const calls: Record<Operation, [Promise<{ data?: unknown; error?: unknown }>, un
     client.GET("/v1/books/{int64}", { params: { path: { int64: "7" }, query: { "sequel.inPrint": true, color: "RED" } } }),
     { sequel: { inPrint: true }, int64: "7", color: "RED" },
   ],
-  "get /v1/files/{name}": [client.GET("/v1/files/{name}", { params: { path: { name: "a b" } } }), { name: "a b" }],
   "get /v1/shelves/{shelvesId}/books/{booksId}": [
     client.GET("/v1/shelves/{shelvesId}/books/{booksId}", { params: { path: shelf } }),
     { name: "shelves/1/books/2" },

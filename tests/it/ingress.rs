@@ -149,13 +149,14 @@ async fn half_sent_requests_do_not_hold_all_connections() {
     let fixture = Fixture::new(&[("ingress.max_connections", "3"), ("ingress.message_timeout", "1h")]).await;
     let (sender, mut answers) = open_call(&mut fixture.client()).await;
     let stranger = Stranger::connect(fixture.address()).await;
-    let _begun = stranger.begin(UNARY, &[GRPC]).await;
+    let _begun = [stranger.begin(UNARY, &[GRPC]).await, stranger.begin("POST /kinds.v1.Kinds/Bidi", &[GRPC]).await];
     let mut plain = TcpStream::connect(fixture.address()).await.unwrap();
     let head = format!("{UNARY} HTTP/1.1\r\nhost: a\r\ncontent-type: application/json\r\ncontent-length: 9\r\n\r\n{{");
     plain.write_all(head.as_bytes()).await.unwrap();
     let mut newcomers = Vec::new();
     for _ in 0..2 {
-        let call = async || fixture.client().bidi(tokio_stream::pending()).await.map_err(|status| status.to_string());
+        let endless = || Ask { count: 1, ..ask(Deed::Hang) };
+        let call = async || fixture.client().server_stream(endless()).await.map_err(|status| status.to_string());
         newcomers.push(until("a newcomer to be served", call).await);
     }
     within("the node to close a displaced connection", stranger.connection).await.unwrap();

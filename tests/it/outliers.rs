@@ -3,6 +3,7 @@
 use std::{
     net::Ipv4Addr,
     sync::{Arc, atomic::Ordering},
+    time::Duration,
 };
 
 use futures_util::{StreamExt as _, stream};
@@ -13,8 +14,10 @@ use outpost_tests::{
     nameserver::{self, NameServer},
     outside::Outside,
     ports,
-    v1::{Ask, KindsHandle},
+    stranger::{GRPC, Stranger, envelope},
+    v1::{Ask, Deed, KindsHandle},
 };
+use tokio::time::timeout;
 use tonic::transport::Server;
 
 use crate::external::explains;
@@ -66,4 +69,20 @@ async fn a_replica_and_a_host_of_a_pool_are_ejected() {
         cluster.wait_until_at("n1", "both hosts", on_both).await;
         assert_avoided(&cluster, "n1", "node `n2`").await;
     }
+}
+
+#[tokio::test]
+async fn a_client_ejects_no_host_by_requests_that_do_not_decode() {
+    let cluster = nodes(2).start(|| app(Obedient::default())).await;
+    cluster.apply("[module.kinds]\nkind = 'pool'\nmin = 2").await;
+    cluster.hosts_of("kinds", 2).await;
+    let stranger = Stranger::connect(cluster.node("n1").ingress_address()).await;
+    for _ in 0..20 {
+        assert_eq!(stranger.call("POST /kinds.v1.Kinds/Unary", &[GRPC], envelope(0, &[0xff])).await.verdict(), "13");
+    }
+    // Each host has one seat, so the second stream needs the other host.
+    let kinds: KindsHandle = cluster.handle("n1");
+    let endless = || kinds.server_stream(Ask { deed: Deed::Hang.into(), ..Ask::default() });
+    let _first = endless().await.unwrap();
+    timeout(Duration::from_secs(4), endless()).await.expect("the shortest ejection lasts 5 s").unwrap();
 }

@@ -7,6 +7,7 @@ use http::HeaderMap;
 use http_body::Frame;
 use http_body_util::BodyExt as _;
 use outpost_proto::id::Epoch;
+use tonic::Code;
 
 use super::{outliers::Host, slot::Slot};
 use crate::{
@@ -14,6 +15,7 @@ use crate::{
         error::CallError,
         headers,
         message::{Response, code_in},
+        requester::Requester,
     },
     host::gate::Pass,
     link::{Link, frame},
@@ -43,8 +45,8 @@ pub(crate) enum Retry {
 
 impl Attempt {
     /// Has a response [judged](Answer::judged).
-    pub(crate) fn judged(self, slot: &Slot, among: usize) -> Self {
-        if let Self::Response(answer) = self { Self::Response(answer.judged(slot, among)) } else { self }
+    pub(crate) fn judged(self, slot: &Slot, among: usize, requester: Requester) -> Self {
+        if let Self::Response(answer) = self { Self::Response(answer.judged(slot, among, requester)) } else { self }
     }
 
     /// Returns the answer as a response, or the time for the next attempt.
@@ -75,15 +77,17 @@ impl Answer {
     }
 
     /// Tells the module's outliers how the call ends. `among` is the number of hosts that the call could go to.
-    pub(crate) fn judged(self, slot: &Slot, among: usize) -> Self {
+    pub(crate) fn judged(self, slot: &Slot, among: usize, requester: Requester) -> Self {
         if among < 2 {
             return self;
         }
         let module = Arc::clone(slot.facts());
         let host = self.from.as_ref().map_or(Host::Here, Responder::host);
-        // A node's own error says nothing about the module.
+        // A node's own error says nothing about the module. Nor does INTERNAL, if a client has chosen the bytes: it is
+        // gRPC's code for a request that does not decode.
+        let counts = move |code: &Code| *code != Code::Internal || requester.client().is_none();
         let note = move |fields: &HeaderMap| {
-            if let Some(code) = code_in(fields).filter(|_| !headers::is_of_a_node(fields)) {
+            if let Some(code) = code_in(fields).filter(counts).filter(|_| !headers::is_of_a_node(fields)) {
                 module.outliers.note(&module.name, || host.clone(), code, among);
             }
         };

@@ -2,20 +2,24 @@
 
 use std::{
     future::poll_fn,
-    pin::{Pin, pin},
+    pin::Pin,
     sync::{
         Arc,
-        atomic::{AtomicBool, AtomicUsize, Ordering},
+        atomic::{AtomicBool, Ordering},
     },
     task::{Context, Poll},
+    time::Duration,
 };
 
-use parking_lot::Mutex;
-use tokio::time::Instant;
 use tokio_util::{
     sync::{CancellationToken, WaitForCancellationFutureOwned},
     task::task_tracker::TaskTrackerToken,
 };
+
+use super::activity::{Activity, RunningCall};
+
+/// How long clients may take to read the status of calls that were cut off.
+pub(crate) const LAST_WORDS: Duration = Duration::from_millis(500);
 
 /// Cuts off the calls of one connection. Cheap to clone: each call of the connection holds one. The default never cuts off a
 /// call, and costs nothing.
@@ -28,28 +32,6 @@ struct Signals {
     /// Given for the streams of responses that only pass through this node.
     passing: Signal,
     activity: Arc<Activity>,
-}
-
-/// The use that a client makes of its connection.
-#[derive(Debug)]
-pub(crate) struct Activity {
-    /// The calls of modules whose requests have come.
-    running: AtomicUsize,
-    last_call: Mutex<Instant>,
-    /// Cancelled to close the connection, since others need its place or its memory.
-    pub(crate) displaced: CancellationToken,
-}
-
-impl Activity {
-    pub(crate) fn new() -> Arc<Self> {
-        let last_call = Mutex::new(Instant::now());
-        Arc::new(Self { running: AtomicUsize::new(0), last_call, displaced: CancellationToken::new() })
-    }
-
-    /// Returns the time since which no call runs, if none does.
-    pub(crate) fn idle_since(&self) -> Option<Instant> {
-        (self.running.load(Ordering::Relaxed) == 0).then(|| *self.last_call.lock())
-    }
 }
 
 /// A signal that is given once. Each call checks it, so a check takes no lock, unlike a check of a token.
@@ -106,8 +88,9 @@ impl CutOff {
     }
 
     /// Waits for a future. `None` if the calls are cut off first. Costs next to nothing if the future is ready at once.
-    pub(crate) async fn unless_cut<F: Future>(&self, future: F) -> Option<F::Output> {
-        let mut future = pin!(future);
+    ///
+    /// The future is boxed: as an argument of an `async fn`, it would take its room twice.
+    pub(crate) async fn unless_cut<F: Future>(self, mut future: Pin<Box<F>>) -> Option<F::Output> {
         let mut wait = Wait::default();
         poll_fn(|cx| match future.as_mut().poll(cx) {
             Poll::Ready(ended) => Poll::Ready(Some(ended)),
@@ -136,48 +119,41 @@ pub(crate) struct InFlight {
     counted: Option<TaskTrackerToken>,
     cut: CutOff,
     wait: Wait,
-    /// Whether the call counts as activity of its connection.
-    is_running: bool,
-    is_passing: bool,
+    running: Option<RunningCall>,
+    /// Counts the call among the streams that pass through.
+    passing: Option<TaskTrackerToken>,
 }
 
 impl InFlight {
     pub(crate) fn new(counted: Option<TaskTrackerToken>, cut: CutOff) -> Self {
-        Self { counted, cut, wait: Wait::default(), is_running: false, is_passing: false }
+        Self { counted, cut, wait: Wait::default(), running: None, passing: None }
+    }
+
+    /// Returns the connection of a module's call, if the call has a stream there.
+    pub(crate) fn connection(&self) -> Option<&Arc<Activity>> {
+        self.counted.as_ref().and(self.cut.0.as_ref()).map(|signals| &signals.activity)
     }
 
     /// Notes that the client has done its part, so that its connection is in use.
     pub(crate) fn run(&mut self) {
-        if let (Some(signals), Some(_), false) = (&self.cut.0, &self.counted, self.is_running) {
-            signals.activity.running.fetch_add(1, Ordering::Relaxed);
-            self.is_running = true;
-        }
+        self.running = self.connection().map(Activity::run);
     }
 
     /// Notes that the call is a stream of responses from another process. A stop ends it early.
     pub(crate) fn pass_through(&mut self) {
-        self.is_passing = true;
+        self.passing = self.connection().map(|connection| connection.passing.token());
     }
 
     pub(crate) fn is_passing(&self) -> bool {
-        self.is_passing
+        self.passing.is_some()
     }
 
     pub(crate) fn is_cut(&self) -> bool {
-        self.cut.signal(self.is_passing).is_some_and(Signal::is_given)
+        self.cut.signal(self.is_passing()).is_some_and(Signal::is_given)
     }
 
     /// Returns `Ready` once the call is cut off. Must be polled when the call itself has to wait.
     pub(crate) fn poll_cut(&mut self, cx: &mut Context<'_>) -> Poll<()> {
-        self.wait.poll(self.cut.signal(self.is_passing), cx)
-    }
-}
-
-impl Drop for InFlight {
-    fn drop(&mut self) {
-        if let (Some(signals), true) = (&self.cut.0, self.is_running) {
-            *signals.activity.last_call.lock() = Instant::now();
-            signals.activity.running.fetch_sub(1, Ordering::Relaxed);
-        }
+        self.wait.poll(self.cut.signal(self.is_passing()), cx)
     }
 }

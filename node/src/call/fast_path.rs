@@ -114,7 +114,7 @@ impl<'a> FastPath<'a> {
             request.get_ref(),
             &self.head(Bytes::from_static(path.as_bytes()), fields, Requester::default()),
         );
-        self.ask(call, location).await
+        self.ask(call, Requester::default(), location).await
     }
 
     /// Forwards a request. Leaves the request whole, unless the answer is a message.
@@ -150,7 +150,7 @@ impl<'a> FastPath<'a> {
             let head = self.head(Bytes::copy_from_slice(path.as_bytes()), request.headers(), requester);
             EncodedCall::new(&MuxCall { body: body.clone(), ..head })
         };
-        let attempt = self.ask(call, location).await;
+        let attempt = self.ask(call, requester, location).await;
         if !matches!(attempt, Ok(Attempt::Message(..))) {
             *request.body_mut() = Body::new(Full::new(body));
         }
@@ -166,7 +166,7 @@ impl<'a> FastPath<'a> {
     }
 
     /// Sends a call to the host, and waits for the answer.
-    async fn ask(&self, call: EncodedCall, location: &CallLocation) -> Result<Attempt, Status> {
+    async fn ask(&self, call: EncodedCall, requester: Requester, location: &CallLocation) -> Result<Attempt, Status> {
         let Self { slot, epoch, link, among, .. } = *self;
         let broken = |error| Status::from(Responder::Node(Arc::clone(link), Some(epoch)).broken(slot, error));
         location.elsewhere(slot.shard().place(Locality::Remote));
@@ -193,6 +193,6 @@ impl<'a> FastPath<'a> {
             }
             Some(Err(SendError::Broken(error))) => return Err(broken(error)),
         };
-        Ok(remote_answer::judge(slot, link, epoch, 0, response)?.judged(slot, among))
+        Ok(remote_answer::judge(slot, link, epoch, 0, response)?.judged(slot, among, requester))
     }
 }

@@ -12,10 +12,11 @@ use std::{
     sync::Arc,
 };
 
+use futures_util::FutureExt as _;
 use http::{HeaderValue, header, uri::PathAndQuery};
 use http_body_util::Full;
 use outpost_proto::{options::MethodDelivery, shard::AsKey as _, v1::Delivery};
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
 use tonic::{Code, Status, body::Body};
 
 use super::{
@@ -24,14 +25,14 @@ use super::{
         Dispatch,
         response::{self, CallBody},
     },
-    ending::InFlight,
+    ending::{InFlight, LAST_WORDS},
     fast_path::FastPath,
     memory::Reservation,
     shard::{Address, first_message, key_field::Lookup},
     slot::Slot,
     stream::request_stream,
     target::Target,
-    upload::{RequestFault, Upload},
+    upload::{RequestStream, Upload},
 };
 use crate::{
     context::{
@@ -45,7 +46,7 @@ use crate::{
         origin::Origin,
     },
     link::frame,
-    machine::StreamExecutor,
+    machine::{StreamExecutor, end_stream_at},
     observe::{
         figures::Source,
         observation::{CallStart, Observation},
@@ -129,7 +130,7 @@ impl IncomingCall {
                 Err(error) => return refuse(error.into(), &mut recorder, None),
             };
             // The request counts against the node's memory until its answer begins.
-            let (_reservation, fault) = match self.receive(deadline).await {
+            let (_reservation, requests) = match self.receive(deadline).await {
                 Ok(received) => received,
                 Err(status) => return refuse(status, &mut recorder, call_id),
             };
@@ -179,7 +180,7 @@ impl IncomingCall {
                     deadline::within(deadline, pin!(call.answer(request, first.map(Box::new)))).await
                 }
             };
-            let answer = fault.as_ref().and_then(RequestFault::get).map_or(answer, Err);
+            let answer = requests.as_deref().and_then(RequestStream::fault).map_or(answer, Err);
             let Answer { mut response, pass, from, shard } = match answer {
                 Ok(answer) => answer,
                 Err(status) => return refuse(status, &mut recorder, call_id),
@@ -204,7 +205,7 @@ impl IncomingCall {
                 body.from = from;
                 body.pass = pass;
                 body.ongoing = ongoing;
-                body.fault = fault;
+                body.requests = requests;
                 body.in_flight = self.in_flight;
                 body.client = self.client;
                 body.recorder = Some(recorder);
@@ -261,24 +262,30 @@ impl IncomingCall {
         Ok(CallTerms { context, deadline, call_id })
     }
 
-    /// Waits for the message of a method that takes one. Returns its reservation, or the place for the fault of a stream.
+    /// Waits for the message of a method that takes one, and returns its reservation. Or returns the stream of requests.
     async fn receive(
         &mut self,
         deadline: Option<Instant>,
-    ) -> Result<(Option<Reservation>, Option<RequestFault>), Status> {
-        let received = match mem::take(&mut self.upload) {
-            Upload::Trusted => (None, None),
-            Upload::Stream(fault) => (None, Some(fault)),
+    ) -> Result<(Option<Reservation>, Option<Arc<RequestStream>>), Status> {
+        match mem::take(&mut self.upload) {
+            Upload::Trusted => Ok((None, None)),
             Upload::Message(mut message) => {
                 let (message, reservation) = deadline::within(deadline, Pin::new(&mut message)).await?;
                 *self.request.body_mut() = Body::new(Full::new(message));
-                (Some(reservation), None)
+                if let Some(in_flight) = &mut self.in_flight {
+                    in_flight.run();
+                }
+                Ok((Some(reservation), None))
             }
-        };
-        if let Some(in_flight) = &mut self.in_flight {
-            in_flight.run();
+            Upload::Stream(stream) => {
+                if let Some(connection) = self.in_flight.as_ref().and_then(InFlight::connection) {
+                    stream.connection.get_or_init(|| Arc::clone(connection));
+                    // A module that reads on gets an error, and the client a status. Any other would keep its memory.
+                    end_stream_at(stream.evicted.clone().cancelled_owned().then(|()| sleep(LAST_WORDS)).boxed());
+                }
+                Ok((None, Some(stream)))
+            }
         }
-        Ok(received)
     }
 
     /// Finds the shards that the call is for, and goes on to the slot of its shard. Returns `None` for an unknown method.
@@ -354,7 +361,7 @@ fn with_call_id(mut response: Response, call_id: Option<HeaderValue>) -> Respons
 mod tests {
     use std::{future::pending, time::Duration};
 
-    use futures_util::{FutureExt as _, future::BoxFuture};
+    use futures_util::future::BoxFuture;
     use hyper::rt::Executor as _;
     use tokio::{sync::oneshot, task::yield_now, time::timeout};
 

@@ -7,18 +7,28 @@
 
 use std::{
     collections::BTreeMap,
+    convert::Infallible,
     mem,
     sync::{
         Arc,
         atomic::{AtomicUsize, Ordering},
     },
+    time::Duration,
 };
 
 use parking_lot::Mutex;
-use tokio::time::Instant;
+use tokio::{
+    sync::Notify,
+    time::{Instant, sleep},
+};
 use tokio_util::sync::CancellationToken;
 
 use crate::context::error::CallError;
+
+/// How long an answer may wait for its client when memory is short.
+pub(crate) const PATIENCE: Duration = Duration::from_secs(1);
+/// How often laggards are looked at while the limit is passed.
+const REAP_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The bytes that all reservations share.
 #[derive(Debug)]
@@ -28,6 +38,8 @@ pub(crate) struct MemoryLimit {
     /// The part of the used bytes that streams of requests have.
     of_streams: AtomicUsize,
     laggards: Mutex<Laggards>,
+    /// Notified when a reservation has passed the limit.
+    passed: Notify,
 }
 
 /// The time from which a reservation may be evicted, and a number that tells it from others.
@@ -36,7 +48,8 @@ type Rank = (Instant, u64);
 /// The reservations that wait for their peers, each with its bytes and the signal of its eviction.
 #[derive(Debug, Default)]
 struct Laggards {
-    ranked: BTreeMap<Rank, (usize, CancellationToken)>,
+    /// Those of single messages, and those of streams.
+    ranked: [BTreeMap<Rank, (usize, CancellationToken)>; 2],
     count: u64,
 }
 
@@ -50,61 +63,136 @@ pub(crate) struct Reservation {
     rank: Option<Rank>,
 }
 
+/// The error of a reservation that the node has no room for, with the limit.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct NoRoom(usize);
+
+impl From<NoRoom> for CallError {
+    fn from(NoRoom(most): NoRoom) -> Self {
+        Self::NoRoom { most }
+    }
+}
+
 impl MemoryLimit {
     pub(crate) fn new(most: usize) -> Arc<Self> {
-        Arc::new(Self { most, used: AtomicUsize::new(0), of_streams: AtomicUsize::new(0), laggards: Mutex::default() })
+        let used = AtomicUsize::new(0);
+        Arc::new(Self {
+            most,
+            used,
+            of_streams: AtomicUsize::new(0),
+            laggards: Mutex::default(),
+            passed: Notify::new(),
+        })
     }
 
     /// Returns the bytes of all reservations.
+    #[inline]
     pub(crate) fn used(&self) -> usize {
         self.used.load(Ordering::Relaxed)
     }
 
+    /// Returns whether an eighth of the memory is used.
+    pub(crate) fn is_busy(&self) -> bool {
+        self.used() > self.most / 8
+    }
+
     /// Returns a reservation of no bytes.
+    #[inline]
     pub(crate) fn reservation(self: &Arc<Self>, is_stream: bool) -> Reservation {
         Reservation { limit: Arc::clone(self), bytes: 0, is_stream, rank: None }
     }
 
-    /// Returns a reservation for bytes that are there already. It is granted even beyond the limit.
+    /// Returns a reservation for bytes that can't be refused. It may pass the limit: see [`MemoryLimit::reap`].
     pub(crate) fn insist(self: &Arc<Self>, bytes: usize) -> Reservation {
-        self.used.fetch_add(bytes, Ordering::Relaxed);
-        self.keep_free(0);
+        if self.used.fetch_add(bytes, Ordering::Relaxed) + bytes > self.most {
+            self.passed.notify_one();
+        }
         Reservation { limit: Arc::clone(self), bytes, is_stream: false, rank: None }
     }
 
+    /// Evicts laggards whenever the limit is passed. The further it is passed, the less patience they get.
+    pub(crate) async fn reap(&self) -> Infallible {
+        loop {
+            self.passed.notified().await;
+            while self.used() > self.most {
+                let early = PATIENCE.mul_f64((1.0 - self.most as f64 / self.used() as f64).max(0.0));
+                if !self.evict(false, Instant::now() + early) {
+                    sleep(REAP_INTERVAL).await;
+                }
+            }
+        }
+    }
+
+    /// Evicts the laggard of this kind that was due first, if it is due at this time.
+    #[cold]
+    fn evict(&self, is_stream: bool, now: Instant) -> bool {
+        let mut laggards = self.laggards.lock();
+        let first = laggards.ranked[usize::from(is_stream)].first_entry();
+        let Some((bytes, evicted)) = first.filter(|it| it.key().0 <= now).map(|it| it.remove()) else { return false };
+        self.release(bytes, is_stream);
+        drop(laggards);
+        evicted.cancel();
+        true
+    }
+
+    #[inline]
+    fn release(&self, bytes: usize, is_stream: bool) {
+        self.used.fetch_sub(bytes, Ordering::Relaxed);
+        if is_stream {
+            self.of_streams.fetch_sub(bytes, Ordering::Relaxed);
+        }
+    }
+
     /// Evicts laggards until this many bytes are free. Returns whether they are.
+    #[inline]
     fn keep_free(&self, bytes: usize) -> bool {
-        while self.used().saturating_add(bytes) > self.most {
-            let mut laggards = self.laggards.lock();
-            let Some(first) = laggards.ranked.first_entry().filter(|it| it.key().0 <= Instant::now()) else {
+        while self.used() + bytes > self.most {
+            // A stream may be idle for a good reason, so it goes last.
+            if !self.evict(false, Instant::now()) && !self.evict(true, Instant::now()) {
                 return false;
-            };
-            let (freed, evicted) = first.remove();
-            self.used.fetch_sub(freed, Ordering::Relaxed);
-            drop(laggards);
-            evicted.cancel();
+            }
+        }
+        true
+    }
+
+    /// Does the same within the half that streams may have.
+    fn keep_free_for_streams(&self, bytes: usize) -> bool {
+        while self.of_streams.load(Ordering::Relaxed) + bytes.min(self.most / 16) > self.most / 2 {
+            if !self.evict(true, Instant::now()) {
+                return false;
+            }
         }
         true
     }
 }
 
 impl Reservation {
+    pub(crate) fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    pub(crate) fn limit(&self) -> &MemoryLimit {
+        &self.limit
+    }
+
     /// Makes the reservation at least this large. It must not wait for its peer meanwhile.
     ///
     /// # Errors
     /// The node has no room. The reservation is empty then.
-    pub(crate) fn grow_to(&mut self, bytes: usize) -> Result<(), CallError> {
+    #[inline]
+    pub(crate) fn grow_to(&mut self, bytes: usize) -> Result<(), NoRoom> {
         let Some(more @ 1..) = bytes.checked_sub(self.bytes) else { return Ok(()) };
         let limit = &self.limit;
         self.bytes = bytes;
         limit.used.fetch_add(more, Ordering::Relaxed);
-        let is_within_half =
-            !self.is_stream || limit.of_streams.fetch_add(more, Ordering::Relaxed) + more <= limit.most / 2;
-        if is_within_half && limit.keep_free(bytes) {
+        if self.is_stream {
+            limit.of_streams.fetch_add(more, Ordering::Relaxed);
+        }
+        if (!self.is_stream || limit.keep_free_for_streams(bytes)) && limit.keep_free(bytes) {
             return Ok(());
         }
-        self.free(true);
-        Err(self.no_room())
+        limit.release(mem::take(&mut self.bytes), self.is_stream);
+        Err(NoRoom(limit.most))
     }
 
     /// Notes that the call waits for its peer. From the time `due` on, others may take its room, and cancel `evicted`.
@@ -112,7 +200,7 @@ impl Reservation {
         let mut laggards = self.limit.laggards.lock();
         laggards.count += 1;
         let rank = (due, laggards.count);
-        laggards.ranked.insert(rank, (self.bytes, evicted));
+        laggards.ranked[usize::from(self.is_stream)].insert(rank, (self.bytes, evicted));
         self.rank = Some(rank);
     }
 
@@ -120,42 +208,27 @@ impl Reservation {
     ///
     /// # Errors
     /// The reservation was evicted, and is empty.
-    pub(crate) fn catch_up(&mut self) -> Result<(), CallError> {
-        if self.rank.take().is_none_or(|rank| self.limit.laggards.lock().ranked.remove(&rank).is_some()) {
+    pub(crate) fn catch_up(&mut self) -> Result<(), NoRoom> {
+        let Some(rank) = self.rank.take() else { return Ok(()) };
+        if self.limit.laggards.lock().ranked[usize::from(self.is_stream)].remove(&rank).is_some() {
             return Ok(());
         }
-        self.free(false);
-        Err(self.no_room())
-    }
-
-    /// Empties the reservation. An evicted one `is_counted` no more among the used bytes.
-    fn free(&mut self, is_counted: bool) {
-        let bytes = mem::take(&mut self.bytes);
-        if is_counted {
-            self.limit.used.fetch_sub(bytes, Ordering::Relaxed);
-        }
-        if self.is_stream {
-            self.limit.of_streams.fetch_sub(bytes, Ordering::Relaxed);
-        }
-    }
-
-    fn no_room(&self) -> CallError {
-        CallError::NoRoom { most: self.limit.most }
+        self.bytes = 0;
+        Err(NoRoom(self.limit.most))
     }
 }
 
 impl Drop for Reservation {
+    #[inline]
     fn drop(&mut self) {
-        if self.catch_up().is_ok() {
-            self.free(true);
+        if self.rank.is_none() || self.catch_up().is_ok() {
+            self.limit.release(self.bytes, self.is_stream);
         }
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
     use super::*;
 
     fn reserve(limit: &Arc<MemoryLimit>, bytes: usize, is_stream: bool) -> Option<Reservation> {
@@ -178,7 +251,7 @@ mod tests {
         let limit = MemoryLimit::new(100);
         for _ in 0..2 {
             let streams: Vec<_> = std::iter::from_fn(|| reserve(&limit, 1, true)).collect();
-            assert_eq!(streams.len(), 50);
+            assert_eq!(streams.len(), 49);
             assert!(reserve(&limit, 25, false).is_some());
         }
     }
@@ -201,5 +274,16 @@ mod tests {
         assert_eq!(limit.used(), 50);
         drop(laggards);
         assert_eq!(limit.used(), 0);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn patience_shrinks_with_the_excess() {
+        let limit = MemoryLimit::new(100);
+        let began = Instant::now();
+        let evicted = CancellationToken::new();
+        let mut unread = limit.insist(400);
+        unread.lag(began + PATIENCE, evicted.clone());
+        evicted.run_until_cancelled(limit.reap()).await;
+        assert_eq!((began.elapsed(), limit.used()), (PATIENCE / 4, 0));
     }
 }

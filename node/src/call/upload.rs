@@ -4,9 +4,13 @@ use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
+use tokio_util::sync::CancellationToken;
 use tonic::Status;
 
-use super::memory::Reservation;
+use super::{
+    activity::{Activity, RunningCall},
+    memory::Reservation,
+};
 
 /// The messages of a request, as its listener receives them.
 #[derive(Default)]
@@ -17,20 +21,35 @@ pub(crate) enum Upload {
     /// The only message, with its prefix and its room in memory. The call takes nothing scarce before it is there.
     Message(BoxFuture<'static, Result<(Bytes, Reservation), Status>>),
     /// The body of the request has them, and may turn out to have a fault.
-    Stream(RequestFault),
+    Stream(Arc<RequestStream>),
 }
 
-/// The fault in a stream of requests, once there is one. It is the status of the call, whatever the module makes of it.
-/// A module on another node sees only a stream that breaks off. Cheap to clone.
-#[derive(Debug, Clone, Default)]
-pub(crate) struct RequestFault(Arc<OnceLock<Status>>);
+/// The facts that a stream of requests shares with its call.
+#[derive(Debug, Default)]
+pub(crate) struct RequestStream {
+    fault: OnceLock<Status>,
+    /// Cancelled when the node takes the stream's memory for other calls.
+    pub(crate) evicted: CancellationToken,
+    /// The connection, if the call is to keep it busy from its first message on.
+    pub(crate) connection: OnceLock<Arc<Activity>>,
+    running: OnceLock<RunningCall>,
+}
 
-impl RequestFault {
-    pub(crate) fn set(&self, status: Status) {
-        self.0.get_or_init(|| status);
+impl RequestStream {
+    /// Notes that a message has passed, in either direction.
+    pub(crate) fn begin(&self) {
+        if let Some(connection) = self.connection.get() {
+            self.running.get_or_init(|| connection.run());
+        }
     }
 
-    pub(crate) fn get(&self) -> Option<Status> {
-        self.0.get().cloned()
+    pub(crate) fn fail(&self, status: Status) {
+        self.fault.get_or_init(|| status);
+    }
+
+    /// Returns the fault in the stream, once there is one. It is the status of the call, whatever the module makes of it. A
+    /// module on another node sees only a stream that breaks off.
+    pub(crate) fn fault(&self) -> Option<Status> {
+        self.fault.get().cloned()
     }
 }

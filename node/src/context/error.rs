@@ -28,8 +28,8 @@ pub(crate) enum CallError {
     #[error("module `{module}` has stopped")]
     Stopped { module: ModuleName, epoch: Option<Epoch> },
     #[error(
-        "this node closes the connection, and the call to module `{module}` did not finish within `node.stop_timeout`, or \
-         `ingress.max_connection_age_grace`"
+        "this node closes the connection before the call to module `{module}` has finished: see `node.stop_timeout`, and \
+         `max_connection_age_grace`, `max_connections` and `max_response_bytes` in [ingress]"
     )]
     NodeStops { module: ModuleName },
     #[error("this node stops, and module `{module}` is elsewhere; the stream can be opened again")]
@@ -127,7 +127,7 @@ pub(crate) enum CallError {
     UnknownEncoding(String),
     #[error("the request can't be read: {0}")]
     BadRequest(String),
-    #[error("the module's response can't be translated: {0}")]
+    #[error("the module's response can't be read: {0}")]
     BadResponse(String),
     #[error("module `{module}` may have lost the answer of an earlier try of this call, and does not run it again")]
     Forgotten { module: ModuleName },

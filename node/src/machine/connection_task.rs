@@ -32,7 +32,7 @@ use hyper_util::rt::TokioExecutor;
 use parking_lot::Mutex;
 use tokio::{task::coop, time::Instant};
 
-use super::{Relocation, Threads};
+use super::{Relocation, Threads, stream_end::EndableStream};
 
 /// Maximum number of polls of a future that wakes itself, before other tasks have their turn.
 const MAX_TURNS: usize = 64;
@@ -240,6 +240,7 @@ impl StreamExecutor {
 
 impl<F: Future<Output = ()> + Send + 'static> hyper::rt::Executor<F> for StreamExecutor {
     fn execute(&self, stream: F) {
+        let stream = EndableStream::new(stream);
         if self.0.all || self.0.next.swap(false, Ordering::Relaxed) {
             self.0.begun.lock().push(Box::pin(stream));
         } else if let Some(workers) = self.destination() {

@@ -15,6 +15,7 @@ pub(crate) mod fuzzing;
 pub(crate) mod idle_stream;
 mod intake;
 mod json;
+mod message_buffer;
 pub(crate) mod mux_server;
 mod origins;
 mod unread_answer;
@@ -30,7 +31,7 @@ use std::{
 
 use futures_util::FutureExt as _;
 use tokio::{task::JoinSet, time::Instant};
-use tokio_util::sync::CancellationToken;
+use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 use crate::{
     config::IngressSettings,
@@ -58,6 +59,8 @@ pub(crate) struct Server {
     /// Cancelled when the remaining calls are to be cut off. Then their connections are closed.
     cut: CancellationToken,
     cut_passing: CancellationToken,
+    /// The streams of responses whose modules are elsewhere.
+    passing: TaskTracker,
     /// The accept loop, which owns the connections. Dropping the server ends both.
     running: JoinSet<()>,
 }
@@ -78,6 +81,7 @@ impl Server {
         let stopping = CancellationToken::new();
         let cut = CancellationToken::new();
         let cut_passing = CancellationToken::new();
+        let passing = TaskTracker::new();
         let connections = Arc::new(AtomicUsize::new(0));
         let moved = Arc::new(AtomicUsize::new(0));
         let connection = Connection {
@@ -88,13 +92,14 @@ impl Server {
             port_closed: CancellationToken::new(),
             cut: cut.clone(),
             cut_passing: cut_passing.clone(),
+            passing: passing.clone(),
             refusals: Arc::default(),
             runtimes,
         };
         let mut running = JoinSet::new();
         let most = settings.max_connections;
         running.spawn(accept(listener, connection, most, Arc::clone(&connections), stopping.clone()).boxed());
-        Self { address, connections, moved, front, stopping, cut, cut_passing, running }
+        Self { address, connections, moved, front, stopping, cut, cut_passing, passing, running }
     }
 
     /// Stops admitting connections, lets calls in flight finish until the deadline, then closes the remaining
@@ -121,8 +126,11 @@ impl Server {
                 return 0;
             }
             let before = std::mem::replace(&mut moved, self.moved.load(Ordering::Relaxed));
-            if Instant::now() >= deadline || (calls.is_empty() && moved == before) {
-                return calls.len();
+            // A stream that was cut off is still there if its client does not read.
+            let ended = if self.cut_passing.is_cancelled() { self.passing.len() } else { 0 };
+            let left = calls.len().saturating_sub(ended);
+            if Instant::now() >= deadline || (left == 0 && moved == before) {
+                return left;
             }
         }
     }

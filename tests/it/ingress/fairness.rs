@@ -106,3 +106,35 @@ async fn the_streams_of_one_client_leave_a_permit_for_others() {
         assert_served(address).await;
     }
 }
+
+#[tokio::test]
+async fn a_client_that_fills_its_stream_and_hangs_up_leaves_no_call_behind() {
+    let (cluster, kinds, [_, other]) = budgeted(Budget::new().concurrency(1), &[]).await;
+    let stranger = Stranger::connect(other).await;
+    let mut exchange = stranger.begin("POST /kinds.v1.Kinds/Bidi", &[GRPC]).await;
+    let _head = within("the head of the answer", &mut exchange.response).await.unwrap();
+    exchange.write(framed(&ask(Deed::Hang)));
+    // The first message is more than the host's window, so the node that forwards holds the second one back.
+    for bytes in [2 << 20, 3 << 20] {
+        exchange.write(framed(&sized(bytes)));
+    }
+    let forwarder = cluster.node(&cluster.node_without("kinds").await);
+    scrape::until(forwarder, "outpost_request_bytes", &[], |bytes| bytes > f64::from(3 << 20)).await;
+    drop((exchange, stranger));
+    kinds.seen.running(0).await;
+    scrape::until(forwarder, "outpost_request_bytes", &[], |bytes| bytes == 0.0).await;
+}
+
+#[tokio::test]
+async fn a_stream_that_its_module_does_not_read_stalls_no_other_call_of_its_connection() {
+    let fixture = Fixture::new(&[]).await;
+    let stranger = Stranger::connect(fixture.address()).await;
+    let mut stalled = Vec::new();
+    for _ in 0..8 {
+        let mut exchange = stranger.begin("POST /kinds.v1.Kinds/ClientStream", &[GRPC]).await;
+        exchange.write([framed(&ask(Deed::Hang)), framed(&sized(1 << 20))].concat());
+        stalled.push(exchange);
+    }
+    fixture.seen.requests(8).await;
+    assert_eq!(stranger.call(UNARY, &[GRPC], framed(&sized(3 << 20))).await.verdict(), "0");
+}

@@ -166,3 +166,40 @@ async fn grpc_takes_only_posts_of_protobuf_to_plain_paths() {
         assert_eq!(reply.verdict(), verdict, "{line} as {content_type}");
     }
 }
+
+#[tokio::test]
+async fn an_idle_stream_yields_the_room_of_its_large_message() {
+    let fixture = Fixture::new(&MEMORY).await;
+    let stranger = Stranger::connect(fixture.address()).await;
+    // The module reads on in the first stream, and not in the second.
+    let mut idle = Vec::new();
+    for (count, message) in [(1, sized(LARGE)), (2, hanging(LARGE))] {
+        let mut exchange = stranger.begin(UPLOAD, &[GRPC]).await;
+        exchange.write(framed(&message));
+        fixture.seen.requests(count).await;
+        idle.push(exchange);
+    }
+    let mut open = Vec::new();
+    for _ in 0..2 {
+        let call = async || {
+            let asks = futures_util::StreamExt::chain(tokio_stream::iter([sized(LARGE)]), tokio_stream::pending());
+            let mut answers = fixture.client().bidi(asks).await.map_err(|status| status.to_string())?.into_inner();
+            answers.message().await.map(|_| answers).map_err(|status| status.to_string())
+        };
+        open.push(until("another stream to have room", call).await);
+    }
+    within("the reset", idle.remove(1).response).await.expect_err("a stream without a reader is reset");
+    assert_eq!(idle.remove(0).reply().await.verdict(), "8 no-room");
+}
+
+#[tokio::test]
+async fn unread_streams_from_another_node_cost_their_connection() {
+    let cluster = nodes(2).set("ingress.max_response_bytes", "2MiB").start(|| app(Obedient::default())).await;
+    let stranger = Stranger::deaf(cluster.node(&cluster.node_without("kinds").await).ingress_address()).await;
+    let mut unread = Vec::new();
+    for _ in 0..3 {
+        let ask = Ask { count: 1000, ..sized(1000) };
+        unread.push(stranger.send("POST /kinds.v1.Kinds/ServerStream", &[GRPC], framed(&ask)).await);
+    }
+    within("the node to close the connection", stranger.connection).await.unwrap();
+}

@@ -228,6 +228,10 @@ async fn an_endless_stream_that_passes_through_does_not_hold_a_stop() {
         cluster.move_module("kinds", "n1").await;
     }
     let (_sender, mut answers) = open_call(&mut KindsClient::new(cluster.client("n2"))).await;
+    let deaf = Stranger::deaf(cluster.node("n2").ingress_address()).await;
+    let endless = framed(&Ask { count: 1, ..ask(Deed::Hang) });
+    let mut unread = deaf.send("POST /kinds.v1.Kinds/ServerStream", &[GRPC], endless).await;
+    let _head = within("the head of the answer", &mut unread.response).await.unwrap();
     assert_eq!(within("the stop", cluster.stop("n2")).await, StopReport::default());
     let status = answers.message().await.unwrap_err();
     assert_eq!(crate::external::verdict(&status), (Code::Unavailable, "node-stops", "unknown"));

@@ -1,10 +1,10 @@
 //! Sends a call to a server of an external module.
 
-use http::{StatusCode, header::VIA};
+use http::{HeaderValue, StatusCode, header::VIA};
 use tokio::time::Instant;
 use tonic::{Code, Status};
 
-use super::{Dispatch, Search, external_body::ExternalBody};
+use super::{Dispatch, Search, external_body::AnswerLimit};
 use crate::{
     call::{
         attempt::{Answer, Attempt, Responder, Retry},
@@ -17,7 +17,7 @@ use crate::{
         headers,
         message::{Response, code_in},
     },
-    link::SendError,
+    link::{SendError, outgoing_stream},
     observe::{figures::Locality, observation::Place},
 };
 
@@ -68,12 +68,20 @@ impl Dispatch<'_> {
                 deadline::write(deadline, request.headers_mut());
             }
             let from = Responder::External(subchannel.server);
-            match subchannel.send(request).await {
+            // The node would only have to decompress the answer.
+            request.headers_mut().insert("grpc-accept-encoding", HeaderValue::from_static("identity"));
+            let sent = match self.method.single_request {
+                true => subchannel.send(request).await,
+                false => outgoing_stream::send(request, |request| subchannel.send(request)).await,
+            };
+            match sent {
                 Ok(response) => {
-                    let limit =
-                        |body| ExternalBody::wrap(body, self.slot.module(), upstream.max_message, self.method.unary);
-                    let answer = Answer { from: Some(from), ..Answer::of(self.as_module(response)?.map(limit)) };
-                    return Ok(Attempt::Response(answer.judged(self.slot, among).holding((subchannel, permit))));
+                    let limit = AnswerLimit { module: self.slot.module().clone(), most: upstream.max_message };
+                    let response = limit.apply(self.as_module(response)?, self.method.unary)?;
+                    let answer = Answer { from: Some(from), ..Answer::of(response) };
+                    return Ok(Attempt::Response(
+                        answer.judged(self.slot, among, self.arrival.requester).holding((subchannel, permit)),
+                    ));
                 }
                 Err(SendError::Broken(error)) => {
                     // A stream of requests also breaks by a fault of its client.

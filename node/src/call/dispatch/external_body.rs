@@ -1,117 +1,154 @@
-//! Limits the messages of an external server, and removes what only nodes may say from its trailers.
+//! Reads the answer of an external server: limits its messages, decompresses them, and removes what only nodes may say.
+//!
+//! A server may compress although nobody has asked for that: see `findings/grpcio-compresses-unasked.sh`.
 
-use std::{
-    pin::Pin,
-    task::{Context, Poll, ready},
-};
-
-use bytes::Bytes;
-use http::HeaderMap;
-use http_body::Frame;
+use bytes::{Bytes, BytesMut};
+use futures_util::stream;
+use http::{HeaderMap, HeaderValue};
+use http_body::{Body as _, Frame};
+use http_body_util::{BodyExt as _, StreamBody};
 use outpost_proto::id::ModuleName;
 use tonic::{Status, body::Body};
 
 use crate::context::{
+    compression::Encoding,
     error::CallError,
     headers,
-    message::{PREFIX, framed_size},
+    message::{PREFIX, Response, framed_size, put_prefix},
 };
 
-/// The body of an external server's answer. It ends with an error at the prefix of a message that is too large.
-pub(super) struct ExternalBody {
+/// The most bytes of a message that an external module answers with.
+pub(super) struct AnswerLimit {
+    pub(super) module: ModuleName,
+    pub(super) most: usize,
+}
+
+/// The reader of one answer.
+struct AnswerReader {
     body: Body,
-    module: ModuleName,
-    scanner: Scanner,
-    /// Whether the next frame is the error.
-    is_refused: bool,
+    limit: AnswerLimit,
+    encoding: Option<Encoding>,
+    /// The bytes that are no whole message yet.
+    read: BytesMut,
+    /// The number of messages that may yet come.
+    left: u64,
 }
 
-/// Follows the prefixes of messages, wherever frames end. Pure.
-struct Scanner {
-    most: usize,
-    /// Whether the limit is one for all messages together.
-    is_unary: bool,
-    prefix: Vec<u8>,
-    /// The bytes that the current message still lacks.
-    missing: usize,
-    /// The size of the earlier messages with their prefixes, if they count.
-    total: usize,
+impl AnswerLimit {
+    /// Returns an answer that has one plain message in each frame, and ends with an error at one that is too large.
+    pub(super) fn apply(self, mut response: Response, is_unary: bool) -> Result<Response, CallError> {
+        if response.body().is_end_stream() {
+            return Ok(response);
+        }
+        let name = response.headers_mut().remove("grpc-encoding");
+        let encoding = Encoding::parse(name.as_ref().map(HeaderValue::as_bytes).unwrap_or_default());
+        let encoding = encoding.map_err(|_| CallError::BadResponse("it has an unknown compression".to_owned()))?;
+        let left = if is_unary { 1 } else { u64::MAX };
+        Ok(response.map(|body| {
+            let reader = AnswerReader { body, limit: self, encoding, read: BytesMut::new(), left };
+            Body::new(StreamBody::new(stream::try_unfold(Some(reader), async |reader| {
+                let Some(mut reader) = reader else { return Ok(None) };
+                Ok::<_, Status>(reader.next().await?.map(|frame| {
+                    let reader = frame.is_data().then_some(reader);
+                    (frame, reader)
+                }))
+            })))
+        }))
+    }
 }
 
-impl Scanner {
-    /// Reads the next data. Returns how much of it comes before a message that is too large, if there is one.
-    fn excess(&mut self, data: &[u8]) -> Option<usize> {
-        let mut at = 0;
+impl AnswerReader {
+    /// Returns the next message, or the trailers. The error is that of the connection.
+    async fn next(&mut self) -> Result<Option<Frame<Bytes>>, Status> {
         loop {
-            let skipped = self.missing.min(data.len() - at);
-            self.missing -= skipped;
-            at += skipped;
-            let start = at;
-            at = data.len().min(at + PREFIX - self.prefix.len());
-            self.prefix.extend_from_slice(&data[start..at]);
-            let size = framed_size(&self.prefix)?;
-            if self.total + size - PREFIX > self.most {
-                return Some(start);
+            match self.message() {
+                Ok(Some(message)) => return Ok(Some(Frame::data(message))),
+                Ok(None) => {}
+                Err(error) => return trailers_of(error).map(Some),
             }
-            self.prefix.clear();
-            self.missing = size - PREFIX;
-            if self.is_unary {
-                self.total += size;
+            match self.body.frame().await.transpose()?.map(Frame::into_data) {
+                Some(Ok(data)) => self.read.extend_from_slice(&data),
+                Some(Err(frame)) => {
+                    let mut trailers = frame.into_trailers().unwrap_or_default();
+                    if !self.read.is_empty() && trailers.get(Status::GRPC_STATUS).is_some_and(|code| code == "0") {
+                        return trailers_of(CallError::BadResponse("it ends within a message".to_owned())).map(Some);
+                    }
+                    headers::strip(&mut trailers);
+                    return Ok(Some(Frame::trailers(trailers)));
+                }
+                None => return Ok(None),
             }
         }
+    }
+
+    /// Takes the next message, if all of it was read.
+    fn message(&mut self) -> Result<Option<Bytes>, CallError> {
+        let AnswerLimit { module, most } = &self.limit;
+        let too_large = || CallError::AnswerTooLarge { module: module.clone(), most: *most };
+        let bad = |problem: &str| CallError::BadResponse(problem.to_owned());
+        let Some(size) = framed_size(&self.read) else { return Ok(None) };
+        if size - PREFIX > *most {
+            return Err(too_large());
+        }
+        if size > self.read.len() {
+            return Ok(None);
+        }
+        self.left = self.left.checked_sub(1).ok_or_else(|| bad("it is more than one message"))?;
+        let framed = self.read.split_to(size).freeze();
+        if framed[0] == 0 {
+            return Ok(Some(framed));
+        }
+        let encoding = self.encoding.ok_or_else(|| bad("it is compressed, and names no encoding"))?;
+        let plain = encoding.decompress(&framed[PREFIX..], *most).map_err(|error| match error {
+            CallError::TooLarge { .. } => too_large(),
+            _ => bad("it can't be decompressed"),
+        })?;
+        let mut framed = BytesMut::with_capacity(PREFIX + plain.len());
+        put_prefix(plain.len(), &mut framed);
+        framed.extend_from_slice(&plain);
+        Ok(Some(framed.freeze()))
     }
 }
 
-impl ExternalBody {
-    pub(super) fn wrap(body: Body, module: &ModuleName, most: usize, is_unary: bool) -> Body {
-        let scanner = Scanner { most, is_unary, prefix: Vec::new(), missing: 0, total: 0 };
-        Body::new(Self { body, module: module.clone(), scanner, is_refused: false })
-    }
-}
-
-impl http_body::Body for ExternalBody {
-    type Data = Bytes;
-    type Error = Status;
-
-    fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
-        if std::mem::take(&mut self.is_refused) {
-            let error =
-                Status::from(CallError::AnswerTooLarge { module: self.module.clone(), most: self.scanner.most });
-            let mut trailers = HeaderMap::new();
-            return Poll::Ready(Some(error.add_header(&mut trailers).map(|()| Frame::trailers(trailers))));
-        }
-        let Some(mut frame) = ready!(Pin::new(&mut self.body).poll_frame(cx)?) else { return Poll::Ready(None) };
-        if let Some(trailers) = frame.trailers_mut() {
-            headers::strip(trailers);
-        }
-        if let Some(data) = frame.data_mut()
-            && let Some(good) = self.scanner.excess(data)
-        {
-            data.truncate(good);
-            self.body = Body::empty();
-            self.is_refused = true;
-        }
-        Poll::Ready(Some(Ok(frame)))
-    }
-
-    fn is_end_stream(&self) -> bool {
-        !self.is_refused && self.body.is_end_stream()
-    }
+fn trailers_of(error: CallError) -> Result<Frame<Bytes>, Status> {
+    let mut trailers = HeaderMap::new();
+    Status::from(error).add_header(&mut trailers)?;
+    Ok(Frame::trailers(trailers))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::{context::message::Reply, link::frame};
 
-    #[test]
-    fn the_first_large_message_is_found_wherever_frames_end() {
-        let body = [&[0, 0, 0, 0, 3, 9, 9, 9][..], &[0; PREFIX], &[0, 0, 0, 0, 4, 9, 9, 9, 9]].concat();
-        for (is_unary, end_of_prefix) in [(false, 18), (true, 13)] {
-            for size in 1..=body.len() {
-                let mut scanner = Scanner { most: 3, is_unary, prefix: Vec::new(), missing: 0, total: 0 };
-                let found = body.chunks(size).position(|frame| scanner.excess(frame).is_some());
-                assert_eq!(found, Some((end_of_prefix - 1) / size), "frames of {size} bytes");
-            }
+    fn envelope(flags: u8, message: &[u8]) -> Vec<u8> {
+        [&[flags][..], &(message.len() as u32).to_be_bytes(), message].concat()
+    }
+
+    /// Returns the messages and the reason of an answer that comes byte by byte.
+    async fn read(body: &[u8], is_unary: bool) -> (Vec<u8>, String) {
+        let bytes = body.iter().map(|byte| Frame::data(Bytes::from(vec![*byte])));
+        let frames: Vec<_> = bytes.chain([Frame::trailers(frame::ok())]).map(Ok::<_, Status>).collect();
+        let mut response = Response::new(Body::new(StreamBody::new(stream::iter(frames))));
+        response.headers_mut().insert("grpc-encoding", HeaderValue::from_static("zstd"));
+        let limit = AnswerLimit { module: ModuleName::node(), most: 100 };
+        let reply = Reply::read(limit.apply(response, is_unary).unwrap()).await;
+        let reason = reply.trailers.unwrap().get("outpost-reason").map(|it| it.to_str().unwrap().to_owned());
+        (reply.body.into(), reason.unwrap_or_default())
+    }
+
+    #[tokio::test]
+    async fn an_answer_is_plain_and_ends_at_its_first_fault() {
+        let compressed = |size| envelope(1, &zstd::encode_all(&*vec![7; size], 1).unwrap());
+        let good = envelope(0, &[7; 100]);
+        assert_eq!(read(&[compressed(100), good.clone()].concat(), false).await, (good.repeat(2), String::new()));
+        for (next, is_unary, reason) in [
+            (envelope(0, &[7; 101]), false, "answer-too-large"),
+            (compressed(101), false, "answer-too-large"),
+            (good.clone(), true, "bad-response"),
+            (vec![0], false, "bad-response"),
+        ] {
+            assert_eq!(read(&[good.clone(), next].concat(), is_unary).await, (good.clone(), reason.to_owned()));
         }
     }
 }

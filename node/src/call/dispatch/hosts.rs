@@ -25,13 +25,13 @@ impl<'a> Dispatch<'a> {
             match hosts.choose(&search.nodes, &self.slot.facts().outliers) {
                 Choice::There(link) => match self.attempt_node(hosts, link, search).await? {
                     Attempt::NotRun(_) => search.nodes.push(link.node.clone()),
-                    answered => return Ok(answered.judged(self.slot, hosts.count())),
+                    answered => return Ok(answered.judged(self.slot, hosts.count(), self.arrival.requester)),
                 },
                 Choice::Here(local) => {
                     let _counted = hosts.count_here();
                     match self.attempt_here(local, search).await? {
                         Attempt::NotRun(_) => break,
-                        answered => return Ok(answered.judged(self.slot, hosts.count())),
+                        answered => return Ok(answered.judged(self.slot, hosts.count(), self.arrival.requester)),
                     }
                 }
                 Choice::Nowhere => {

@@ -61,7 +61,9 @@ impl<'a> Dispatch<'a> {
             search.why = "its host left while the request was sent".into();
             search.nodes.clear();
             if let Ok(answer) = seated.attempt_hosts(&seat.host, search).await?.into_answer() {
-                return Ok(Attempt::Response(answer.judged(self.slot, hosts()).holding((seat, share, demand))));
+                return Ok(Attempt::Response(
+                    answer.judged(self.slot, hosts(), self.arrival.requester).holding((seat, share, demand)),
+                ));
             }
             search.nodes.clear();
             drop(seat);

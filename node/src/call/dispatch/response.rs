@@ -16,7 +16,10 @@ use tonic::{Code, Status, body::Body};
 
 use super::remote_answer::fenced;
 use crate::{
-    call::{attempt::Responder, ending::InFlight, slot::Slot, stream::request_stream::CallGuard, upload::RequestFault},
+    call::{
+        attempt::Responder, ending::InFlight, memory::Reservation, slot::Slot, stream::request_stream::CallGuard,
+        upload::RequestStream,
+    },
     context::{
         CallContext,
         caller::BaggageGuard,
@@ -25,6 +28,7 @@ use crate::{
         message::{Response, code_in},
     },
     host::{gate::Pass, panics},
+    link::STREAM_WINDOW,
     machine::probes,
     observe::recorder::CallRecorder,
 };
@@ -41,7 +45,9 @@ pub(crate) struct CallBody {
     timer: Option<Pin<Box<Sleep>>>,
     begun: bool,
     pub(crate) ongoing: Option<CallGuard>,
-    pub(crate) fault: Option<RequestFault>,
+    pub(crate) requests: Option<Arc<RequestStream>>,
+    /// The room for what another process sends ahead, while the client has yet to take the last frame.
+    backlog: Option<Reservation>,
     pub(crate) pass: Option<Pass>,
     pub(crate) in_flight: Option<InFlight>,
     /// Keeps the client's identity for as long as the call lasts.
@@ -61,7 +67,8 @@ impl CallBody {
             timer: None,
             begun: false,
             ongoing: None,
-            fault: None,
+            requests: None,
+            backlog: None,
             pass: None,
             in_flight: None,
             client: None,
@@ -132,7 +139,7 @@ impl CallBody {
             http_body::Body::poll_frame(Pin::new(body), cx)
         });
         let is_data = matches!(&frame, Ok(Poll::Ready(Some(Ok(frame)))) if frame.is_data());
-        if let Some(fault) = self.fault.as_ref().filter(|_| !is_data).and_then(RequestFault::get) {
+        if let Some(fault) = self.requests.as_deref().filter(|_| !is_data).and_then(RequestStream::fault) {
             return self.cut(fault);
         }
         match frame {
@@ -160,6 +167,11 @@ impl CallBody {
                     return self.cut(error);
                 }
                 self.passes(frame.data_ref());
+                if let Some(requests) = &self.requests {
+                    requests.begin();
+                }
+                let passing = self.in_flight.as_ref().filter(|call| call.is_passing()).and_then(InFlight::connection);
+                self.backlog = passing.map(|connection| connection.unread(STREAM_WINDOW as usize));
                 // A node's report on a call that the module made does not apply to this call: neither here nor in the
                 // headers.
                 if let (None, Some(trailers)) = (&self.from, frame.trailers_mut()) {
@@ -178,6 +190,7 @@ impl http_body::Body for CallBody {
     type Error = Status;
 
     fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
+        self.backlog = None;
         let frame = self.poll_module(cx);
         if let (Poll::Ready(frame), Some(recorder)) = (&frame, &mut self.recorder) {
             match frame {

@@ -254,9 +254,8 @@ impl Calls {
             first_attempt: None,
         }
         .serve();
-        async move {
-            cut.unless_cut(served).await.unwrap_or_else(|| Status::from(CallError::NodeStops { module }).into_http())
-        }
+        let cut_off = || Status::from(CallError::NodeStops { module }).into_http();
+        cut.unless_cut(Box::pin(served)).map(|response| response.unwrap_or_else(cut_off))
     }
 }
 

@@ -9,6 +9,7 @@
 use std::{
     collections::VecDeque,
     io,
+    pin::pin,
     sync::{
         Arc, Weak,
         atomic::{AtomicUsize, Ordering},
@@ -22,7 +23,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::{Connection, LogThrottle, connection::Admission};
 use crate::{
-    call::ending::Activity,
+    call::activity::Activity,
     machine::{TcpListener, TcpStream, net},
 };
 
@@ -74,7 +75,7 @@ pub(super) async fn accept(
     let mut admit = |open: &mut JoinSet<()>, stream: TcpStream| {
         // Only the calls of clients tell whether a connection is in use.
         if open.len() < most || connection.front.has_clients() && candidates.displace() {
-            let activity = Activity::new();
+            let activity = Activity::new(Arc::clone(&connection.front.answers), connection.passing.clone());
             candidates.add(&activity, open.len());
             number = number.wrapping_add(1);
             open.spawn(connection.clone().serve(stream, Admission { number, activity }).boxed());
@@ -88,11 +89,13 @@ pub(super) async fn accept(
         }
     };
     let mut failures = 0;
+    let mut reaping = pin!(connection.front.answers.reap());
     loop {
         connections.store(open.len(), Ordering::Relaxed);
         let stream = tokio::select! {
             biased;
             () = stopping.cancelled() => break,
+            never = &mut reaping => match never {},
             Some(ended) = open.join_next() => {
                 log_panic(ended);
                 continue;

@@ -7,7 +7,6 @@ use std::{
     future::poll_fn,
     io,
     sync::{Arc, atomic::AtomicUsize},
-    time::Duration,
 };
 
 use futures_util::FutureExt as _;
@@ -20,7 +19,7 @@ use tokio::{
     io::{AsyncRead, AsyncWrite},
     time::{Instant, sleep_until},
 };
-use tokio_util::sync::CancellationToken;
+use tokio_util::{sync::CancellationToken, task::TaskTracker};
 use tonic::transport::server::Connected;
 
 use super::{
@@ -30,7 +29,10 @@ use super::{
     idle_stream::WatchedStream,
 };
 use crate::{
-    call::ending::{Activity, CutOff},
+    call::{
+        activity::Activity,
+        ending::{CutOff, LAST_WORDS},
+    },
     config::IngressSettings,
     context::requester::Requester,
     link::{CONNECTION_WINDOW, MAX_FORGOTTEN, MAX_HEADERS, MAX_IN_A_FRAME, STREAM_WINDOW},
@@ -44,8 +46,10 @@ use crate::{
 /// The largest headers that are read. Headers over the limit of the settings are refused with a status, so they have to be
 /// read first.
 const MAX_READ_HEADERS: u32 = 256 << 10;
-/// How long clients may take to read the status of calls that were cut off.
-const LAST_WORDS: Duration = Duration::from_millis(500);
+/// The bytes that a client may send ahead on one stream, and on all streams of a connection. A stream whose module does
+/// not read keeps its part, so the second must be far larger: a proxy has the calls of many clients on one connection.
+const CLIENT_STREAM_WINDOW: u32 = 256 << 10;
+const CLIENT_CONNECTION_WINDOW: u32 = 4 << 20;
 
 fn http(settings: &IngressSettings, callers: Callers, streams: StreamExecutor) -> auto::Builder<StreamExecutor> {
     let mut http = auto::Builder::new(streams);
@@ -54,6 +58,8 @@ fn http(settings: &IngressSettings, callers: Callers, streams: StreamExecutor) -
         .timer(TokioTimer::new())
         .max_concurrent_streams(settings.max_concurrent_streams)
         .max_header_list_size(header_list)
+        .initial_stream_window_size(CLIENT_STREAM_WINDOW)
+        .initial_connection_window_size(CLIENT_CONNECTION_WINDOW)
         .keep_alive_interval(settings.keepalive_interval.get())
         .keep_alive_timeout(settings.keepalive_timeout.get());
     if callers == Callers::Nodes {
@@ -90,6 +96,7 @@ pub(super) struct Connection {
     pub(super) cut: CancellationToken,
     /// Cancelled when the streams of responses that pass through are to end.
     pub(super) cut_passing: CancellationToken,
+    pub(super) passing: TaskTracker,
     pub(super) refusals: Arc<Mutex<LogThrottle>>,
     /// The runtimes, if connections begin on the control threads.
     pub(super) runtimes: Option<Runtimes>,

@@ -24,7 +24,8 @@ use super::{
 };
 use crate::{
     call::{
-        ending::{Activity, Signal},
+        activity::Activity,
+        ending::Signal,
         fast_path::serving::MuxExecution,
         memory::{MemoryLimit, Reservation},
         table::Table,
@@ -50,7 +51,7 @@ pub(crate) struct Front {
     json: Option<Arc<JsonService>>,
     origins: Arc<Origins>,
     /// The memory for answers that clients have yet to read.
-    answers: Arc<MemoryLimit>,
+    pub(super) answers: Arc<MemoryLimit>,
 }
 
 /// The service for all requests that are neither gRPC nor gRPC-Web.
@@ -246,12 +247,11 @@ impl<I: Clone + Send + Sync + 'static> hyper::service::Service<Request<Incoming>
         }
         let (mut request, progress) = early_answer::watch(request);
         request.extensions_mut().insert(self.info.clone());
-        let memory = Arc::clone(&self.front.answers);
         let connection = Arc::clone(&self.activity);
         let is_head = request.method() == Method::HEAD;
         let finish = move |response: Response<Body>| match is_head {
             true => without_body(response),
-            false => response.map(|body| Body::new(CountedBody { body, memory, connection })),
+            false => response.map(|body| Body::new(CountedBody::new(body, connection))),
         };
         self.answer(request).map_ok(|response| progress.answer(finish(response))).boxed()
     }

@@ -17,10 +17,11 @@ use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
 use tonic::{Code, Status, body::Body, metadata::MetadataValue};
 
+use super::message_buffer::MessageBuffer;
 use crate::{
     call::{
         memory::{MemoryLimit, Reservation},
-        upload::{RequestFault, Upload},
+        upload::{RequestStream, Upload},
     },
     config::IngressSettings,
     context::{
@@ -35,9 +36,14 @@ use crate::{
 const CALL_SIZE: usize = 8 << 10;
 /// The same for a call in the shared stream of another node.
 const CARRIED_SIZE: usize = 2 << 10;
-/// When memory is short, a message is given up that has taken this long, or whose sender has been silent for that long.
-const SLOW: Duration = Duration::from_secs(1);
-const SILENT: Duration = Duration::from_millis(100);
+/// When memory is short, a message is given up whose sender has no credit. A sender begins with some, earns more at this
+/// many bytes a second, and can't save much.
+const FIRST_CREDIT: Duration = Duration::from_millis(100);
+const LEAST_RATE: u32 = 32 << 10;
+const MAX_CREDIT: Duration = Duration::from_millis(500);
+/// So is a stream that keeps room for a message of more than this size, once it has been idle for that long.
+const LARGE: usize = 16 << 10;
+const IDLE: Duration = Duration::from_secs(1);
 
 /// The flag of a compressed message.
 const COMPRESSED: u8 = 1;
@@ -86,6 +92,7 @@ impl Intake {
 
     /// Reserves the memory of a call that has come whole, in the shared stream of another node. Returns `None` if the call
     /// has to take the general path, which refuses it.
+    #[inline]
     pub(super) fn reserve(&self, body: &[u8]) -> Option<Reservation> {
         let mut reservation = self.memory.reservation(false);
         (body.len() <= PREFIX + self.max_message && reservation.grow_to(CARRIED_SIZE + body.len()).is_ok())
@@ -102,7 +109,7 @@ impl Intake {
         let mut reservation = self.memory.reservation(!is_single);
         reservation.grow_to(head)?;
         request.headers_mut().remove(http::header::CONTENT_LENGTH);
-        let messages = Messages {
+        let mut messages = Messages {
             body: mem::take(request.body_mut()),
             unread: Bytes::new(),
             format,
@@ -111,14 +118,16 @@ impl Intake {
             head,
             reservation,
             is_due: is_single,
-            waits_since: None,
+            wait: None,
+            evicted: None,
         };
         if is_single {
             return Ok(Upload::Message(messages.only().boxed()));
         }
-        let fault = RequestFault::default();
-        *request.body_mut() = messages.into_body(fault.clone());
-        Ok(Upload::Stream(fault))
+        let stream = Arc::<RequestStream>::default();
+        messages.evicted = Some(stream.evicted.clone());
+        *request.body_mut() = messages.into_body(Arc::clone(&stream));
+        Ok(Upload::Stream(stream))
     }
 }
 
@@ -136,8 +145,17 @@ struct Messages {
     reservation: Reservation,
     /// Whether the sender owes a message, or the rest of one. It may pause between two messages of a stream.
     is_due: bool,
-    /// The time at which the node first had to wait for the current message.
-    waits_since: Option<Instant>,
+    /// The wait for the current message, once the node has had to wait.
+    wait: Option<MessageWait>,
+    /// The signal of an eviction, once there can be one.
+    evicted: Option<CancellationToken>,
+}
+
+struct MessageWait {
+    /// The end of the time limit.
+    until: Instant,
+    /// The end of the sender's credit.
+    credit: Instant,
 }
 
 impl Messages {
@@ -154,12 +172,17 @@ impl Messages {
     }
 
     /// Returns a body that has one message in each frame.
-    fn into_body(self, fault: RequestFault) -> Body {
-        let frames = stream::try_unfold(self, async |mut messages| {
+    fn into_body(self, shared: Arc<RequestStream>) -> Body {
+        let frames = stream::try_unfold((self, Arc::clone(&shared)), async |(mut messages, shared)| {
             let Some(framed) = messages.envelope().await? else { return Ok(None) };
+            let message = messages.decode(framed)?;
+            shared.begin();
             messages.is_due = false;
-            messages.waits_since = None;
-            Ok::<_, Status>(Some((Frame::data(messages.decode(framed)?), messages)))
+            messages.wait = None;
+            if messages.reservation.bytes() > messages.head + LARGE {
+                messages.reservation.lag(Instant::now() + IDLE, shared.evicted.clone());
+            }
+            Ok::<_, Status>(Some((Frame::data(message), (messages, shared))))
         });
         Body::new(StreamBody::new(frames).map_err(move |mut status| {
             if !headers::is_of_a_node(status.metadata().as_ref()) {
@@ -167,14 +190,16 @@ impl Messages {
             }
             // The module may have had earlier messages.
             status.metadata_mut().insert(keys::OUTCOME, MetadataValue::from_static(headers::UNKNOWN));
-            fault.set(status.clone());
+            shared.fail(status.clone());
             resetting(status)
         }))
     }
 
     /// Returns the next message with its prefix, or `None` at the end.
     async fn envelope(&mut self) -> Result<Option<Bytes>, Status> {
-        if !self.has_more().await? {
+        let has_more = self.has_more().await?;
+        self.reservation.catch_up().map_err(CallError::from)?;
+        if !has_more {
             return Ok(None);
         }
         self.is_due = true;
@@ -189,15 +214,15 @@ impl Messages {
             self.reserve(size)?;
             return Ok(Some(self.unread.split_to(size)));
         }
-        let mut framed = Vec::new();
+        let mut framed = MessageBuffer::Heap(Vec::new());
         self.fill(&mut framed, PREFIX).await?;
-        let size = framed_size(&framed).unwrap_or(PREFIX);
+        let size = framed_size(framed.bytes()).unwrap_or(PREFIX);
         self.check(size)?;
         self.fill(&mut framed, size).await?;
-        if framed.len() < size {
+        if framed.bytes().len() < size {
             return Err(CallError::BadRequest("it ends within a message".to_owned()).into());
         }
-        Ok(Some(framed.into()))
+        Ok(Some(framed.freeze()))
     }
 
     /// Returns the whole body, as a message with a prefix.
@@ -205,27 +230,25 @@ impl Messages {
         let announced = self.body.size_hint().exact().and_then(|size| usize::try_from(size).ok());
         let most = PREFIX.saturating_add(announced.unwrap_or(self.max_message));
         self.check(most)?;
-        let mut framed = vec![0; PREFIX];
+        let mut framed = MessageBuffer::Heap(vec![0; PREFIX]);
         self.fill(&mut framed, most).await?;
         if self.has_more().await? {
             return Err(CallError::TooLarge { most: self.max_message }.into());
         }
-        seal(&mut framed);
-        framed[0] = if self.format.encoding.is_some() { COMPRESSED } else { 0 };
-        Ok(framed.into())
+        seal(framed.bytes());
+        framed.bytes()[0] = if self.format.encoding.is_some() { COMPRESSED } else { 0 };
+        Ok(framed.freeze())
     }
 
     /// Reads until `buffer` has this size, or the body ends. The buffer grows with what has come, and not with what the
     /// sender has announced.
-    async fn fill(&mut self, buffer: &mut Vec<u8>, size: usize) -> Result<(), Status> {
-        while buffer.len() < size && self.has_more().await? {
-            let part = self.unread.split_to(self.unread.len().min(size - buffer.len()));
-            if buffer.len() + part.len() > buffer.capacity() {
-                let capacity = (buffer.len() + part.len()).max(2 * buffer.capacity()).min(size);
-                self.reserve(capacity)?;
-                buffer.reserve_exact(capacity - buffer.len());
-            }
-            buffer.extend_from_slice(&part);
+    async fn fill(&mut self, buffer: &mut MessageBuffer, size: usize) -> Result<(), Status> {
+        while let missing @ 1.. = size - buffer.bytes().len()
+            && self.has_more().await?
+        {
+            let part = self.unread.split_to(self.unread.len().min(missing));
+            self.reserve(buffer.memory_with(part.len(), size))?;
+            buffer.append(&part, size, self.reservation.limit().is_busy());
         }
         Ok(())
     }
@@ -239,13 +262,20 @@ impl Messages {
                 Poll::Ready(frame) => frame,
                 // The wait is boxed, so that other calls do not carry its size.
                 Poll::Pending if self.is_due => Box::pin(self.late_frame()).await?,
-                Poll::Pending => self.body.frame().await,
+                // After an eviction, the reservation has the error.
+                Poll::Pending => {
+                    self.evicted.get_or_insert_default().run_until_cancelled(self.body.frame()).await.flatten()
+                }
             };
             let Some(frame) = frame else {
                 self.body = Body::empty();
                 return Ok(false);
             };
             self.unread = frame.map_err(unreadable)?.into_data().unwrap_or_default();
+            if let Some(wait) = &mut self.wait {
+                let earned = Duration::from_secs(self.unread.len() as u64) / LEAST_RATE;
+                wait.credit = (wait.credit + earned).min(Instant::now() + MAX_CREDIT);
+            }
         }
         Ok(true)
     }
@@ -253,12 +283,12 @@ impl Messages {
     /// Waits for a frame that the sender owes, unless the time for its message ends, or others need its memory.
     async fn late_frame(&mut self) -> Result<Option<Result<Frame<Bytes>, Status>>, CallError> {
         let now = Instant::now();
-        let since = *self.waits_since.get_or_insert(now);
-        let evicted = CancellationToken::new();
-        self.reservation.lag((since + SLOW).min(now + SILENT), evicted.clone());
+        let wait = self.wait.get_or_insert(MessageWait { until: now + self.timeout, credit: now + FIRST_CREDIT });
+        let evicted = self.evicted.get_or_insert_default();
+        self.reservation.lag(wait.credit, evicted.clone());
         let frame = tokio::select! {
             biased;
-            () = sleep_until(since + self.timeout) => Err(CallError::SlowRequest(self.timeout)),
+            () = sleep_until(wait.until) => Err(CallError::SlowRequest(self.timeout)),
             // The reservation has the error.
             () = evicted.cancelled() => Ok(None),
             frame = self.body.frame() => Ok(frame),
@@ -299,7 +329,7 @@ impl Messages {
 
     fn reserve(&mut self, size: usize) -> Result<(), CallError> {
         self.check(size.max(PREFIX))?;
-        self.reservation.grow_to(self.head + size)
+        Ok(self.reservation.grow_to(self.head + size)?)
     }
 }
 

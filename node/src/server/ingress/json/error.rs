@@ -62,7 +62,8 @@ pub(super) fn http_status(code: Code) -> StatusCode {
 
 /// Returns the answer to a request that is no call of any method. With an `api`, the request has the path of a rule.
 pub(super) fn no_call(api: Option<&Api>, http: StatusCode, message: String) -> Response {
-    let status = Status::unimplemented(message);
+    let code = if api.is_some() && http == StatusCode::NOT_FOUND { Code::NotFound } else { Code::Unimplemented };
+    let status = Status::new(code, message);
     answer(http, &api.map_or_else(|| of_connect(&status), |api| of_rule(api, &status, http)))
 }
 

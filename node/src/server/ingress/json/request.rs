@@ -20,6 +20,8 @@ use crate::{
     server::ingress::intake::{Format, Translator},
 };
 
+/// A header by which some gateways let a POST stand for another method. The POST itself must not run in its place.
+const OVERRIDE: HeaderName = HeaderName::from_static("x-http-method-override");
 const STREAM_ENCODING: HeaderName = HeaderName::from_static("connect-content-encoding");
 
 /// The way in which a client makes a call, and wants its answer.
@@ -80,9 +82,17 @@ impl Translation {
         let rule = if is_connect { Err(Vec::new()) } else { api.rule(request.method().as_str(), path) };
         let (codec, streams) = match rule {
             Ok(rule) => by_rule(api, rule, &media_type)?,
-            Err(verbs) if !verbs.is_empty() => return Err(wrong_verb(Some(api), request, &verbs.join(", "), "")),
+            Err(verbs) if !verbs.is_empty() => {
+                return Err(wrong_verb(Some(api), request, &verbs.join(", ").replace("GET", "GET, HEAD"), ""));
+            }
             Err(_) if method.is_some() || table.find(path).is_ok_and(|slot| !api.knows(slot.service())) => {
                 by_connect(api, request, &media_type)?
+            }
+            // A client of Connect never sends a path of another form.
+            Err(_) if path.matches('/').count() != 2 || request.method() != Verb::POST => {
+                let message =
+                    format!("no HTTP rule has the path `{path}`; a method's own path reads /package.Service/Method");
+                return Err(no_call(Some(api), StatusCode::NOT_FOUND, message));
             }
             Err(_) => {
                 let message = format!("no method has the path `{path}`; a path reads /package.Service/Method");
@@ -109,6 +119,9 @@ impl Translation {
         let mut encoding = named(&own)?;
         if !matches!(named(&other), Ok(None)) {
             return Err(CallError::BadRequest(format!("it has the header `{other}`; this method takes `{own}`")));
+        }
+        if request.headers().get(OVERRIDE).is_some_and(|verb| verb != request.method().as_str()) {
+            return Err(CallError::BadRequest(format!("it has the header `{OVERRIDE}`; send that HTTP method itself")));
         }
         if is_connect {
             connect_head::check_version(request.headers())?;

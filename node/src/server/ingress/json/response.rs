@@ -98,7 +98,12 @@ fn failure(codec: &Codec, mut headers: HeaderMap, status: &Status) -> Response {
         Codec::Rule(api, _) => error::of_rule(api, status, http),
         Codec::Proto | Codec::Json(..) => error::of_connect(status),
     };
-    add_trailers(&mut headers, status.metadata().clone().into_headers());
+    let trailers = status.metadata().clone().into_headers();
+    // HTTP's own clients act on these two.
+    for name in [header::RETRY_AFTER, header::WWW_AUTHENTICATE] {
+        headers.extend(trailers.get(&name).map(|value| (name.clone(), value.clone())));
+    }
+    add_trailers(&mut headers, trailers);
     let mut response =
         respond(headers, HeaderValue::from_static("application/json"), Body::new(Full::from(body.to_string())));
     *response.status_mut() = http;

@@ -1,4 +1,4 @@
-//! Derives the field mask of a PATCH from the keys of its body, as grpc-gateway does.
+//! Reads a field mask from a URL, or derives that of a PATCH from the keys of its body, as grpc-gateway does.
 //!
 //! A service takes an update without a mask for one of all fields, and wipes those that the body lacks.
 
@@ -8,13 +8,40 @@ use serde::de::{DeserializeSeed, Deserializer, Error, IgnoredAny, MapAccess, Vis
 
 use crate::{
     reader::Text,
-    schema::{Field, Form, Message, Schema},
+    schema::{Field, Form, Kind, Message, Schema},
+    well_known,
 };
+
+/// Returns a mask of a URL with the names of the `.proto` file. Each name may come in either form. The mask is about the
+/// first of these messages, or of the messages in their fields, that has the path's first name.
+pub(crate) fn from_url(schema: &Schema, about: [&Message; 2], text: &str) -> String {
+    let inner = |field: &Field| if let Kind::Message(id) = field.kind { Some(schema.get(id)) } else { None };
+    let candidates = || about.into_iter().chain(about.into_iter().flat_map(|it| &it.fields).filter_map(inner));
+    let translate = |path: &str| {
+        let first = path.split('.').next().unwrap_or_default();
+        let Some(mut message) = candidates().find(|message| message.find(first).is_some()) else {
+            return well_known::read_path(path).unwrap_or_else(|| path.to_owned());
+        };
+        let mut names: Vec<&str> = path.split('.').collect();
+        for name in &mut names {
+            let Some(field) = message.find(name).map(|index| &message.fields[index]) else { break };
+            *name = &field.name;
+            // What follows is a key of a map or of a `Struct`, and stays as it is.
+            let Some(next) = schema.single(field).filter(|it| it.form == Form::Object) else { break };
+            message = next;
+        }
+        names.join(".")
+    };
+    text.split(',').map(translate).collect::<Vec<_>>().join(",")
+}
+
+pub(crate) fn is_one(schema: &Schema, field: &Field) -> bool {
+    schema.single(field).is_some_and(|message| message.form == Form::FieldMask)
+}
 
 /// Returns the mask of a request: `update_mask`, or else its only mask that is not one for reading.
 pub(crate) fn field<'s>(schema: &Schema, request: &'s Message) -> Option<&'s Field> {
-    let is_mask = |field: &&Field| schema.single(field).is_some_and(|message| message.form == Form::FieldMask);
-    let masks = || request.fields.iter().filter(is_mask).filter(|field| field.name != "read_mask");
+    let masks = || request.fields.iter().filter(|field| is_one(schema, field) && field.name != "read_mask");
     let only = masks().next().filter(|_| masks().count() == 1);
     masks().find(|field| field.name == "update_mask").or(only)
 }
