@@ -16,6 +16,7 @@ mod crash;
 mod entities;
 mod external;
 mod hop;
+mod hostile;
 mod idle;
 mod isolation;
 mod json;
@@ -45,7 +46,7 @@ use plan::Plan;
 use report::Report;
 
 /// The parts of the benchmark, in the order in which they run.
-const PARTS: [(&str, &str); 21] = [
+const PARTS: [(&str, &str); 22] = [
     ("remote", "a call from a handle on one node to a module on another, without TLS and by it"),
     ("budget", "the same call, of a module with a budget and of one without"),
     ("mixed", "small calls while large ones are under way between the same two nodes"),
@@ -58,6 +59,7 @@ const PARTS: [(&str, &str); 21] = [
     ("shards", "shards are called on another node, move, spread, and lose their node"),
     ("traces", "calls without traces, and with some or all of them sampled"),
     ("json", "JSON over HTTP to a local module, beside axum with serde"),
+    ("hostile", "the memory of a node under hostile clients, and the times of an honest one"),
     ("external", "a call of an external module, beside a stock tonic client"),
     ("move", "a module moves while it is called"),
     ("state", "a module with state moves"),
@@ -185,6 +187,7 @@ fn run(part: &str, sizes: &[usize], plan: &Plan, report: &mut Report) {
         "shards" => entities::run_shards(plan, report),
         "traces" => traces::run(plan, report),
         "json" => json::run(plan, report),
+        "hostile" => hostile::run(plan, report),
         "external" => external::run(plan, report),
         "move" => moves::run(report),
         "state" => state::run(plan, report),

@@ -24,13 +24,13 @@ use tonic::{
 use crate::{
     authority::{Authority, Files},
     v1::{
-        Answer, Ask,
+        Answer, Ask, Deed,
         relay_client::RelayClient,
         relay_server::{Relay, RelayServer},
     },
 };
 
-/// A service that returns the payload of each request.
+/// A service that returns the payload of each request, unless the request asks it to hang.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Echo {
     /// The value of `Answer.number`, which distinguishes instances.
@@ -53,6 +53,9 @@ impl Relay for Echo {
         if !self.delay.is_zero() {
             // The future is boxed, so that calls without a delay do not carry its size.
             Box::pin(sleep(self.delay)).await;
+        }
+        if request.get_ref().deed() == Deed::Hang {
+            std::future::pending::<()>().await;
         }
         let answer = Answer { payload: request.into_inner().payload, number: self.number, ..Answer::default() };
         Ok(Response::new(answer))
