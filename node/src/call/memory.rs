@@ -123,6 +123,12 @@ impl MemoryLimit {
         }
     }
 
+    /// Tries to keep this many bytes free, by evicting single messages that would be due within a time.
+    #[inline]
+    pub(crate) fn evict_early(&self, bytes: usize, within: Duration) {
+        while self.used() + bytes > self.most && self.evict(false, Instant::now() + within) {}
+    }
+
     /// Evicts the laggard of this kind that was due first, if it is due at this time.
     #[cold]
     fn evict(&self, is_stream: bool, now: Instant) -> bool {

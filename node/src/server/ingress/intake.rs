@@ -33,7 +33,7 @@ use crate::{
 };
 
 /// The bytes that a call with a stream of its own takes beside its headers and its message: its task and its buffers.
-const CALL_SIZE: usize = 8 << 10;
+const CALL_SIZE: usize = 16 << 10;
 /// The same for a call in the shared stream of another node.
 const CARRIED_SIZE: usize = 2 << 10;
 /// When memory is short, a message is given up whose sender has no credit. A sender begins with some, earns more at this
@@ -106,6 +106,8 @@ impl Intake {
     pub(super) fn open(&self, request: &mut Request, format: Format, is_single: bool) -> Result<Upload, CallError> {
         let is_single = is_single || !format.has_envelopes;
         let head = CALL_SIZE + headers::size(request.headers()) + request.uri().path().len();
+        // In a flood of heads, all are too young to be given up. So the oldest one that has sent nothing makes room.
+        self.memory.evict_early(2 * head, FIRST_CREDIT);
         let mut reservation = self.memory.reservation(!is_single);
         reservation.grow_to(head)?;
         request.headers_mut().remove(http::header::CONTENT_LENGTH);
