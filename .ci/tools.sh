@@ -53,3 +53,11 @@ network_tools() {
     skip "tests of networks that fail" "they need root, ip and iptables"
   fi
 }
+
+# Tests of the store start a PostgreSQL and a PgBouncer of their own. Without these programs they are skipped, and say so.
+database_tools() {
+  PATH=$PATH:$(printf '%s:' /usr/lib/postgresql/*/bin)/usr/sbin
+  if ! { system_tool initdb postgresql && system_tool pgbouncer pgbouncer; }; then
+    skip "tests on PostgreSQL" "they need its server and PgBouncer"
+  fi
+}

@@ -19,7 +19,7 @@ waits_for() {
 # starts PROGRAM FLAGS...: starts a node on free ports, until the script ends. Sets `pid`, `address` and `admin`.
 starts() {
   "$built/$1" "${@:2}" --listen 127.0.0.1:0 --admin-listen 127.0.0.1:0 --cluster-listen 127.0.0.1:0 --set log.format=json \
-    2>"$folder/log" &
+    --set "node.data_dir=$folder/$1" 2>"$folder/log" &
   pid=$!
   trap 'kill $(jobs -p) 2>/dev/null || true; rm -rf "$folder"' EXIT
   # The line is written once the node accepts calls.

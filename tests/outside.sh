@@ -14,3 +14,8 @@ cd "$project"
 export CARGO_PROFILE_DEV_DEBUG=false CARGO_INCREMENTAL=0
 CARGO_TARGET_DIR=${CARGO_TARGET_DIR:-$root/target} cargo build --quiet
 echo "the README's project builds outside of this workspace"
+
+# A program has one libsqlite3-sys, so cargo must find a version that suits both users, with the newest releases of all crates.
+cargo add --quiet sqlx@0.9 --no-default-features --features sqlite
+cargo generate-lockfile --quiet
+echo "it may use SQLite by sqlx too"

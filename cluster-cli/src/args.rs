@@ -5,6 +5,7 @@ pub(crate) mod change;
 pub(crate) mod common;
 pub(crate) mod compat;
 pub(crate) mod dev;
+pub(crate) mod entities;
 pub(crate) mod look;
 pub(crate) mod moving;
 pub(crate) mod shards;
@@ -18,6 +19,7 @@ use self::{
     change::{AdoptArgs, ApplyArgs, CordonArgs, ForgetArgs, PinArgs, RollbackArgs, ScaleArgs, UnpinArgs},
     compat::CompatArgs,
     dev::DevArgs,
+    entities::EntitiesVerb,
     look::{
         AuditArgs, EventsArgs, HistoryArgs, ModulesArgs, NodesArgs, PlanArgs, StatusArgs, TreeArgs, VotersArgs,
         WhereArgs, WhyArgs,
@@ -92,6 +94,9 @@ pub(crate) enum Verb {
     /// A reminder is parked after its last attempt, and if it may have ended a process or has left half a change.
     #[command(after_help = with_codes(shards::UNPARK_EXAMPLES))]
     Unpark(UnparkArgs),
+    /// Lists, shows, deletes, exports and imports the entities of a durable module.
+    #[command(subcommand, after_help = with_codes(entities::EXAMPLES))]
+    Entities(EntitiesVerb),
     /// Prints what happened in the cluster.
     #[command(after_help = look::EVENTS_EXAMPLES)]
     Events(EventsArgs),

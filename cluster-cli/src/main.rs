@@ -4,6 +4,7 @@
 //!             ┌─ look, describe ─▶ admin ─▶ admin API of any node      (outpost.admin.v1)
 //!             │    └─ traffic    rates from counters, the price of a placement, and why a module is slow
 //!             ├─ dashboard ──────▶ admin    the same, for a browser on this machine
+//!             ├─ entities ───────▶ admin    the same, a page at a time
 //!             ├─ change ─────────▶ admin    the same; then
 //! args ──────▶┤    └─ wait       until the cluster has reached the requested state, which a pure core decides
 //!             ├─ call ───────────▶ any gRPC server
@@ -48,6 +49,7 @@ mod context;
 mod dashboard;
 mod describe;
 mod dev;
+mod entities;
 mod error;
 mod exit;
 mod files;
@@ -112,6 +114,7 @@ async fn run(cli: Cli) -> Result<(), CliError> {
         Verb::Top(args) => look::top::run(&args, out).await,
         Verb::Reminders(args) => look::reminders::run(&args, out).await,
         Verb::Unpark(args) => change::unpark::run(&args, out).await,
+        Verb::Entities(verb) => entities::run(&verb, out).await,
         Verb::Adopt(args) => change::adopt::run(&args, out).await,
         Verb::Split(args) => change::split::run(&args, out).await,
         Verb::Events(args) => look::events::run(&args, out).await,

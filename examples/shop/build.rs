@@ -1,7 +1,13 @@
 //! Generates messages, servers and handles from the shop's `.proto` files. Needs no `protoc`.
 
 fn main() -> Result<(), Box<dyn std::error::Error>> {
-    outpost_build::compile(&[
+    // The store keeps orders and charges as JSON.
+    let stored = |prost: &mut prost_build::Config| {
+        for message in ["Charge", "Money", "Order", "QuotedItem"] {
+            prost.message_attribute(format!(".shop.v1.{message}"), "#[derive(serde::Serialize, serde::Deserialize)]");
+        }
+    };
+    outpost_build::configure().prost(stored).compile(&[
         "proto/shop/state/v1/state.proto",
         "proto/shop/v1/cart.proto",
         "proto/shop/v1/catalog.proto",

@@ -206,7 +206,7 @@ impl App {
             Ok(code) => code,
             Err(error) => {
                 let code = match &error {
-                    StartError::Config(_) | StartError::Traces(_) => exit::USAGE,
+                    StartError::Config(_) | StartError::Traces(_) | StartError::Store(_) => exit::USAGE,
                     _ => exit::NOT_STARTED,
                 };
                 report(&name, &error);

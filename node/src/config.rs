@@ -53,6 +53,8 @@ pub(crate) struct Settings {
     pub(crate) health: HealthSettings,
     /// `[metrics]`
     pub(crate) metrics: MetricsSettings,
+    /// `[store]`
+    pub(crate) store: StoreSettings,
     /// `[checkpoints]`
     pub(crate) checkpoints: CheckpointSettings,
     /// `[external.MODULE]`
@@ -448,13 +450,38 @@ pub(crate) struct MetricsSettings {
     pub(crate) plaintext_beyond_loopback: bool,
 }
 
-/// Settings of the store for the state of checkpointed modules.
+/// Settings of the database that has the state of durable modules, and the checkpoints.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct StoreSettings {
+    /// `sqlite:PATH` for the nodes of one machine, or `postgres://USER@HOST/DATABASE`. It may have a password. Empty: the
+    /// file `store.db` in the node's `data_dir`.
+    pub(crate) url: Secret,
+    /// A file with the password for PostgreSQL. The node reads it for each new connection.
+    pub(crate) password_file: Option<PathBuf>,
+    /// Time limit for each request to the store. Calls wait as long for a store that is away.
+    pub(crate) timeout: Span,
+    /// How long the store keeps the answer of a `DEDUPE` call. Within this time, a call with the same id has no effect.
+    pub(crate) keep_answers: Span,
+}
+
+impl Default for StoreSettings {
+    fn default() -> Self {
+        Self {
+            url: Secret::default(),
+            password_file: None,
+            timeout: Span::seconds(5),
+            keep_answers: Span::seconds(3600),
+        }
+    }
+}
+
+/// Settings of the checkpoints of modules.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct CheckpointSettings {
-    /// URL of the store: `file:///var/lib/shop/checkpoints`, `s3://bucket/prefix` or another one. Every node must reach
-    /// the store. A folder works only for nodes of one machine, or on a shared file system. Empty: the folder
-    /// `checkpoints` in the node's `data_dir`.
+    /// URL of an object store that every node reaches: `s3://bucket/prefix`, or `file:///var/lib/shop/checkpoints` on a
+    /// shared file system. Empty: the checkpoints are in the node's store.
     pub(crate) url: String,
     /// Time limit for each request to the store, and for a module to write or to read a checkpoint.
     pub(crate) timeout: Span,

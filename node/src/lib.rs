@@ -17,6 +17,7 @@
 //! - [`Module`] describes a module. Its factory can take a [`Context`], a [`Config`] and a [`State`].
 //! - A [`StateClass`] says what a move or a crash does to that state. A [`Budget`] limits the module's share of a node.
 //! - [`Module::sharded`] spreads a module over nodes by key. [`Entities`] gives each key a state of its own.
+//! - [`Module::durable`] keeps those in the node's store. [`Durable`] and [`DurableMap`] do that for any service.
 //! - [`Handle`], [`Streaming`] and [`Channel`] make calls. An [`Interceptor`] runs around them, and a [`Trace`] follows them.
 //! - [`Node`] is a running program, for tests and for programs with a `main` of their own.
 
@@ -58,13 +59,14 @@ mod observer;
 mod routing;
 mod security;
 mod server;
+mod store;
 mod supervision;
 
 /// The interface for this project's own simulation.
 #[cfg(feature = "simulation")]
 #[doc(hidden)]
 pub mod simulation {
-    pub use crate::{machine::simulated::*, observer::*};
+    pub use crate::{machine::simulated::*, observer::*, store::simulated::*};
 }
 
 pub use call::{channel::Channel, handle::Handle, stream::Streaming};
@@ -72,9 +74,10 @@ pub use config::{Secret, Sources};
 pub use context::{caller::Caller, deadline::remaining, trace::Trace};
 pub use host::retryable::retryable;
 pub use module::{
-    Budget, Config, Context, Entities, Entity, EntityState, Factory, KeyedService, Module, Parameter, ProgramError,
-    Reminder, Restart, SerdeState, ServiceSet, Services, Shards, Snapshot, SnapshotError, SnapshotReader,
-    SnapshotWriter, StartError, State, StateClass, Store, StoredEntity, fence, services,
+    Budget, Config, Context, Durable, DurableMap, Entities, Entity, EntityState, Factory, KeyedService, Module,
+    OwnStore, Parameter, ProgramError, Reminder, Restart, SerdeState, ServiceSet, Services, Shards, Snapshot,
+    SnapshotError, SnapshotReader, SnapshotWriter, StartError, State, StateClass, Store, StoredEntity, Versions, fence,
+    services,
 };
 #[doc(hidden)]
 pub use node::testing;

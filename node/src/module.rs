@@ -20,14 +20,16 @@ mod doubles;
 pub(crate) mod entities;
 pub(crate) mod factory;
 pub mod fence;
+mod json;
 pub(crate) mod program;
 mod sharding;
 mod snapshot;
 mod start;
 mod state_class;
+mod state_maker;
 mod tasks;
 
-use std::{sync::Arc, time::Duration};
+use std::{any::TypeId, sync::Arc, time::Duration};
 
 use outpost_placement::{Count, Kind};
 
@@ -39,7 +41,9 @@ pub use context::{Config, Context};
 pub(crate) use direct_access::direct_of;
 pub use direct_access::{Limits, Reach, built};
 pub(crate) use entities::Throttles;
-pub use entities::{Entities, Entity, EntityState, KeyedService, Reminder, Store, StoredEntity};
+pub use entities::{
+    Durable, DurableMap, Entities, Entity, EntityState, KeyedService, OwnStore, Reminder, Store, StoredEntity, Versions,
+};
 pub use error::StartError;
 pub(crate) use factory::{BuiltService, ErasedFactory, Needs, Supply};
 pub use factory::{Factory, Parameter, ServiceSet, Services, services};
@@ -50,6 +54,8 @@ pub(crate) use snapshot::{ErasedState, Hooks};
 pub use snapshot::{SerdeState, Snapshot, SnapshotError, SnapshotReader, SnapshotWriter, State};
 pub(crate) use start::start;
 pub use state_class::StateClass;
+pub(crate) use state_maker::StateMaker;
+use state_maker::StateParameter;
 pub use tasks::Restart;
 pub(crate) use tasks::{Replacement, Tasks};
 
@@ -82,7 +88,8 @@ pub(crate) const ACTIVATION: &str = "the activation";
 ///
 /// | question | answer | default |
 /// |---|---|---|
-/// | What happens to its state? | [`state`](Module::state), [`stateless`](Module::stateless) | a [`State`] moves; without one, the module stays on its node |
+/// | What happens to its state? | [`state`](Module::state), [`durable`](Module::durable), [`stateless`](Module::stateless) | a [`State`] moves; without one, the module stays on its node |
+/// | Has its state had other forms? | [`versions`](Module::versions) | no: it has version 1 |
 /// | How many nodes host it? | [`replicated`](Module::replicated), [`on_every_node`](Module::on_every_node) | one |
 /// | Is it divided by key? | [`sharded`](Module::sharded) | no |
 /// | How much of a node may it use? | [`budget`](Module::budget) | no limit |
@@ -98,7 +105,9 @@ pub struct Module {
     /// The answers that the registration has given, in their order. A start refuses two answers to one question.
     pub(crate) answers: Vec<Answer>,
     /// A constructor for each `State` parameter of the factory.
-    pub(crate) states: Vec<fn() -> ErasedState>,
+    pub(crate) states: Vec<StateMaker>,
+    /// The type and its name, if the registration has versions.
+    versioned: Option<(TypeId, &'static str)>,
     pub(crate) exposed: Exposure,
     pub(crate) budget: outpost_placement::Budget,
     pub(crate) sharding: Option<Shards>,
@@ -113,6 +122,7 @@ impl Module {
     ///   dependency;
     /// - [`Config`], the module's own configuration;
     /// - [`State`], the state that moves with the module, or [`Entities`], a state for each key;
+    /// - [`Durable`] or [`DurableMap`], a state in the node's store;
     /// - [`Context`], for tasks, shutdown, and the epoch.
     ///
     /// The factory returns a tonic server, or several joined by [`services`].
@@ -126,13 +136,17 @@ impl Module {
     {
         let mut needs = Needs::default();
         F::declare(&mut needs);
+        let class = |state: &StateMaker| {
+            if state.parameter.needs_store() { StateClass::Durable } else { StateClass::Ephemeral }
+        };
         Self {
             name: name.to_owned(),
             services: F::Services::names(),
             depends_on: needs.services.into_iter().map(Dependency::Service).collect(),
             descriptors: Vec::new(),
             kind: Kind::Exclusive,
-            state: (!needs.states.is_empty()).then_some(StateClass::Ephemeral),
+            state: needs.states.first().map(class),
+            versioned: None,
             answers: Vec::new(),
             states: needs.states,
             exposed: Exposure::Unmarked,
@@ -170,6 +184,39 @@ impl Module {
     #[must_use]
     pub fn state(self, class: StateClass) -> Self {
         self.declare_state(class, format!(".state(StateClass::{class:?})"))
+    }
+
+    /// Declares that a crash loses no change that was answered. This is short for [`StateClass::Durable`].
+    ///
+    /// The module's [`Entities`] are then in the node's store, which the setting `store.url` names.
+    ///
+    /// ```
+    /// # use outpost::{BoxError, Entities, Module, Shards};
+    /// # use tonic_health::{pb::health_server::HealthServer as WalletServer, server::HealthService as Wallets};
+    /// # type Money = u64;
+    /// async fn new(wallets: Entities<Money>) -> Result<WalletServer<Wallets>, BoxError> {
+    ///     // ...
+    /// #   unimplemented!()
+    /// }
+    ///
+    /// let module = Module::new("wallets", new).sharded(Shards::default()).durable();
+    /// ```
+    #[must_use]
+    pub fn durable(self) -> Self {
+        self.declare_state(StateClass::Durable, ".durable()".to_owned())
+    }
+
+    /// Declares the forms that the state of the module's entities has had, and how each becomes the next: see [`Versions`].
+    ///
+    /// The start fails unless the factory takes [`Entities`], [`Durable`] or [`DurableMap`] of the type `T`.
+    #[must_use]
+    pub fn versions<T: EntityState>(mut self, versions: Versions<T>) -> Self {
+        self.answer(Question::Versions, format!(".versions({versions:?})"));
+        self.versioned = Some((TypeId::of::<T>(), std::any::type_name::<T>()));
+        for state in self.states.iter_mut().filter(|state| state.entity_type == Some(TypeId::of::<T>())) {
+            *state = entities::maker(state.parameter, versions.clone());
+        }
+        self
     }
 
     /// Declares that the module keeps nothing in memory that callers would miss, so the cluster may move it at any time.
@@ -265,6 +312,36 @@ impl Module {
             None if self.kind == Kind::Exclusive => outpost_placement::StateClass::Fixed,
             None => outpost_placement::StateClass::None,
         }
+    }
+
+    /// Returns whether the module keeps its state in the node's store.
+    pub(crate) fn uses_store(&self) -> bool {
+        self.state == Some(StateClass::Durable) && self.states.iter().any(|state| state.parameter.may_use_store())
+    }
+
+    /// Returns the declarations that do not fit the factory's state, each with its problem.
+    pub(crate) fn misfits(&self) -> Vec<(&'static str, String)> {
+        let state = self.states.first();
+        let parameter = state.map(|state| state.parameter);
+        let mut misfits = Vec::new();
+        if let Some((_, name)) = self.versioned.filter(|(id, _)| state.and_then(|state| state.entity_type) != Some(*id))
+        {
+            misfits
+                .push(("versions", format!("they end with `{name}`, and the factory takes no entities of that type")));
+        }
+        if let Some(parameter) = parameter.filter(|parameter| parameter.needs_store() && !self.uses_store()) {
+            misfits.push((
+                "state",
+                format!("the factory takes a `{parameter:?}`, so the module is durable; remove the class"),
+            ));
+        }
+        if parameter == Some(StateParameter::Durable) && self.sharding.is_some() {
+            misfits.push((
+                "sharded",
+                "a `Durable` is one value, which shards can't share; take a `DurableMap`".to_owned(),
+            ));
+        }
+        misfits
     }
 
     /// Returns the time between two checkpoints, or zero if the module has none.

@@ -9,6 +9,7 @@ pub(crate) mod modules;
 mod monitor;
 mod pools;
 mod start;
+mod store;
 mod stuck;
 pub mod testing;
 
@@ -31,6 +32,7 @@ use crate::{
     module::{Program, StartError},
     observe::export::Exporter,
     server::{Facts, Phase, Server},
+    store::node_store::NodeStore,
 };
 
 pub use app::App;
@@ -55,6 +57,7 @@ pub struct Node {
     table: Arc<Table>,
     orders: mpsc::Sender<Order>,
     cluster: Cluster,
+    store: Option<Arc<NodeStore>>,
     /// The driver and the node's other background tasks. Dropping the set ends them.
     _tasks: JoinSet<()>,
     /// The module that is stuck, once the node has given all modules away.
@@ -232,6 +235,9 @@ impl Node {
         let (done, answer) = oneshot::channel();
         let _ = self.orders.send(Order::Stop { grace, done }).await;
         let tasks_cut = answer.await.unwrap_or_default();
+        if let Some(store) = &self.store {
+            store.write_mark().await;
+        }
         self.cluster.leave(departure, deadline).await;
         if let Some(admin) = self.admin {
             admin.stop(Instant::now()).await;

@@ -145,6 +145,8 @@ pub struct NodeFacts {
     /// The first generation whose checkpoints are on the node's disk, and nowhere else. `None` if the node keeps none there,
     /// or if an operator has given them up.
     pub checkpoints_since: Option<u64>,
+    /// The reason why the node may host no module whose state is in the cluster's store.
+    pub store_problem: Option<String>,
     /// Whether the node was seen to run or to crash. After a stop of all nodes, those that start late are not known yet.
     pub is_known: bool,
 }
@@ -268,6 +270,7 @@ impl<'a> Facts<'a> {
                 unfit: seen.map(|seen| seen.unfit.clone()).unwrap_or_default(),
                 newest: true,
                 checkpoints_since: (record.keeps_checkpoints && !record.lets_go).then_some(record.marker_since),
+                store_problem: state.store_problem(record),
                 is_known: seen.is_some_and(|seen| seen.is_known),
             };
             nodes.insert(node.clone(), facts);

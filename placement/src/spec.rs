@@ -390,7 +390,7 @@ mod tests {
 
     fn declared(kind: Kind, stateful: bool) -> ModuleDeclaration {
         let state = if stateful { StateClass::Fixed } else { StateClass::None };
-        ModuleDeclaration { kind, state, services: Vec::new(), interface: None, sharding: None }
+        ModuleDeclaration { uses_store: false, kind, state, services: Vec::new(), interface: None, sharding: None }
     }
 
     fn module(name: &str) -> ModuleName {

@@ -28,6 +28,7 @@ mod external;
 mod nodes;
 mod programs;
 mod split;
+mod store;
 
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
@@ -54,6 +55,7 @@ use event_draft::EventDraft;
 pub use nodes::Registration;
 pub use programs::PackedState;
 pub use split::Split;
+pub use store::{KnownStore, StoreReach};
 
 /// The number of spec versions that are kept for a rollback.
 const HISTORY: usize = 20;
@@ -84,6 +86,8 @@ pub struct State {
     pub epochs_above: Epoch,
     /// The claims of the modules whose data an operator has adopted from another cluster.
     pub adoptions: BTreeMap<ModuleName, Claim>,
+    /// The store that has the state of the durable modules, once a node has reached one.
+    pub store: Option<KnownStore>,
     /// The last loss that a node has reported for each module, apart from those of take-overs.
     pub losses: BTreeMap<ModuleName, Loss>,
     /// Members that must never come back, since a log may name them.
@@ -138,6 +142,8 @@ pub struct Node {
     pub protocol: ProtocolLevel,
     /// Whether the node keeps checkpoints in its data directory, where no other node finds them.
     pub keeps_checkpoints: bool,
+    /// The store that the node reaches. `None` if no module of its program needs one.
+    pub store: Option<StoreReach>,
     /// Tells apart two programs of one version, by their files. Empty if that is not possible.
     pub build: String,
 }
@@ -149,6 +155,9 @@ pub struct ModuleDeclaration {
     pub kind: Kind,
     /// The class of the module's state.
     pub state: StateClass,
+    /// Whether the state is in the cluster's store.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub uses_store: bool,
     /// Full names of the module's services.
     pub services: Vec<String>,
     /// The digest of the services' descriptors, if the program has some.
@@ -284,6 +293,10 @@ pub enum Command {
     Assignment { module: ModuleName, expect: Version, change: AssignmentChange, why: String },
     /// Lets a module take its database over from another cluster.
     Adopt { module: ModuleName, from: String },
+    /// Notes that a node reaches another store than it has said before.
+    ReachStore { by: Incarnation, store: StoreReach },
+    /// Makes a store that some node reaches the cluster's.
+    AdoptStore { id: String },
     /// Begins to split a module or a shard.
     Split(Split),
     /// Changes the assignments of many shards. Each change is accepted or refused by itself.
@@ -321,6 +334,8 @@ pub enum Rejection {
          `outpost forget` if it is gone"
     )]
     Protocol { node: NodeId, level: ProtocolLevel, other: NodeId, other_level: ProtocolLevel },
+    #[error("no node reaches a store with the id `{0}`; `outpost why MODULE` shows what each node reaches")]
+    NoStore(String),
     #[error("the number of voters is {0}; it must be 1, 3 or 5, or 0 for automatic")]
     Voters(u32),
     #[error("the placement is at version {current}, not {expected}: somebody has changed it; look at it again")]
@@ -428,6 +443,8 @@ impl State {
                 Ok(self.change_assignment(proposal, module, change, why)?.about(module).because(why))
             }
             Command::Adopt { module, from } => Ok(self.adopt(self.index, module, from)),
+            Command::ReachStore { by, store } => self.reach_store(by, store),
+            Command::AdoptStore { id } => self.adopt_store(id),
             Command::Split(split) => Ok(self.begin_split(proposal, split)?.about(&split.module)),
             Command::Notice(notice) => Ok(self.note(proposal, notice)),
         }

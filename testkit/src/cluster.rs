@@ -9,7 +9,7 @@ use tokio::time::{Instant, timeout_at};
 use tonic::{Status, transport::Channel};
 
 use crate::{
-    Port, Setup,
+    Port, Setup, TestStore,
     admin::{
         ApplyRequest, Changed, Cluster, ClusterModule, Document, EventsRequest, MoveRequest, PlanRequest, WatchRequest,
         admin_client::AdminClient,
@@ -32,6 +32,7 @@ pub struct TestCluster {
     pub(crate) killed: Vec<String>,
     pub(crate) network: Option<Network>,
     pub(crate) ports: Vec<Port>,
+    pub(crate) store: TestStore,
     pub(crate) folder: TempDir,
 }
 
@@ -94,6 +95,12 @@ impl TestCluster {
     #[must_use]
     pub fn folder(&self) -> &Path {
         self.folder.path()
+    }
+
+    /// Returns the way from all nodes to their store.
+    #[must_use]
+    pub fn store(&self) -> &TestStore {
+        &self.store
     }
 
     /// Stops a node as SIGTERM does: the node hands its modules over, and lets calls finish.

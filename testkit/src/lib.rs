@@ -12,7 +12,7 @@
 //! ```
 //!
 //! - [`nodes`] begins a [`Setup`]: settings, [fakes](Setup::fake), and [calls through the codec](Setup::encode_all_calls).
-//! - [`TestCluster`] moves modules, kills nodes, and cuts the network.
+//! - [`TestCluster`] moves modules, kills nodes, and cuts the network. [`TestStore`] fails or slows the store.
 //! - [`until`] and [`within`] wait. A wait that fails panics with its reason, and with what it saw last.
 //!
 //! The nodes are real, and talk over loopback. `RUST_LOG=info` shows their logs.
@@ -22,6 +22,7 @@ mod network;
 mod port;
 mod setup;
 mod start;
+mod store;
 pub mod view;
 mod wait;
 
@@ -29,4 +30,5 @@ pub use cluster::TestCluster;
 pub use outpost_proto::admin::v1 as admin;
 pub use port::Port;
 pub use setup::{Setup, connection, nodes};
+pub use store::TestStore;
 pub use wait::{until, within};

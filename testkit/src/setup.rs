@@ -26,7 +26,7 @@ pub struct Setup {
 /// Begins the setup of a cluster with the nodes `n1`, `n2` and so on.
 ///
 /// From three nodes on, the cluster survives the loss of any one node. The settings suit a test: modules move only when the
-/// test asks for it, a lost node is replaced within seconds, calls wait for that, and all nodes share their checkpoints.
+/// test asks for it, a lost node is replaced within seconds, calls wait for that, and all nodes share one store.
 pub fn nodes(count: usize) -> Setup {
     let setup = Setup {
         nodes: count,
@@ -44,7 +44,7 @@ pub fn nodes(count: usize) -> Setup {
         .set("cluster.max_rebalancing", "0")
         .set("cluster.lease", "3s")
         .set("cluster.call_wait", "20s")
-        .set("checkpoints.url", "file://{folder}/checkpoints")
+        .set("store.url", "sqlite:{folder}/store.db")
 }
 
 impl Setup {

@@ -1,6 +1,6 @@
 //! Starts the nodes of a test cluster.
 
-use std::{collections::BTreeMap, net::SocketAddr, time::Duration};
+use std::{collections::BTreeMap, net::SocketAddr, sync::Arc, time::Duration};
 
 use futures_util::future::join_all;
 use outpost::{App, Node, Sources, StartError, testing};
@@ -8,7 +8,7 @@ use tokio::time::{Instant, sleep};
 use tracing_subscriber::EnvFilter;
 
 use crate::{
-    Port, Setup, TestCluster,
+    Port, Setup, TestCluster, TestStore,
     admin::{Cluster, admin_client::AdminClient},
     cluster::RunningNode,
     network::Network,
@@ -46,6 +46,7 @@ impl Setup {
             killed: Vec::new(),
             network: self.is_relayed.then(Network::new),
             ports: Vec::new(),
+            store: TestStore::default(),
             folder: tempfile::tempdir().expect("a temporary folder for the nodes' data"),
             setup: self,
         };
@@ -141,6 +142,7 @@ impl TestCluster {
         for edit in self.setup.edits.iter() {
             edit(&mut app);
         }
+        testing::set_store_faults(&mut app, Arc::clone(&self.store.0));
         if self.setup.encodes {
             testing::encode_all_calls(&mut app);
         }

@@ -138,7 +138,7 @@ async fn with_an_entity(tune: Tune, next: fn(&str) -> Module) -> TestCluster {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn node_that_cannot_read_one_entity_is_not_ready() {
-    let mut cluster = with_an_entity(|entities, _| entities, |_| counter::<u8>().sharded(Shards::new(4))).await;
+    let mut cluster = with_an_entity(Tune::Plain(|it| it), |_| counter::<u8>().sharded(Shards::new(4))).await;
     let reason = add_unready(&mut cluster, "narrower", "counter").await;
     assert!(reason.contains(r#"entity "ada""#), "{reason}");
 }
@@ -148,7 +148,8 @@ async fn shard_whose_owner_is_down_goes_to_a_node_that_can_read_it() {
     let rig = Arc::new(Rig::default());
     let app = move |node: &str| match node {
         "changed" => App::new("shop", "2").add(counter::<String>().state(StateClass::Durable)),
-        _ => App::new("shop", "1").add(keyed::counter(&rig, |it, rows| it.store(rows)).state(StateClass::Durable)),
+        _ => App::new("shop", "1")
+            .add(keyed::counter(&rig, Tune::Own(|it, rows| it.with(rows))).state(StateClass::Durable)),
     };
     let mut cluster = nodes(3).set("health.listen", "127.0.0.1:0").set("cluster.lease", "5s").start_each(app).await;
     cluster.move_module("counter", "n3").await;
@@ -166,7 +167,7 @@ async fn shard_whose_owner_is_down_goes_to_a_node_that_can_read_it() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn changed_type_is_noticed_while_all_entities_sleep_in_their_store() {
-    let sleepy: Tune = |entities, rows| entities.store(rows).idle(Duration::from_millis(1));
+    let sleepy = Tune::Own(|it, rows| it.with(rows).idle(Duration::from_millis(1)));
     let next = |node: &str| if node == "same" { counter::<i64>() } else { counter::<String>() }.sharded(Shards::new(4));
     let mut cluster = with_an_entity(sleepy, next).await;
     until("the entity to leave memory", async || {

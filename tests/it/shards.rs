@@ -2,6 +2,7 @@
 
 mod activations;
 mod clocks;
+mod durable;
 mod entities;
 mod keys;
 mod parking;
@@ -36,8 +37,8 @@ use tonic::{Code, Status};
 /// The declarations of a test's module.
 type Register = fn(Module) -> Module;
 
-const IN_MEMORY: Tune = |entities, _| entities;
-const STORED: Tune = |entities, rows| entities.store(rows);
+const IN_MEMORY: Tune = Tune::Plain(|it| it);
+const STORED: Tune = Tune::Own(|it, rows| it.with(rows));
 
 fn app(module: Module) -> App {
     App::new("keyed", "1.0.0").add(module)
@@ -214,7 +215,7 @@ async fn new_node_gets_its_share_and_drained_node_gives_all_in_few_entries() {
 /// INV-8, and INV-1 to INV-3 for shards.
 #[tokio::test(flavor = "multi_thread")]
 async fn thousands_of_keys_are_linearizable_through_moves_splits_and_a_crash() {
-    let few_in_memory: Tune = |entities, rows| entities.store(rows).memory(20_000);
+    let few_in_memory = Tune::Own(|it, rows| it.with(rows).memory(20_000));
     let setup = nodes(3).voters(1).set("cluster.lease", "2s");
     let (mut cluster, counters, _) =
         start(setup, few_in_memory, |it| it.sharded(Shards::new(8)).state(StateClass::Durable)).await;
@@ -251,7 +252,7 @@ async fn top_names_the_busiest_key_and_its_shard() {
 /// INV-9 for shards.
 #[tokio::test]
 async fn shard_restarts_alone_with_its_entities() {
-    let impatient: Tune = |it, rows| it.store(rows).store_timeout(Duration::from_millis(50));
+    let impatient = Tune::Own(|it, rows| it.with(rows).store_timeout(Duration::from_millis(50)));
     let (cluster, counters, rig) = start(nodes(1), impatient, |it| it.sharded(Shards::new(4))).await;
     rig.saves.shut(true);
     // The save before a firing is never answered.

@@ -29,6 +29,10 @@ fn code(path: &str) -> String {
 fn pure_cores_do_no_io() {
     let mut files = [
         "node/src/module/program.rs",
+        "node/src/module/json.rs",
+        "node/src/module/entities/versions.rs",
+        "node/src/store/batch.rs",
+        "node/src/store/condition.rs",
         "node/src/host/dedupe/book.rs",
         "node/src/consensus/log/clocks/majority.rs",
         "node/src/consensus/view.rs",

@@ -23,7 +23,7 @@ pub fn nodes(count: usize) -> Setup {
     let filter = tracing_subscriber::EnvFilter::from_default_env();
     let _ = tracing_subscriber::fmt().with_env_filter(filter).with_writer(std::io::stderr).try_init();
     let setup = outpost_testkit::nodes(count).voters(1).without_relays();
-    setup.unset("cluster.lease").unset("cluster.call_wait").unset("checkpoints.url")
+    setup.unset("cluster.lease").unset("cluster.call_wait").unset("store.url")
 }
 
 /// Puts a proxy in front of a node. Other nodes reach the node through the proxy.

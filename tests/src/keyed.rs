@@ -14,7 +14,8 @@ use futures_util::{
     stream::{self, BoxStream},
 };
 use outpost::{
-    BoxError, Context, Entities, Entity, HashRange, Key, Module, SerdeState, State, Store, StoredEntity, fence::Fence,
+    BoxError, Context, Entities, Entity, HashRange, Key, Module, OwnStore, SerdeState, State, Store, StoredEntity,
+    fence::Fence,
 };
 use tokio::sync::watch;
 use tonic::{Request, Response, Status, Streaming};
@@ -212,16 +213,30 @@ impl Store<i64> for Rows {
 }
 
 /// The settings of a test's entities.
-pub type Tune = fn(Entities<i64>, Rows) -> Entities<i64>;
+#[derive(Debug, Clone, Copy)]
+pub enum Tune {
+    /// They are in memory, or in the node's store if their module is durable.
+    Plain(fn(Entities<i64>) -> Entities<i64>),
+    /// They are in the rig's store.
+    Own(fn(OwnStore<i64>, Rows) -> Entities<i64>),
+}
 
 /// Returns module `counter`.
 pub fn counter(rig: &Arc<Rig>, tune: Tune) -> Module {
     let rig = Arc::clone(rig);
-    Module::new("counter", move |ctx: Context, entities, others: CounterHandle| {
-        let counters = Counters { rig: Arc::clone(&rig), shard: ctx.module().to_string(), others };
-        let server = CounterServer::new(tune(entities, Rows(Arc::clone(&rig), ctx)).serve(counters));
+    let serve = |rig: &Arc<Rig>, ctx: &Context, entities: Entities<i64>, others: CounterHandle| {
+        let counters = Counters { rig: Arc::clone(rig), shard: ctx.module().to_string(), others };
+        let server = CounterServer::new(entities.serve(counters));
         std::future::ready(if rig.refuses_to_start.load(SeqCst) { Err("no licence") } else { Ok(server) })
-    })
+    };
+    match tune {
+        Tune::Plain(tune) => {
+            Module::new("counter", move |ctx: Context, entities, others| serve(&rig, &ctx, tune(entities), others))
+        }
+        Tune::Own(tune) => Module::new("counter", move |ctx: Context, entities, others| {
+            serve(&rig, &ctx, tune(entities, Rows(Arc::clone(&rig), ctx.clone())), others)
+        }),
+    }
 }
 
 struct Counters {

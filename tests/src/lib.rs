@@ -20,6 +20,7 @@ pub mod network;
 pub mod outside;
 pub mod parts;
 pub mod ports;
+pub mod postgres;
 pub mod processes;
 pub mod proxy;
 pub mod scrape;

@@ -214,15 +214,21 @@ pub(crate) struct ForgetArgs {
 pub(super) const ADOPT_EXAMPLES: &str = "\
 Examples:
   outpost status                                       names the other cluster
-  outpost adopt wallets --from 5f0c2a9e41d37b68a0c4e1f29d8b7356";
+  outpost adopt wallets --from 5f0c2a9e41d37b68a0c4e1f29d8b7356
+  outpost why wallets                                  names the store that each node reaches
+  outpost adopt --store 9b1d04c7e2a35f68d0c4e1f29d8b73aa";
 
 #[derive(Debug, Args)]
 pub(crate) struct AdoptArgs {
     /// The module.
-    pub(crate) module: String,
-    /// The cluster that has the data now, as `outpost status` names it.
+    #[arg(required_unless_present = "store", requires = "from")]
+    pub(crate) module: Option<String>,
+    /// The cluster that has the module's data now, as `outpost status` names it.
     #[arg(long, value_name = "CLUSTER")]
-    pub(crate) from: String,
+    pub(crate) from: Option<String>,
+    /// The store whose data all durable modules go on with, as `outpost why` names it. Nothing is copied.
+    #[arg(long, value_name = "ID", conflicts_with_all = ["module", "from"])]
+    pub(crate) store: Option<String>,
     #[command(flatten)]
     pub(crate) wait: WaitArgs,
     #[command(flatten)]

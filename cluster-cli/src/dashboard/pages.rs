@@ -41,7 +41,10 @@ fn problems(module: &ClusterModule) -> Vec<&String> {
 
 pub(super) fn cluster(snapshot @ Snapshot { cluster, rates, .. }: &Snapshot) -> Value {
     let profiles = profiles(rates);
-    let slowest = profiles.iter().max_by(|a, b| a.1.own.total_cmp(&b.1.own)).filter(|(_, profile)| profile.own > 0.0);
+    let slowest = profiles
+        .iter()
+        .max_by(|a, b| a.1.inside().total_cmp(&b.1.inside()))
+        .filter(|(_, profile)| profile.inside() > 0.0);
     let nodes = cluster.nodes.iter().filter(|it| it.state != "left" && !cluster.crashed.contains(&it.name)).map(|it| {
         json!({"name": it.name, "state": it.state, "role": it.role, "cordoned": it.cordoned, "version": it.version,
             "modules": it.modules.len(), "cpu": rates.cpu.get(&it.name)})
@@ -116,7 +119,7 @@ pub(super) fn plan(
         "refusal": refusal,
         "state": match &*module.state_class {
             "none" => "The module has no state. Calls under way finish where they are.",
-            "durable" => "The state stays in the module's own store. Callers wait for a moment.",
+            "durable" => "The state stays in its store. Callers wait for a moment.",
             _ => "The state moves with the module. Callers wait for a moment.",
         },
         "price": Price::of(&changes.collect::<Vec<_>>(), cluster, rates, call_cost).to_string(),

@@ -38,11 +38,6 @@ pub(super) fn data_dir(dir: &str, node: usize) -> String {
     format!("{dir}/{}", name(node))
 }
 
-/// Returns the URL of a file, by its absolute path.
-fn file_url(path: &str) -> String {
-    format!("file://{}", path.replace('%', "%25").replace('?', "%3F").replace('#', "%23"))
-}
-
 impl Flags<'_> {
     pub(super) fn arguments(&self) -> Vec<String> {
         let ports = self.ports[self.node];
@@ -54,8 +49,8 @@ impl Flags<'_> {
         set(format!("cluster.listen={}", ports.cluster()));
         set(format!("node.name={}", name(self.node)));
         set(format!("node.data_dir={}", quoted(&data_dir(self.dir, self.node))));
-        // Every node finds the checkpoints of the others.
-        set(format!("checkpoints.url={}", quoted(&file_url(&format!("{}/checkpoints", self.dir)))));
+        // All nodes share their durable state and their checkpoints.
+        set(format!("store.url={}", quoted(&format!("sqlite:{}/store.db", self.dir))));
         set(format!("cluster.seeds={}", array(others.map(|(_, ports)| ports.cluster().to_string()))));
         // Two voters must both be up, so two are worse than one.
         let voters = if self.begin_with < FIRST_VOTERS { 1 } else { FIRST_VOTERS };
@@ -117,7 +112,7 @@ mod tests {
                 "--set",
                 "node.data_dir=\"/d/a b/node-2\"",
                 "--set",
-                "checkpoints.url=\"file:///d/a b/checkpoints\"",
+                "store.url=\"sqlite:/d/a b/store.db\"",
                 "--set",
                 "cluster.seeds=[\"127.0.0.1:7002\",\"127.0.0.1:7022\"]",
                 "--set",

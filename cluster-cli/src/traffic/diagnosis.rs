@@ -20,9 +20,18 @@ pub(crate) struct Profile {
     network: f64,
     /// The time in calls of other modules. Calls that overlap, and calls of tasks, make it too high.
     callees: f64,
+    /// The time in loads and saves of entities. Those of reminders make it too high.
+    store: f64,
     pub(crate) own: f64,
     /// The part of the own time that a call waits for the module's budget.
     queued: f64,
+}
+
+impl Profile {
+    /// Returns the time that no other module and no way between nodes is to blame for.
+    pub(crate) fn inside(&self) -> f64 {
+        self.own + self.store
+    }
 }
 
 /// Returns the profile of each module that has calls.
@@ -33,9 +42,10 @@ pub(crate) fn profiles(rates: &Rates) -> BTreeMap<&str, Profile> {
         let network = rates.hops.get(module).map_or(0.0, |hop| hop * sum.remote / sum.calls()).min(mean);
         let callees =
             made.get(module).filter(|_| mean > 0.0).map_or(0.0, |made| made.busy / sum.timed()).min(mean - network);
-        let own = mean - network - callees;
+        let store = rates.stored.get(module).map_or(0.0, |stored| stored / sum.calls()).min(mean - network - callees);
+        let own = mean - network - callees - store;
         let queued = rates.queued.get(module).map_or(0.0, |queued| queued / sum.calls()).min(own);
-        (module, Profile { measured: sum.measured(), network, callees, own, queued })
+        (module, Profile { measured: sum.measured(), network, callees, store, own, queued })
     });
     profiles.collect()
 }
@@ -73,8 +83,10 @@ pub(crate) fn explain(module: &str, profile: &Profile, rates: &Rates) -> Vec<Str
         });
         sums.into_iter().max_by(|a, b| a.1.busy.total_cmp(&b.1.busy)).map_or("", |(name, _)| name)
     };
-    let Profile { network, callees, own, .. } = *profile;
-    let main = if callees > own.max(network) {
+    let Profile { network, callees, store, own, .. } = *profile;
+    let main = if store > own.max(network).max(callees) {
+        format!("The module waits {} of that for its store.", seconds(store))
+    } else if callees > own.max(network) {
         format!("The module waits {} of that for other modules, most of all for {}.", seconds(callees), longest(true))
     } else if network > own {
         format!("The way between nodes takes {} of that.", seconds(network))

@@ -20,6 +20,8 @@ pub(crate) struct Rates {
     pub(crate) hops: BTreeMap<String, f64>,
     /// The seconds in each second that the calls of each module have waited for its budget.
     pub(crate) queued: BTreeMap<String, f64>,
+    /// The seconds in each second that each module has waited for the store of its entities.
+    pub(crate) stored: BTreeMap<String, f64>,
     /// The modules that have held a thread in the window.
     pub(crate) stalled: BTreeSet<String>,
 }
@@ -77,6 +79,7 @@ impl Rates {
                 let old = earlier.modules.iter().find(|it| it.name == module.name);
                 let more = |count: fn(&SupervisedModule) -> u64| count(module).saturating_sub(old.map_or(0, count));
                 *rates.queued.entry(module.name.clone()).or_default() += more(|it| it.queued_us) as f64 / window;
+                *rates.stored.entry(module.name.clone()).or_default() += more(|it| it.store_us) as f64 / window;
                 rates.stalled.extend(
                     (more(|it| it.stalls.iter().map(|stall| stall.total_ms).sum()) > 0).then(|| module.name.clone()),
                 );

@@ -20,8 +20,8 @@ pub(crate) struct Shop {
 }
 
 impl Shop {
-    async fn start() -> Self {
-        let sources = Sources::on_free_ports().set("modules.orders.step_ms", "1");
+    pub(crate) async fn start() -> Self {
+        let sources = Sources::on_free_ports().set("store.url", "sqlite::memory:").set("modules.orders.step_ms", "1");
         Self { node: shop::app().start(&sources).await.unwrap() }
     }
 
@@ -443,7 +443,7 @@ pub(crate) async fn with_token(folder: &Path, scope: &str, settings: &[(&str, &s
     };
     let operators = format!("[ci]\nscope = \"{scope}\"\ntoken_sha256 = [\"{}\"]", token.hash());
     let operators = write("operators.toml", &operators);
-    let sources = Sources::on_free_ports().set("admin.operators", &operators);
+    let sources = Sources::on_free_ports().set("store.url", "sqlite::memory:").set("admin.operators", &operators);
     let sources = settings.iter().fold(sources, |sources, (key, value)| sources.set(key, value));
     let shop = Shop { node: shop::app().start(&sources).await.unwrap() };
     (shop, write("ci.token", &format!("{}\n", token.secret())), write("bad.token", &token.secret()[..70]))

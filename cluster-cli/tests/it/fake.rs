@@ -269,6 +269,22 @@ impl Admin for Operators {
         Ok(Response::new(v1::UnparkResponse { count: 2, problems: vec!["node-3: the node is dead".to_owned()] }))
     }
 
+    async fn adopt_store(&self, request: Request<v1::AdoptStoreRequest>) -> Result<Response<v1::Changed>, Status> {
+        self.log(format!("adopt store {}", request.get_ref().id));
+        self.commit(|_| {})
+    }
+
+    async fn entities(&self, _: Request<v1::EntitiesRequest>) -> Result<Response<v1::EntitiesResponse>, Status> {
+        Err(Status::unimplemented("a real node answers this in tests"))
+    }
+
+    async fn put_entities(
+        &self,
+        _: Request<v1::PutEntitiesRequest>,
+    ) -> Result<Response<v1::PutEntitiesResponse>, Status> {
+        Err(Status::unimplemented("a real node answers this in tests"))
+    }
+
     async fn adopt(&self, request: Request<v1::AdoptRequest>) -> Result<Response<v1::Changed>, Status> {
         let v1::AdoptRequest { module, from, .. } = request.into_inner();
         self.log(format!("adopt {module} from {from}"));

@@ -5,6 +5,7 @@
 mod cli;
 mod cluster;
 mod dev;
+mod entities;
 mod fake;
 mod json;
 mod moving;

@@ -15,8 +15,10 @@ use crate::{
 
 #[tokio::test]
 async fn advice_from_measured_calls_can_be_planned_and_applied() {
+    let folder = tempfile::tempdir().unwrap();
     let sources = |name| {
         Sources::on_free_ports()
+            .set("store.url", &format!("sqlite:{}/store.db", folder.path().display()))
             .set("node.name", name)
             .set("cluster.max_rebalancing", "0")
             .set("cluster.gossip_interval", "100ms")

@@ -2,6 +2,7 @@
 
 use std::{
     error::Error,
+    future::ready,
     io,
     sync::{
         Arc, Mutex, MutexGuard, PoisonError,
@@ -10,9 +11,11 @@ use std::{
     time::Duration,
 };
 
+use futures_util::{StreamExt as _, stream};
 use outpost_proto::keys::metadata;
 use shop::v1::{
-    Address, Card, CartAddRequest, PlaceOrderRequest, cart_client::CartClient, checkout_client::CheckoutClient,
+    Address, Card, CartAddRequest, OrdersGetRequest, PlaceOrderRequest, cart_client::CartClient,
+    checkout_client::CheckoutClient, orders_client::OrdersClient, orders_get_request::Selector,
 };
 use tokio::{
     sync::Notify,
@@ -36,11 +39,25 @@ const MOST: usize = 2_000;
 pub(crate) struct Record {
     tally: Mutex<Tally>,
     ended: Notify,
+    /// The ids of the orders that the shop has acknowledged, since they were last looked up.
+    acknowledged: Mutex<Vec<String>>,
 }
 
 impl Record {
     pub(crate) fn tally(&self) -> MutexGuard<'_, Tally> {
         self.tally.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Looks up each order that was acknowledged since the last call. Returns their number, and how many are gone.
+    pub(crate) async fn look_up_orders(&self, node: Channel) -> (usize, usize) {
+        let ids = std::mem::take(&mut *self.acknowledged.lock().unwrap_or_else(PoisonError::into_inner));
+        let is_gone = |id: &String| {
+            let mut orders = OrdersClient::new(node.clone());
+            let request = OrdersGetRequest { selector: Some(Selector::OrderId(id.clone())) };
+            async move { orders.get(request).await.is_err() }
+        };
+        let gone = stream::iter(&ids).map(is_gone).buffer_unordered(32).filter(|is_gone| ready(*is_gone));
+        (ids.len(), gone.count().await)
     }
 
     /// Waits until every call that is under way now has ended.
@@ -116,7 +133,11 @@ impl Shop {
         };
         let placed = self.call(&order, |node, order| async move { CheckoutClient::new(node).place_order(order).await });
         match placed.await {
-            Ok(()) => self.record.tally().order_placed(),
+            Ok(placed) => {
+                self.record.tally().order_placed();
+                let mut acknowledged = self.record.acknowledged.lock().unwrap_or_else(PoisonError::into_inner);
+                acknowledged.extend(placed.order.map(|order| order.id));
+            }
             Err(status) if is_answer(&status) => self.record.tally().cart_lost(),
             Err(_) => {}
         }
@@ -124,7 +145,7 @@ impl Shop {
 
     /// Makes a call, and records its outcome. A node that can't be reached or is about to stop has not read the call,
     /// so the next node gets it. gRPC clients of other languages do this by themselves.
-    async fn call<T, U, F>(&self, message: &T, call: impl Fn(Channel, Request<T>) -> F) -> Result<(), Status>
+    async fn call<T, U, F>(&self, message: &T, call: impl Fn(Channel, Request<T>) -> F) -> Result<U, Status>
     where
         T: Clone,
         F: Future<Output = Result<Response<U>, Status>>,
@@ -136,7 +157,7 @@ impl Shop {
         for node in (first..).map(|index| &self.nodes[index % self.nodes.len()]).take(2 * self.nodes.len()) {
             let mut request = Request::new(message.clone());
             request.set_timeout(DEADLINE);
-            result = call(node.clone(), request).await.map(drop);
+            result = call(node.clone(), request).await.map(Response::into_inner);
             if !result.as_ref().is_err_and(was_not_sent) {
                 break;
             }
@@ -170,7 +191,7 @@ fn is_answer(status: &Status) -> bool {
     status.code() == Code::FailedPrecondition && !status.metadata().contains_key(metadata::OUTCOME)
 }
 
-fn outcome(result: &Result<(), Status>) -> Outcome {
+fn outcome<T>(result: &Result<T, Status>) -> Outcome {
     let Err(status) = result else { return Outcome::Answered };
     let told = status.metadata().get(metadata::OUTCOME).and_then(|outcome| outcome.to_str().ok());
     match told {
@@ -194,10 +215,10 @@ mod tests {
     #[test]
     fn failed_call_is_counted_by_its_outcome_metadata() {
         assert_eq!(outcome(&Ok(())), Outcome::Answered);
-        assert_eq!(outcome(&Err(marked("not-executed"))), Outcome::NotExecuted);
-        assert_eq!(outcome(&Err(marked("unknown"))), Outcome::Unknown);
-        assert_eq!(outcome(&Err(Status::failed_precondition("the cart is empty"))), Outcome::Answered);
-        assert_eq!(outcome(&Err(Status::internal(""))), Outcome::Unknown);
+        assert_eq!(outcome::<()>(&Err(marked("not-executed"))), Outcome::NotExecuted);
+        assert_eq!(outcome::<()>(&Err(marked("unknown"))), Outcome::Unknown);
+        assert_eq!(outcome::<()>(&Err(Status::failed_precondition("the cart is empty"))), Outcome::Answered);
+        assert_eq!(outcome::<()>(&Err(Status::internal(""))), Outcome::Unknown);
     }
 
     #[tokio::test]

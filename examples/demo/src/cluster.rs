@@ -47,6 +47,9 @@ pub(crate) struct Report {
     pub(crate) step: Step,
     text: String,
     pub(crate) cost: Counts,
+    /// The acknowledged orders that were looked up after a kill, and how many of them the shop lacks.
+    looked_up: usize,
+    pub(crate) gone: usize,
 }
 
 impl Report {
@@ -56,7 +59,8 @@ impl Report {
         let cost = match self.step {
             Step::Kill => vec![
                 format!("{waited} calls waited, {not_executed} failed without having run, {unknown} may have run"),
-                format!("{lost_carts} carts were lost: the shop keeps carts in memory, and copies the rest"),
+                format!("{lost_carts} carts were lost: the shop keeps carts only in memory"),
+                format!("{} of {} acknowledged orders are gone: orders are durable", self.gone, self.looked_up),
             ],
             Step::Move | Step::Stop => {
                 let carts = if lost_carts > 0 { format!(", {lost_carts} carts were lost") } else { String::new() };
@@ -109,7 +113,9 @@ impl Operator {
         // The step's cost includes the calls that are still under way.
         self.record.calls_under_way().await;
         let cost = self.record.tally().counts().since(before);
-        Ok(Report { step, text, cost })
+        let node = connect(self.nodes.all()[0].clients());
+        let (looked_up, gone) = if step == Step::Kill { self.record.look_up_orders(node).await } else { (0, 0) };
+        Ok(Report { step, text, cost, looked_up, gone })
     }
 
     async fn move_module(&mut self) -> Result<String, DemoError> {
@@ -138,16 +144,9 @@ impl Operator {
         Ok(format!("{name} gave away its modules, stopped in {took}, and is back"))
     }
 
-    /// Kills a node that owns modules, so that there is something to see.
+    /// Kills the node that has the orders, so that there is something to see.
     async fn kill_node(&mut self) -> Result<String, DemoError> {
-        let name = {
-            let view = self.view.borrow();
-            let owners: Vec<&String> = view.modules.iter().filter_map(|module| owner(&view, &module.name)).collect();
-            owners
-                .get(self.taken % owners.len().max(1))
-                .map(|owner| (*owner).clone())
-                .ok_or(DemoError::NothingToMove)?
-        };
+        let name = owner(&self.view.borrow(), "orders").cloned().ok_or(DemoError::NothingToMove)?;
         let index = self.nodes.index(&name).ok_or(DemoError::NothingToMove)?;
         let began = Instant::now();
         self.nodes.kill(index).await;

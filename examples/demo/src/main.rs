@@ -114,7 +114,9 @@ async fn run(args: Args) -> ExitCode {
     let killed = reports.iter().filter(|report: &&Report| report.step == Step::Kill).map(|report| report.cost.harm());
     let unexpected = all.harm() - killed.sum::<u64>().min(all.harm());
     println!("{} calls in {}, {} failed; {} orders", all.calls(), brief(began.elapsed()), all.failed(), all.orders);
+    let gone: usize = reports.iter().map(|report| report.gone).sum();
     match ended {
+        Ok(true) if gone > 0 => eprintln!("error: {gone} acknowledged orders are gone"),
         Ok(true) if unexpected == 0 && all.orders > 0 => return ExitCode::SUCCESS,
         Ok(false) => return ExitCode::from(130),
         Ok(true) => eprintln!("error: {unexpected} calls failed or carts were lost, and no kill explains them"),

@@ -115,7 +115,7 @@ impl Nodes {
             format!("cluster.initial_voters={}", quoted(self.all.iter().map(|node| node.name.clone()).collect())),
             // The default of 8 seconds is for networks that fail; here it would only make a crash longer to watch.
             "cluster.lease=2s".to_owned(),
-            format!("checkpoints.url=file://{}", self.folder().join("checkpoints").display()),
+            format!("store.url=sqlite:{}", self.folder().join("store.db").display()),
         ] {
             command.args(["--set", &setting]);
         }

@@ -3,10 +3,18 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use outpost::Context;
+use sha2::{Digest as _, Sha256};
 
 use crate::clock;
 
-/// Generates ids such as `ORDER-00000003-19A3F0C2B1E-00000001`: a kind, the epoch of the module, the start time of this
+/// Returns the id of what an idempotency key stands for, such as `ORDER-5F0C2A9E41D37B68A0C4E1F2`. So a repeated request finds
+/// its first result under the same id.
+pub(crate) fn of_key(kind: &str, idempotency_key: &str) -> String {
+    let digits = Sha256::digest(idempotency_key).into_iter().take(12).map(|byte| format!("{byte:02X}"));
+    format!("{kind}-{}", digits.collect::<String>())
+}
+
+/// Generates ids such as `PARCEL-00000003-19A3F0C2B1E-00000001`: a kind, the epoch of the module, the start time of this
 /// instance, and a counter.
 ///
 /// No two instances of a module serve at the same epoch, and epochs only grow. So ids are unique and grow too, wherever

@@ -12,8 +12,8 @@
 //! Each module is one file, and all files have the same order: configuration, factory, service, and then the logic as
 //! plain functions and plain state. The parameters of a module's factory name the modules that it calls.
 //!
-//! All state is in memory. Each module's documentation states the limit of its state. The state moves with its module.
-//! [`app`] declares what each module loses in a crash.
+//! Orders and charges are in the store. All other state is in memory, and moves with its module, whose documentation states
+//! its limit. [`app`] declares what each module loses in a crash.
 
 use std::time::Duration;
 
@@ -40,17 +40,17 @@ pub mod v1;
 /// Returns the shop, ready to run. The modules' declarations here hold in a cluster unless the placement overrides
 /// them: modules without state may run on many nodes, and modules with state run on one node and move with it.
 ///
-/// A crash empties the carts of its shards, which buyers fill again. Orders and their related data lose the updates since the last
-/// checkpoint. A shop with real money would keep them in a database, as the example `ledger` does.
+/// A crash empties the carts of its shards, which buyers fill again. Parcels and reviews lose the updates since their last
+/// checkpoint. Orders and charges lose nothing.
 #[must_use]
 pub fn app() -> App {
     App::new("shop", env!("CARGO_PKG_VERSION"))
         .add(Module::new("catalog", catalog::new).on_every_node())
         .add(Module::new("pricing", pricing::new).on_every_node())
         .add(Module::new("cart", cart::new).state(StateClass::Ephemeral).sharded(Shards::new(12)))
-        .add(Module::new("payment", payment::new).state(StateClass::Checkpointed { every: Duration::from_secs(1) }))
+        .add(Module::new("payment", payment::new).durable())
         .add(Module::new("shipping", shipping::new).state(StateClass::Checkpointed { every: Duration::from_secs(5) }))
-        .add(Module::new("orders", orders::new).state(StateClass::Checkpointed { every: Duration::from_secs(5) }))
+        .add(Module::new("orders", orders::new).durable())
         .add(Module::new("checkout", checkout::new).stateless())
         // Ranking computes, and no buyer should wait for it at the checkout.
         .add(

@@ -1,29 +1,23 @@
-//! Keeps the orders and their statuses.
+//! Keeps the orders in the store, and tells how far each has come.
 //!
-//! A background task advances every open order by one status at each tick. A watcher follows the status of one order
-//! through a channel that holds a single value, so a slow watcher costs nothing. Statuses have a fixed order, so the
-//! watcher can still tell which ones it missed.
+//! Nothing real is packed or shipped. An order gets its next status after each step of time, so its status follows from its
+//! age, and is never written.
 
-use std::{
-    collections::{BTreeMap, HashMap, VecDeque},
-    future::ready,
-    time::Duration,
-};
+use std::{collections::VecDeque, time::Duration};
 
 use futures_util::{
     StreamExt as _,
+    future::try_join_all,
     stream::{self, BoxStream},
 };
-use outpost::{BoxError, Config, Context, Snapshot, SnapshotReader, SnapshotWriter, State};
+use outpost::{BoxError, Config, DurableMap};
 use prost::Message as _;
 use serde::{Deserialize, Serialize};
-use tokio::sync::watch;
+use tokio::time::sleep;
 use tonic::{Request, Response, Status};
 
 use crate::{
-    check, clock,
-    ids::Ids,
-    state::{self, Lock, v1 as written},
+    check, clock, ids,
     v1::{
         Order, OrderStatus, OrdersCreateRequest, OrdersCreateResponse, OrdersGetRequest, OrdersGetResponse,
         OrdersListRequest, OrdersListResponse, WatchRequest, WatchResponse,
@@ -34,50 +28,54 @@ use crate::{
 
 /// The largest order with its key, in bytes of its wire format.
 const MAX_ORDER_BYTES: usize = 64 * 1024;
+/// The most orders of a user that can be listed.
+const MAX_LISTED: usize = 100;
+/// The statuses of an order, one after the other.
+const STATUSES: [OrderStatus; 5] =
+    [OrderStatus::Placed, OrderStatus::Paid, OrderStatus::Packed, OrderStatus::Shipped, OrderStatus::Delivered];
 
 /// The configuration of orders, under `[modules.orders]`.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct OrdersConfig {
     /// The time between two statuses of an order, in milliseconds; at least 1.
-    pub step_ms: u64,
-    /// The largest number of orders. When it is reached, the module forgets the order that was delivered first. If no
-    /// order is delivered yet, a new order fails with RESOURCE_EXHAUSTED.
-    pub max_orders: usize,
+    pub step_ms: u32,
 }
 
 impl Default for OrdersConfig {
     fn default() -> Self {
-        Self { step_ms: 500, max_orders: 10_000 }
+        Self { step_ms: 500 }
     }
 }
 
-/// Builds the module, and starts the task that advances orders. It calls no other module.
+/// Builds the module. It calls no other module.
 ///
 /// # Errors
 /// When `step_ms` is 0.
-pub async fn new(
-    ctx: Context,
-    config: Config<OrdersConfig>,
-    book: State<Lock<Book>>,
-) -> Result<OrdersServer<Orders>, BoxError> {
+pub async fn new(config: Config<OrdersConfig>, book: DurableMap<Entry>) -> Result<OrdersServer<Orders>, BoxError> {
     if config.step_ms == 0 {
         return Err("step_ms must be at least 1".into());
     }
-    let advancing = book.clone();
-    ctx.every("advance-orders", Duration::from_millis(config.step_ms), move || {
-        advancing.with(Book::advance);
-        ready(())
-    });
-    Ok(OrdersServer::new(Orders { max_orders: config.max_orders, ids: Ids::new("ORDER", ctx), book }))
+    Ok(OrdersServer::new(Orders { step_ms: config.step_ms.into(), book }))
 }
 
-/// The module. It keeps at most `max_orders` orders of at most 64 kB each.
+/// The module. The store has each order under its id, and the list of each user under `user/ID`.
 #[derive(Debug)]
 pub struct Orders {
-    max_orders: usize,
-    ids: Ids,
-    book: State<Lock<Book>>,
+    step_ms: i64,
+    book: DurableMap<Entry>,
+}
+
+/// The value of one key in the store. Each key uses one of the two fields.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Entry {
+    /// The order as it was placed, with its tracking id.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    order: Option<Order>,
+    /// The ids of a user's last orders, the newest first.
+    #[serde(skip_serializing_if = "VecDeque::is_empty")]
+    newest: VecDeque<String>,
 }
 
 #[tonic::async_trait]
@@ -93,283 +91,123 @@ impl orders_server::Orders for Orders {
         if request.encoded_len() > MAX_ORDER_BYTES {
             return Err(Status::resource_exhausted(format!("an order holds {MAX_ORDER_BYTES} bytes")));
         }
-        let order = Order {
-            id: self.ids.fresh(),
+        let id = ids::of_key("ORDER", &request.idempotency_key);
+        // The list comes first, so each order is in its list. A crash may leave an id without an order, which is skipped.
+        self.book.change(&list_of(&request.user_id), |list| list.note(&id)).await?;
+        let new = Order {
+            id: id.clone(),
             user_id: request.user_id,
             items: request.items,
             total: request.total,
             status: OrderStatus::Placed.into(),
             charge_id: request.charge_id,
-            tracking_id: None,
+            tracking_id: Some(request.tracking_id),
             created_at_unix_ms: clock::unix_ms(),
         };
-        let key = request.idempotency_key;
-        let tracking_id = request.tracking_id;
-        let created = self.book.with(|book| book.create(key, order, tracking_id, self.max_orders))?;
-        Ok(Response::new(OrdersCreateResponse { order: Some(created) }))
+        let order = self.book.change(&id, |entry| entry.order.get_or_insert(new).clone()).await?;
+        Ok(Response::new(OrdersCreateResponse { order: Some(as_of(order, clock::unix_ms(), self.step_ms)) }))
     }
 
     async fn get(&self, request: Request<OrdersGetRequest>) -> Result<Response<OrdersGetResponse>, Status> {
-        let selector = check::present("selector", request.into_inner().selector)?;
-        let order = self.book.with(|book| book.entry(&selector).map(|entry| entry.order.clone()))?;
+        let order = match check::present("selector", request.into_inner().selector)? {
+            Selector::OrderId(id) => self.known(&id, &id).await?,
+            Selector::IdempotencyKey(key) => self.known(&ids::of_key("ORDER", &key), &key).await?,
+        };
         Ok(Response::new(OrdersGetResponse { order: Some(order) }))
     }
 
     async fn list(&self, request: Request<OrdersListRequest>) -> Result<Response<OrdersListResponse>, Status> {
         let OrdersListRequest { user_id, limit } = request.into_inner();
-        let orders = self.book.with(|book| book.of_user(&user_id, check::limit(limit)));
+        check::id("user_id", &user_id)?;
+        let ids = self.book.read(&list_of(&user_id), |list| list.newest.clone()).await?;
+        let found = try_join_all(ids.iter().take(check::limit(limit)).map(|id| self.find(id))).await?;
+        let orders = found.into_iter().flatten().filter(|order| order.user_id == user_id).collect();
         Ok(Response::new(OrdersListResponse { orders }))
     }
 
     async fn watch(&self, request: Request<WatchRequest>) -> Result<Response<Self::WatchStream>, Status> {
         let order_id = request.into_inner().order_id;
-        let selector = Selector::OrderId(order_id.clone());
-        let status = self.book.with(|book| book.entry(&selector).map(|entry| entry.status.subscribe()))?;
-        Ok(Response::new(statuses(order_id, status)))
+        Ok(Response::new(statuses(self.known(&order_id, &order_id).await?, self.step_ms)))
     }
+}
+
+impl Orders {
+    /// Returns an order as it is now.
+    async fn find(&self, id: &str) -> Result<Option<Order>, Status> {
+        let order = self.book.read(id, |entry| entry.order.clone()).await?;
+        Ok(order.map(|order| as_of(order, clock::unix_ms(), self.step_ms)))
+    }
+
+    async fn known(&self, id: &str, known_as: &str) -> Result<Order, Status> {
+        let order = if check::id("order_id", id).is_ok() { self.find(id).await? } else { None };
+        order.ok_or_else(|| Status::not_found(format!("there is no order `{known_as}`")))
+    }
+}
+
+impl Entry {
+    fn note(&mut self, id: &str) {
+        if !self.newest.iter().any(|known| known == id) {
+            self.newest.push_front(id.to_owned());
+            self.newest.truncate(MAX_LISTED);
+        }
+    }
+}
+
+fn list_of(user_id: &str) -> String {
+    format!("user/{user_id}")
+}
+
+/// Gives an order the status that it has at a time. Buyers see the tracking id once it is shipped.
+fn as_of(mut order: Order, now_ms: i64, step_ms: i64) -> Order {
+    let steps = usize::try_from((now_ms - order.created_at_unix_ms) / step_ms).unwrap_or_default();
+    order.set_status(STATUSES[steps.min(STATUSES.len() - 1)]);
+    if order.status() < OrderStatus::Shipped {
+        order.tracking_id = None;
+    }
+    order
 }
 
 /// Returns each status of an order, from the current one until its delivery, without gaps.
-fn statuses(
-    order_id: String,
-    status: watch::Receiver<OrderStatus>,
-) -> BoxStream<'static, Result<WatchResponse, Status>> {
-    let current = *status.borrow();
-    stream::unfold((status, Some(current)), move |(mut status, next)| {
-        let order_id = order_id.clone();
+fn statuses(order: Order, step_ms: i64) -> BoxStream<'static, Result<WatchResponse, Status>> {
+    let current = order.status();
+    let coming = (0..).zip(STATUSES).filter(move |(_, status)| *status >= current);
+    let updates = stream::iter(coming).then(move |(steps, status)| {
+        let left_ms = order.created_at_unix_ms + steps * step_ms - clock::unix_ms();
+        let update = WatchResponse { order_id: order.id.clone(), status: status.into() };
         async move {
-            let next = next?;
-            if status.wait_for(|reached| *reached >= next).await.is_err() {
-                let stopped = Status::unavailable("orders has stopped; watch again");
-                return Some((Err(stopped), (status, None)));
-            }
-            let update = WatchResponse { order_id, status: next.into() };
-            Some((Ok(update), (status, after(next))))
+            sleep(Duration::from_millis(left_ms.try_into().unwrap_or_default())).await;
+            Ok(update)
         }
-    })
-    .boxed()
-}
-
-/// Returns the next status, or `None` after the last one.
-fn after(status: OrderStatus) -> Option<OrderStatus> {
-    match status {
-        OrderStatus::Placed => Some(OrderStatus::Paid),
-        OrderStatus::Paid => Some(OrderStatus::Packed),
-        OrderStatus::Packed => Some(OrderStatus::Shipped),
-        OrderStatus::Shipped => Some(OrderStatus::Delivered),
-        OrderStatus::Delivered | OrderStatus::Unspecified => None,
-    }
-}
-
-/// All orders. Each order is either open or delivered.
-#[derive(Debug, Default)]
-pub struct Book {
-    /// The orders by id. Ids grow, so the newest order is the last.
-    entries: BTreeMap<String, Entry>,
-    ids_by_key: HashMap<String, String>,
-    under_way: Vec<String>,
-    /// The ids of delivered orders, in the order of delivery.
-    delivered: VecDeque<String>,
-}
-
-impl Snapshot for Lock<Book> {
-    async fn snapshot(&self, out: &mut SnapshotWriter) -> Result<(), BoxError> {
-        state::write(out, self.with(|book| book.written())).await
-    }
-
-    async fn restore(&self, from: &mut SnapshotReader) -> Result<(), BoxError> {
-        let book = Book::read(state::read(from).await?)?;
-        self.with(|mine| *mine = book);
-        Ok(())
-    }
-}
-
-#[derive(Debug)]
-struct Entry {
-    order: Order,
-    key: String,
-    /// The tracking id, which buyers see from [`OrderStatus::Shipped`] on.
-    tracking_id: String,
-    status: watch::Sender<OrderStatus>,
-}
-
-impl Book {
-    fn create(&mut self, key: String, order: Order, tracking_id: String, max_orders: usize) -> Result<Order, Status> {
-        if let Some(created_before) = self.ids_by_key.get(&key).and_then(|id| self.entries.get(id)) {
-            return Ok(created_before.order.clone());
-        }
-        // More than one order must go if the limit was larger before.
-        while self.entries.len() >= max_orders {
-            let Some(oldest) = self.delivered.pop_front() else {
-                return Err(Status::resource_exhausted(format!("{max_orders} orders are under way")));
-            };
-            if let Some(forgotten) = self.entries.remove(&oldest) {
-                self.ids_by_key.remove(&forgotten.key);
-            }
-        }
-        self.under_way.push(order.id.clone());
-        self.insert(key, order.clone(), tracking_id);
-        Ok(order)
-    }
-
-    fn insert(&mut self, key: String, order: Order, tracking_id: String) {
-        let id = order.id.clone();
-        self.ids_by_key.insert(key.clone(), id.clone());
-        let status = watch::Sender::new(order.status());
-        self.entries.insert(id, Entry { order, key, tracking_id, status });
-    }
-
-    fn entry(&self, selector: &Selector) -> Result<&Entry, Status> {
-        let (id, known_as) = match selector {
-            Selector::OrderId(id) => (Some(id), id),
-            Selector::IdempotencyKey(key) => (self.ids_by_key.get(key), key),
-        };
-        id.and_then(|id| self.entries.get(id))
-            .ok_or_else(|| Status::not_found(format!("there is no order `{known_as}`")))
-    }
-
-    fn of_user(&self, user_id: &str, limit: usize) -> Vec<Order> {
-        let newest_first = self.entries.values().rev().map(|entry| &entry.order);
-        newest_first.filter(|order| order.user_id == user_id).take(limit).cloned().collect()
-    }
-
-    /// Advances every open order by one status.
-    fn advance(&mut self) {
-        self.under_way.retain(|id| {
-            let Some(entry) = self.entries.get_mut(id) else { return false };
-            let Some(next) = after(entry.order.status()) else { return false };
-            entry.order.set_status(next);
-            if next == OrderStatus::Shipped {
-                entry.order.tracking_id = Some(entry.tracking_id.clone());
-            }
-            entry.status.send_replace(next);
-            let delivered = next == OrderStatus::Delivered;
-            if delivered {
-                self.delivered.push_back(id.clone());
-            }
-            !delivered
-        });
-    }
-    fn written(&self) -> written::Orders {
-        let known = |entry: &Entry| written::KnownOrder {
-            idempotency_key: entry.key.clone(),
-            order: Some(entry.order.clone()),
-            tracking_id: entry.tracking_id.clone(),
-        };
-        written::Orders {
-            orders: self.entries.values().map(known).collect(),
-            delivered: self.delivered.iter().cloned().collect(),
-        }
-    }
-
-    fn read(written: written::Orders) -> Result<Self, BoxError> {
-        let mut book = Self { delivered: written.delivered.into(), ..Self::default() };
-        for written::KnownOrder { idempotency_key, order, tracking_id } in written.orders {
-            book.insert(idempotency_key, order.ok_or("a key has no order")?, tracking_id);
-        }
-        let under_way = book.entries.values().filter(|entry| after(entry.order.status()).is_some());
-        book.under_way = under_way.map(|entry| entry.order.id.clone()).collect();
-        Ok(book)
-    }
+    });
+    updates.boxed()
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn order(id: &str) -> Order {
-        Order { id: id.into(), user_id: "ada".into(), status: OrderStatus::Placed.into(), ..Order::default() }
-    }
-
-    fn book_with(max_orders: usize, ids: &[&str]) -> Book {
-        let mut book = Book::default();
-        for id in ids {
-            book.create(format!("key of {id}"), order(id), "PARCEL-1".into(), max_orders).unwrap();
-        }
-        book
-    }
-
-    fn get(book: &Book, id: &str) -> Option<Order> {
-        book.entry(&Selector::OrderId(id.into())).ok().map(|entry| entry.order.clone())
-    }
-
     #[test]
     fn order_advances_through_every_status_to_delivered() {
-        let mut book = book_with(10, &["1"]);
-        let mut seen = Vec::new();
-        for _ in 0..6 {
-            let order = get(&book, "1").unwrap();
-            let shipped = order.status() >= OrderStatus::Shipped;
-            assert_eq!(order.tracking_id.is_some(), shipped, "{order:?}");
-            seen.push(order.status());
-            book.advance();
-        }
-        use OrderStatus::{Delivered, Packed, Paid, Placed, Shipped};
-        assert_eq!(seen, [Placed, Paid, Packed, Shipped, Delivered, Delivered]);
-        assert!(book.under_way.is_empty());
+        let order = Order { created_at_unix_ms: 100, tracking_id: Some("PARCEL-1".into()), ..Order::default() };
+        let seen = [0, 109, 110, 120, 130, 140, 900].map(|now_ms| as_of(order.clone(), now_ms, 10));
+        assert_eq!(seen.each_ref().map(|order| order.status), [1, 1, 2, 3, 4, 5, 5]);
+        assert!(seen.iter().all(|order| order.tracking_id.is_some() == (order.status() >= OrderStatus::Shipped)));
     }
 
     #[test]
-    fn repeated_idempotency_key_returns_the_same_order() {
-        let mut book = book_with(10, &["1"]);
-        let again = book.create("key of 1".into(), order("2"), String::new(), 10).unwrap();
-        assert_eq!(again.id, "1");
-        assert_eq!(book.entries.len(), 1);
-    }
-
-    #[test]
-    fn a_full_book_forgets_delivered_orders_only() {
-        let mut book = book_with(2, &["1", "2"]);
-        let refused = book.create("key".into(), order("3"), String::new(), 2).unwrap_err();
-        assert_eq!(refused.code(), tonic::Code::ResourceExhausted);
-        for _ in 0..4 {
-            book.advance();
+    fn list_has_each_of_the_newest_orders_once() {
+        let mut list = Entry::default();
+        for number in (0..=MAX_LISTED).chain([5]) {
+            list.note(&number.to_string());
         }
-        book.create("key".into(), order("3"), String::new(), 2).unwrap();
-        assert_eq!(["1", "2", "3"].map(|id| get(&book, id).is_some()), [false, true, true]);
-        assert_eq!(book.ids_by_key.len(), 2);
+        assert_eq!(list.newest.len(), MAX_LISTED);
+        assert_eq!([&list.newest[0], &list.newest[MAX_LISTED - 1]], ["100", "1"]);
     }
 
     #[tokio::test]
-    async fn a_slow_watcher_misses_no_status() {
-        let mut book = book_with(1, &["1"]);
-        let status = book.entry(&Selector::OrderId("1".into())).unwrap().status.subscribe();
-        let watcher = statuses("1".into(), status);
-        for _ in 0..4 {
-            book.advance();
-        }
-        let seen: Vec<i32> = watcher.map(|update| update.unwrap().status).collect().await;
-        assert_eq!(seen, [1, 2, 3, 4, 5]);
-    }
-
-    #[tokio::test]
-    async fn a_watcher_is_told_when_the_module_stops() {
-        let book = book_with(1, &["1"]);
-        let status = book.entry(&Selector::OrderId("1".into())).unwrap().status.subscribe();
-        drop(book);
-        let seen: Vec<_> = statuses("1".into(), status).collect().await;
-        assert_eq!(seen[0].as_ref().unwrap().status, i32::from(OrderStatus::Placed));
-        assert_eq!(seen[1].as_ref().unwrap_err().code(), tonic::Code::Unavailable);
-        assert_eq!(seen.len(), 2);
-    }
-    #[test]
-    fn orders_continue_where_they_were_after_a_move() {
-        let mut source = book_with(3, &["1", "2"]);
-        for _ in 0..3 {
-            source.advance();
-        }
-        source.create("key of 3".into(), order("3"), "PARCEL-3".into(), 3).unwrap();
-        source.advance();
-        let mut target = Book::read(source.written()).unwrap();
-        assert_eq!(target.written(), source.written());
-        let again = target.create("key of 3".into(), order("4"), String::new(), 3).unwrap();
-        assert_eq!((again.id.as_str(), again.status()), ("3", OrderStatus::Paid));
-        for _ in 0..2 {
-            target.advance();
-        }
-        assert_eq!(get(&target, "3").unwrap().tracking_id.unwrap(), "PARCEL-3");
-        // The target has a lower limit, so the two delivered orders are forgotten.
-        target.create("key of 4".into(), order("4"), String::new(), 2).unwrap();
-        assert_eq!(["1", "2", "3", "4"].map(|id| get(&target, id).is_some()), [false, false, true, true]);
+    async fn slow_watcher_misses_no_status() {
+        let long_ago = Order { status: OrderStatus::Paid.into(), ..Order::default() };
+        let seen: Vec<i32> = statuses(long_ago, 500).map(|update| update.unwrap().status).collect().await;
+        assert_eq!(seen, [2, 3, 4, 5]);
     }
 }

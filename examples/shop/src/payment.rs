@@ -4,18 +4,16 @@
 
 use std::time::Duration;
 
-use outpost::{BoxError, Config, Context, Secret, Snapshot, SnapshotReader, SnapshotWriter, State};
+use outpost::{BoxError, Config, DurableMap, Secret};
 use serde::{Deserialize, Serialize};
 use tonic::{Request, Response, Status};
 
 use crate::{
     check,
     clock::{self, Month},
-    ids::Ids,
-    recent::Recent,
-    state::{self, Lock, v1 as written},
+    ids,
     v1::{
-        Card, Charge, ChargeRequest, ChargeResponse, Money, RefundRequest, RefundResponse,
+        Card, Charge, ChargeRequest, ChargeResponse, RefundRequest, RefundResponse,
         payment_server::{self, PaymentServer},
     },
 };
@@ -23,25 +21,17 @@ use crate::{
 /// A valid number that the bank always declines.
 const DECLINED_CARD: &str = "4000000000000002";
 
-/// The longest idempotency key, in bytes. It bounds what a caller can make the module remember.
+/// The longest idempotency key, in bytes.
 const MAX_KEY_BYTES: usize = 300;
 
 /// The configuration of payments, under `[modules.payment]`.
-#[derive(Debug, Clone, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct PaymentConfig {
     /// The shop's key at the bank. Without one, charges are marked as made in test mode.
     pub merchant_key: Secret,
-    /// The number of charges that are kept for refunds and repeated requests. The oldest are forgotten first.
-    pub max_charges: usize,
     /// The time that the bank takes for a charge. Set it to see a slow module in traces and in the dashboard.
     pub bank_delay_ms: u64,
-}
-
-impl Default for PaymentConfig {
-    fn default() -> Self {
-        Self { merchant_key: Secret::default(), max_charges: 10_000, bank_delay_ms: 0 }
-    }
 }
 
 /// Builds the module. It calls no other.
@@ -49,27 +39,23 @@ impl Default for PaymentConfig {
 /// # Errors
 /// Never.
 pub async fn new(
-    ctx: Context,
     config: Config<PaymentConfig>,
-    ledger: State<Lock<Ledger>>,
+    charges: DurableMap<Option<Charge>>,
 ) -> Result<PaymentServer<Payment>, BoxError> {
     let test_mode = config.merchant_key.expose().is_empty();
     if test_mode {
         tracing::info!("no merchant key: payments are in test mode");
     }
-    let max_charges = config.max_charges;
     let bank_delay = Duration::from_millis(config.bank_delay_ms);
-    Ok(PaymentServer::new(Payment { test_mode, max_charges, bank_delay, ids: Ids::new("CHARGE", ctx), ledger }))
+    Ok(PaymentServer::new(Payment { test_mode, bank_delay, charges }))
 }
 
-/// The module. It keeps the last `max_charges` charges.
+/// The module. The store has each charge under its id.
 #[derive(Debug)]
 pub struct Payment {
     test_mode: bool,
-    max_charges: usize,
     bank_delay: Duration,
-    ids: Ids,
-    ledger: State<Lock<Ledger>>,
+    charges: DurableMap<Option<Charge>>,
 }
 
 /// Stands for the call to a bank. In a sampled trace, its span is inside the span of `Charge`.
@@ -99,95 +85,44 @@ impl payment_server::Payment for Payment {
         let today = Month::of(clock::unix_ms());
         ask_bank(self.bank_delay).await;
 
-        let charge = self.ledger.with(|ledger| -> Result<Charge, Status> {
-            if let Some(charge) = ledger.made_before(&idempotency_key, &amount, &card)? {
-                return Ok(charge);
-            }
-            card.is_accepted(today)?;
-            let charge = Charge {
-                id: self.ids.fresh(),
-                amount: Some(amount),
-                card_last_four: card.last_four,
-                refunded: false,
-                test_mode: self.test_mode,
-            };
-            ledger.record(idempotency_key, charge.clone(), self.max_charges);
-            Ok(charge)
-        })?;
-        Ok(Response::new(ChargeResponse { charge: Some(charge) }))
+        let id = ids::of_key("CHARGE", &idempotency_key);
+        let new = Charge {
+            id: id.clone(),
+            amount: Some(amount),
+            card_last_four: card.last_four.clone(),
+            refunded: false,
+            test_mode: self.test_mode,
+        };
+        let record = |charge: &mut Option<Charge>| match charge {
+            Some(earlier) => repeated(earlier, &new),
+            None => card.is_accepted(today).map(|()| charge.insert(new).clone()),
+        };
+        Ok(Response::new(ChargeResponse { charge: Some(self.charges.try_change(&id, record).await?) }))
     }
 
     async fn refund(&self, request: Request<RefundRequest>) -> Result<Response<RefundResponse>, Status> {
         let charge_id = request.into_inner().charge_id;
-        let refunded = self.ledger.with(|ledger| ledger.refund(&charge_id));
-        let Some(charge) = refunded else {
-            return Err(Status::not_found(format!("there is no charge `{charge_id}`")));
+        check::id("charge_id", &charge_id)?;
+        let refund = |charge: &mut Option<Charge>| {
+            let charge =
+                charge.as_mut().ok_or_else(|| Status::not_found(format!("there is no charge `{charge_id}`")))?;
+            charge.refunded = true;
+            Ok(charge.clone())
         };
-        Ok(Response::new(RefundResponse { charge: Some(charge) }))
+        Ok(Response::new(RefundResponse { charge: Some(self.charges.try_change(&charge_id, refund).await?) }))
     }
 }
 
-/// The charges. Both maps get each entry at the same time, so they forget the same charges.
-#[derive(Debug, Default)]
-pub struct Ledger {
-    ids_by_key: Recent<String>,
-    charges: Recent<Charge>,
-}
-
-impl Snapshot for Lock<Ledger> {
-    async fn snapshot(&self, out: &mut SnapshotWriter) -> Result<(), BoxError> {
-        state::write(out, self.with(|ledger| ledger.written())).await
+/// Returns the earlier charge of an idempotency key. A key can't be used for another amount or card, nor again after a
+/// refund: the caller would believe in a payment that does not exist.
+fn repeated(earlier: &Charge, new: &Charge) -> Result<Charge, Status> {
+    if earlier.amount != new.amount || earlier.card_last_four != new.card_last_four {
+        return Err(Status::invalid_argument("idempotency_key was used for another amount or card"));
     }
-
-    async fn restore(&self, from: &mut SnapshotReader) -> Result<(), BoxError> {
-        let ledger = Ledger::read(state::read(from).await?)?;
-        self.with(|mine| *mine = ledger);
-        Ok(())
+    if earlier.refunded {
+        return Err(Status::failed_precondition("the charge of this idempotency_key was refunded; use a new key"));
     }
-}
-
-impl Ledger {
-    /// Returns the charge that was made with this key. A key can't be used for another amount or card, nor again after
-    /// a refund: the caller would believe in a payment that does not exist.
-    fn made_before(&self, key: &str, amount: &Money, card: &CardFacts) -> Result<Option<Charge>, Status> {
-        let Some(charge) = self.ids_by_key.get(key).and_then(|id| self.charges.get(id)) else {
-            return Ok(None);
-        };
-        if charge.amount.as_ref() != Some(amount) || charge.card_last_four != card.last_four {
-            return Err(Status::invalid_argument("idempotency_key was used for another amount or card"));
-        }
-        if charge.refunded {
-            return Err(Status::failed_precondition("the charge of this idempotency_key was refunded; use a new key"));
-        }
-        Ok(Some(charge.clone()))
-    }
-
-    fn record(&mut self, key: String, charge: Charge, max_charges: usize) {
-        self.ids_by_key.insert(key, charge.id.clone(), max_charges);
-        self.charges.insert(charge.id.clone(), charge, max_charges);
-    }
-
-    fn refund(&mut self, id: &str) -> Option<Charge> {
-        let charge = self.charges.get_mut(id)?;
-        charge.refunded = true;
-        Some(charge.clone())
-    }
-
-    fn written(&self) -> written::Payment {
-        let known = |(key, id): (&String, &String)| written::KnownCharge {
-            idempotency_key: key.clone(),
-            charge: self.charges.get(id).cloned(),
-        };
-        written::Payment { charges: self.ids_by_key.iter().map(known).collect() }
-    }
-
-    fn read(written: written::Payment) -> Result<Self, BoxError> {
-        let mut ledger = Self::default();
-        for written::KnownCharge { idempotency_key, charge } in written.charges {
-            ledger.record(idempotency_key, charge.ok_or("a key has no charge")?, usize::MAX);
-        }
-        Ok(ledger)
-    }
+    Ok(earlier.clone())
 }
 
 /// The facts about a card whose number and date are well-formed. They are safe to log.
@@ -248,6 +183,7 @@ fn is_card_number(number: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::v1::Money;
 
     const GOOD: &str = "4111 1111 1111 1111";
     const TODAY: Month = Month { year: 2025, month: 6 };
@@ -285,54 +221,10 @@ mod tests {
 
     #[test]
     fn idempotency_key_stands_for_one_charge() {
-        let card = card(GOOD, 2030, 1).unwrap();
-        let amount = Money::us_cents(500);
-        let mut ledger = Ledger::default();
-        let charge = Charge {
-            id: "C1".into(),
-            amount: Some(amount.clone()),
-            card_last_four: card.last_four.clone(),
-            ..Charge::default()
-        };
-        assert_eq!(ledger.made_before("key", &amount, &card).unwrap(), None);
-        ledger.record("key".into(), charge.clone(), 10);
-        assert_eq!(ledger.made_before("key", &amount, &card).unwrap(), Some(charge));
-        let other = ledger.made_before("key", &Money::us_cents(501), &card).unwrap_err();
-        assert_eq!(other.code(), tonic::Code::InvalidArgument);
-        assert!(ledger.refund("C1").unwrap().refunded);
-        let refunded = ledger.made_before("key", &amount, &card).unwrap_err();
-        assert_eq!(refunded.code(), tonic::Code::FailedPrecondition);
-    }
-    #[tokio::test]
-    async fn idempotency_keys_keep_their_charges_after_a_move() {
-        let card = card(GOOD, 2030, 1).unwrap();
-        let amount = Money::us_cents(500);
-        let charge = |id: &str| Charge {
-            id: id.into(),
-            amount: Some(amount.clone()),
-            card_last_four: card.last_four.clone(),
-            ..Charge::default()
-        };
-        let source = State::new(Lock::default());
-        let target = State::new(Lock::default());
-        source.with(|source: &mut Ledger| {
-            for number in ["2", "1", "3"] {
-                source.record(format!("key {number}"), charge(number), 10);
-            }
-            source.refund("1");
-        });
-        State::load(&target, State::save(&source).await.unwrap()).await.unwrap();
-        target.with(|target: &mut Ledger| {
-            assert_eq!(target.made_before("key 2", &amount, &card).unwrap(), Some(charge("2")));
-            assert_eq!(
-                target.made_before("key 1", &amount, &card).unwrap_err().code(),
-                tonic::Code::FailedPrecondition
-            );
-            // The target's limit applies. The oldest charges are still forgotten first.
-            target.record("key 4".into(), charge("4"), 2);
-            let known = ["1", "2", "3", "4"].map(|id| target.charges.get(id).is_some());
-            assert_eq!(known, [false, false, true, true]);
-            assert_eq!(target.made_before("key 2", &amount, &card).unwrap(), None);
-        });
+        let charge = |cents| Charge { amount: Some(Money::us_cents(cents)), ..Charge::default() };
+        assert_eq!(repeated(&charge(500), &charge(500)).unwrap(), charge(500));
+        assert_eq!(repeated(&charge(500), &charge(501)).unwrap_err().code(), tonic::Code::InvalidArgument);
+        let refunded = Charge { refunded: true, ..charge(500) };
+        assert_eq!(repeated(&refunded, &charge(500)).unwrap_err().code(), tonic::Code::FailedPrecondition);
     }
 }

@@ -23,10 +23,6 @@ impl<V> Recent<V> {
         self.values.get(key)
     }
 
-    pub(crate) fn get_mut(&mut self, key: &str) -> Option<&mut V> {
-        self.values.get_mut(key)
-    }
-
     /// Inserts a value, and forgets the oldest ones beyond `capacity`. A known key keeps its age. A `capacity` of 0
     /// counts as 1.
     pub(crate) fn insert(&mut self, key: String, value: V, capacity: usize) {

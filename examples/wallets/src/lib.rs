@@ -1,21 +1,17 @@
 //! A wallet for each of millions of owners. `docs/entities.md` walks through this example.
 //!
 //! ```text
-//! any node ─ owner ─▶ its shard ─▶ its entity: one change at a time ─▶ SQLite, before the answer
+//! any node ─ owner ─▶ its shard ─▶ its entity: one change at a time ─▶ the store, before the answer
 //!                                      ▲ └─ Hold sets a reminder
 //!                                      └─── the reminder calls Release
 //! ```
 
-mod database;
+use std::{collections::BTreeMap, time::Duration};
 
-use std::{collections::BTreeMap, path::PathBuf, sync::Arc, time::Duration};
-
-use outpost::{App, BoxError, Config, Context, Entities, Entity, KeyedService, Module, Shards, StateClass};
+use outpost::{App, BoxError, Entities, Entity, KeyedService, Module, Shards};
 use serde::{Deserialize, Serialize};
-use tokio::sync::OnceCell;
 use tonic::Status;
 
-use database::Database;
 use v1::{
     Balance, DepositRequest, GetRequest, HoldId, HoldRequest,
     wallet_server::{KeyedWallet, WalletReminder, WalletServer},
@@ -38,35 +34,11 @@ const MAX_HOLDS: usize = 100;
 /// Returns the application.
 #[must_use]
 pub fn app() -> App {
-    // The factory runs once for each shard. All shards of a node share one connection.
-    let shared = Arc::new(OnceCell::new());
-    let factory = move |ctx, config, wallets| new(ctx, config, wallets, Arc::clone(&shared));
-    App::new("wallets", env!("CARGO_PKG_VERSION"))
-        .add(Module::new("wallets", factory).sharded(Shards::default()).state(StateClass::Durable))
+    App::new("wallets", env!("CARGO_PKG_VERSION")).add(Module::new("wallets", new).sharded(Shards::default()).durable())
 }
 
-/// The configuration, under `[modules.wallets]`.
-#[derive(Debug, Clone, Serialize, Deserialize)]
-#[serde(default)]
-struct Settings {
-    /// The database file. All nodes must reach the same one.
-    database: PathBuf,
-}
-
-impl Default for Settings {
-    fn default() -> Self {
-        Self { database: "wallets.db".into() }
-    }
-}
-
-async fn new(
-    ctx: Context,
-    config: Config<Settings>,
-    wallets: Entities<Money>,
-    shared: Arc<OnceCell<Database>>,
-) -> Result<WalletServer<KeyedService<Wallets, Money>>, BoxError> {
-    let database = shared.get_or_try_init(|| Database::open(config.database.clone())).await?;
-    Ok(WalletServer::new(wallets.store(database.for_shard(ctx)).serve(Wallets)))
+async fn new(wallets: Entities<Money>) -> Result<WalletServer<KeyedService<Wallets, Money>>, BoxError> {
+    Ok(WalletServer::new(wallets.serve(Wallets)))
 }
 
 /// The state of one wallet, in cents.

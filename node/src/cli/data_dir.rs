@@ -25,12 +25,13 @@ pub(super) fn choose(app: &App, settings: &mut Settings) {
     let dir = Path::new(FOLDER).join(format!("{}-{}", app.name, settings.node.name));
     match identity::check_free(&dir) {
         Ok(()) => {
-            tracing::info!(data_dir = %dir.display(), "the node keeps its cluster's id here, for its durable modules");
+            tracing::info!(data_dir = %dir.display(), "the node keeps its data here, since it has durable modules");
             settings.node.data_dir = Some(dir);
         }
         Err(error) => tracing::warn!(
             %error,
-            "the node has no data directory, and founds a new cluster: a database that another cluster has used refuses it"
+            "the node has no data directory, and founds a new cluster: it has no store of its own, and a database that \
+             another cluster has used refuses it"
         ),
     }
 }

@@ -28,9 +28,11 @@ impl Settings {
     }
 
     fn check_times(&self, fault: Report<'_>) {
-        let Self { node, cluster, ingress, checkpoints, .. } = self;
+        let Self { node, cluster, ingress, store, checkpoints, .. } = self;
         for (key, span) in [
             ("node.start_timeout", node.start_timeout),
+            ("store.timeout", store.timeout),
+            ("store.keep_answers", store.keep_answers),
             ("checkpoints.timeout", checkpoints.timeout),
             ("cluster.move_timeout", cluster.move_timeout),
             ("ingress.keepalive_interval", ingress.keepalive_interval),

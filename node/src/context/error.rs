@@ -141,6 +141,10 @@ pub(crate) enum CallError {
     NotLoaded { module: ModuleName },
     #[error("the store of `{module}` has failed to save the entity; `outpost status` has its error")]
     NotSaved { module: ModuleName },
+    #[error("the store of `{module}` does not answer; `outpost status` has its error")]
+    StoreAway { module: ModuleName },
+    #[error("module `{module}` has not saved the change, and has undone it: {problem}")]
+    Unsavable { module: ModuleName, problem: String },
     #[error("module `{module}` has run this call, and its entity has not kept the answer")]
     EntityAnswerNotKept { module: ModuleName },
     #[error("the reminder has fired already, or was cancelled")]
@@ -248,8 +252,9 @@ impl CallError {
             Self::EntityBusy(_) => (Code::Aborted, NO, "entity-busy"),
             Self::EntitiesFull(_) => (Code::ResourceExhausted, NO, "entities-full"),
             Self::EntityCircle(_) => (Code::FailedPrecondition, NO, "entity-circle"),
-            Self::NotLoaded { .. } => (Code::Unavailable, NO, headers::NOT_LOADED),
+            Self::NotLoaded { .. } | Self::StoreAway { .. } => (Code::Unavailable, NO, headers::NOT_LOADED),
             Self::NotSaved { .. } => (Code::Unavailable, MAYBE, headers::NOT_SAVED),
+            Self::Unsavable { .. } => (Code::Internal, MAYBE, "unsavable"),
             Self::NoFiring => (Code::Aborted, NO, "no-firing"),
             Self::Malformed(_) => (Code::InvalidArgument, NO, "malformed"),
             Self::BadRequest(_) | Self::BadCompression(_) => (Code::InvalidArgument, NO, "bad-request"),
@@ -362,6 +367,8 @@ mod tests {
             CallError::EntityCircle(String::new()),
             CallError::NotLoaded { module: module() },
             CallError::NotSaved { module: module() },
+            CallError::StoreAway { module: module() },
+            CallError::Unsavable { module: module(), problem: String::new() },
             CallError::NoFiring,
         ]
     }

@@ -1,4 +1,4 @@
-//! Lets operators look at the entities of a shard, and give orders for its reminders.
+//! Lets operators look at the entities of a shard, and give orders for them.
 
 use std::fmt;
 
@@ -12,8 +12,29 @@ pub(crate) trait Census: fmt::Debug + Send + Sync {
     fn parked(&self) -> u64;
     /// Returns the next reminders of a selection, without their shard, and the number of all that it has.
     fn reminders(&self, selection: &Selection, limit: usize) -> (Vec<admin::Reminder>, u64);
+    /// Returns whether the entities save the answers of their `DEDUPE` methods, if they have a store.
+    fn keeps_answers(&self) -> bool;
     /// Leaves an order for the shard's own task.
-    fn unpark(&self, order: UnparkOrder);
+    fn order(&self, order: Order);
+}
+
+/// The view that operators have into the rows of a module in the node's store. Runs no code of the module.
+///
+/// `recorded` is the id of the cluster's store. The errors are for people.
+#[async_trait::async_trait]
+pub(crate) trait Catalog: fmt::Debug + Send + Sync {
+    async fn entities(
+        &self,
+        recorded: Option<&str>,
+        request: &admin::EntitiesRequest,
+    ) -> Result<admin::EntitiesResponse, String>;
+    /// Returns the next reminders of one key or of all, without their shards, and their number.
+    async fn reminders(
+        &self,
+        recorded: Option<&str>,
+        key: Option<&Key>,
+        limit: usize,
+    ) -> Result<(Vec<admin::Reminder>, u64), String>;
 }
 
 /// The reminders that an operator asks about. The default is all.
@@ -32,11 +53,22 @@ pub(crate) enum Unpark {
     Cancel,
 }
 
-/// An operator's order for the parked reminders of a shard.
+/// An operator's order for a shard.
 #[derive(Debug)]
-pub(crate) struct UnparkOrder {
-    pub(crate) selection: Selection,
-    pub(crate) action: Unpark,
-    /// Gets the number of changed reminders, or an error for people.
+pub(crate) struct Order {
+    pub(crate) action: Action,
+    /// Gets the number of changed reminders or entities, or an error for people.
     pub(crate) done: tokio::sync::oneshot::Sender<Result<u64, String>>,
+}
+
+#[derive(Debug)]
+pub(crate) enum Action {
+    Unpark(Selection, Unpark),
+    /// Writes entities that the store lacks. With `overwrite`, replaces the others. An entity without a state is deleted.
+    Put {
+        entities: Vec<admin::StoredEntity>,
+        overwrite: bool,
+    },
+    /// Checks that the module can read entities.
+    Check(Vec<admin::StoredEntity>),
 }

@@ -15,7 +15,10 @@
 pub(crate) mod book;
 
 use std::{
-    sync::{Arc, Weak},
+    sync::{
+        Arc, Weak,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
     time::Duration,
 };
 
@@ -95,6 +98,8 @@ pub(crate) struct Dedupe {
     book: Mutex<Book<AnswerChannel>>,
     ages: Mutex<Ages>,
     runs: Mutex<JoinSet<()>>,
+    /// Whether a store knows each call that has had its effect.
+    has_store: AtomicBool,
 }
 
 impl Dedupe {
@@ -107,7 +112,18 @@ impl Dedupe {
             book: Mutex::new(Book::new(bounds)),
             ages: Mutex::new(Ages { old: 0, recent: 0, recent_at: Instant::now() }),
             runs: Mutex::default(),
+            has_store: AtomicBool::new(false),
         })
+    }
+
+    /// Lets a client's retry run again if the first try was cut off. The module's entities then ask their store.
+    pub(crate) fn leave_doubts_to_the_store(&self) {
+        self.has_store.store(true, Relaxed);
+    }
+
+    /// Returns whether only the store knows what has become of a call with this answer.
+    fn is_for_the_store(&self, reply: &Reply) -> bool {
+        headers::is_not_saved(&reply.headers) || self.has_store.load(Relaxed) && headers::may_have_run(&reply.headers)
     }
 
     /// Reads a whole request. A request that breaks off has not run, and nothing of it is kept.
@@ -159,11 +175,10 @@ impl Dedupe {
                 EarlierTries::Remembered => book.dropped() > old,
                 EarlierTries::Lost => !probes::is_broken(Rule::RepeatNeedsMemory),
             };
-            // Only the store knows whether it has the change. For a client's retry, the entity finds that out. A node does
-            // not rely on the entity, whose memory is short.
+            // For a client's retry, the entity asks its store. A node does not repeat such a call by itself, since the method
+            // may have had effects elsewhere.
             let asks_store = |known: &Entry<'_, AnswerChannel>| {
-                earlier == EarlierTries::None
-                    && matches!(known, Entry::Answered(reply) if headers::is_not_saved(&reply.headers))
+                earlier == EarlierTries::None && matches!(known, Entry::Answered(reply) if self.is_for_the_store(reply))
             };
             match book.look(&key).filter(|known| !asks_store(known)) {
                 None if may_have_forgotten => return Err(CallError::Forgotten { module: self.module.clone() }),

@@ -1,8 +1,9 @@
-//! Writes and reads checkpoints: the state of a module in an object store, for when its node crashes.
+//! Writes and reads checkpoints: the state of a module in the node's store or in an object store, for when
+//! its node crashes.
 //!
 //! ```text
-//! URL/CLUSTER/MODULE/EPOCH-NUMBER.checkpoint          both numbers in 20 digits: the last name is the newest
-//! URL/CLUSTER/MODULE/EPOCH-NUMBER.final.checkpoint    written at a stop, behind a closed gate
+//! CLUSTER/MODULE/EPOCH-NUMBER.checkpoint          both numbers in 20 digits: the last name is the newest
+//! CLUSTER/MODULE/EPOCH-NUMBER.final.checkpoint    written at a stop, behind a closed gate
 //! ```
 //! An object has the replies that are kept for calls which may come again, then the state, then the digest of both. The
 //! replies are taken once the state is written, with a note on each call that ran then. So each effect in the state has a
@@ -14,6 +15,7 @@
 //! **Invariant:** a checkpoint is written only after the module has read it. So no unreadable one pushes a good one out.
 
 mod loss;
+mod shelf;
 #[cfg(test)]
 mod tests;
 mod writer;
@@ -28,8 +30,6 @@ use std::{
 };
 
 use bytes::Bytes;
-use futures_util::{StreamExt as _, TryStreamExt as _};
-use object_store::{ObjectStore, ObjectStoreExt as _, local::LocalFileSystem, memory::InMemory, path::Path};
 use outpost_placement::LastOwner;
 use outpost_proto::{
     id::{Epoch, ModuleName},
@@ -40,15 +40,10 @@ use tokio::{
     sync::{OnceCell, watch},
     time::timeout,
 };
-use url::Url;
 
-use crate::{
-    BoxError,
-    host::dedupe::Dedupe,
-    machine::{clock, disk},
-    module::{ErasedState, StartError},
-};
+use crate::{BoxError, host::dedupe::Dedupe, machine::disk, module::ErasedState};
 use loss::CheckpointRead;
+pub(crate) use shelf::Shelf;
 pub(crate) use writer::Writer;
 
 /// The mark of a checkpoint that was written whole. It stands between the content and the digest of the content.
@@ -58,14 +53,13 @@ const KEPT: usize = 2;
 /// The size of the mark and the digest, in bytes.
 const TRAILER: usize = MAGIC.len() + blake3::OUT_LEN;
 
-/// The most objects that are looked at in the search for checkpoints of other clusters.
-const SEARCHED: usize = 10_000;
+/// The most files of one list.
+const SEARCHED: usize = 100_000;
 
-/// The object store that has the checkpoints. Cheap to clone.
+/// The checkpoints of a cluster. Cheap to clone.
 #[derive(Debug, Clone)]
 pub(crate) struct Checkpoints {
-    store: Arc<dyn ObjectStore>,
-    root: Path,
+    shelf: Shelf,
     /// The cluster's id.
     cluster: watch::Receiver<String>,
     /// The most bytes that a state may have.
@@ -117,35 +111,18 @@ pub(crate) struct Recovery {
 }
 
 impl Checkpoints {
-    /// Opens a store: `file:///var/lib/shop`, or `s3://bucket/prefix` with the credentials in the environment. Creates the
-    /// folder if it does not exist. Without a URL, the store is in memory, and ends with the process.
-    ///
-    /// # Errors
-    /// Fails if no store understands the URL, or if the folder can't be created.
-    pub(crate) fn open(
-        url: Option<&str>,
-        cluster: watch::Receiver<String>,
-        limit: u64,
-        timeout: Duration,
-    ) -> Result<Self, StartError> {
-        let (store, root) = match url {
-            None => (Arc::new(InMemory::new()) as _, Path::default()),
-            #[cfg(feature = "simulation")]
-            Some(crate::machine::simulated::CHECKPOINTS) => {
-                (crate::machine::simulated::objects() as Arc<dyn ObjectStore>, Path::default())
-            }
-            Some(url) => connect(url)?,
-        };
-        Ok(Self { store, root, cluster, limit, timeout, numbers: Arc::default(), foreign: Arc::default() })
+    pub(crate) fn new(shelf: Shelf, cluster: watch::Receiver<String>, limit: u64, timeout: Duration) -> Self {
+        Self { shelf, cluster, limit, timeout, numbers: Arc::default(), foreign: Arc::default() }
     }
 
     /// Returns the folder of a module.
-    fn of(&self, module: &ModuleName) -> Path {
-        self.root.clone().join(self.cluster.borrow().as_str()).join(module.as_str().replace('/', "."))
+    fn of(&self, module: &ModuleName) -> String {
+        format!("{}/{}", *self.cluster.borrow(), module.as_str().replace('/', "."))
     }
 
-    fn path(&self, module: &ModuleName, name: Name) -> Path {
-        self.of(module).join(name.file())
+    /// Names a checkpoint for people.
+    fn path(&self, module: &ModuleName, name: Name) -> String {
+        self.shelf.describe(&self.of(module), &name.file())
     }
 
     /// Awaits the store or a hook of a module, for `checkpoints.timeout` at most. `step` is the subject of the errors.
@@ -164,9 +141,8 @@ impl Checkpoints {
 
     /// Returns the checkpoints of a module, the newest first. Stores differ in the order of their lists.
     async fn list(&self, module: &ModuleName) -> Result<Vec<Name>, BoxError> {
-        let listing = self.store.list(Some(&self.of(module))).try_collect();
-        let objects: Vec<_> = self.bounded("a list of the store", listing).await?;
-        let mut names: Vec<Name> = objects.iter().filter_map(|it| Name::parse(it.location.filename()?)).collect();
+        let files = self.bounded("a list of the store", self.shelf.list(Some(&self.of(module)), SEARCHED)).await?;
+        let mut names: Vec<Name> = files.iter().filter_map(|(_, file)| Name::parse(file)).collect();
         names.sort_unstable_by(|a, b| b.cmp(a));
         Ok(names)
     }
@@ -219,11 +195,8 @@ impl Checkpoints {
         self.numbers.fetch_max(newest.number.saturating_add(1), Ordering::Relaxed);
         for &name in names {
             let checkpoint = self.path(module, name);
-            let get = async {
-                let found = self.store.get(&checkpoint).await?;
-                Ok::<_, object_store::Error>((age(&found.meta), found.bytes().await?))
-            };
-            let (age, object) = self.bounded("a read of the store", get).await?;
+            let (object, age) =
+                self.bounded("a read of the store", self.shelf.read(&self.of(module), &name.file())).await?;
             let Some((kept, content)) = disk::blocking(move || content(object)).await? else {
                 tracing::warn!(%module, %checkpoint, "a checkpoint is damaged; the one before it is taken");
                 continue;
@@ -250,15 +223,13 @@ impl Checkpoints {
     /// Returns another cluster that has checkpoints of a shard's module in this store. The store is searched once.
     async fn other_cluster(&self, shard: &ModuleName) -> Option<&str> {
         let search = async || {
-            let listing = self.store.list(Some(&self.root)).take(SEARCHED).try_collect();
             // The node may have the right to list only its own cluster's folder.
-            let objects: Vec<_> = self.bounded("a list of the store", listing).await.unwrap_or_default();
+            let files = self.bounded("a list of the store", self.shelf.list(None, SEARCHED)).await.unwrap_or_default();
             let own = self.cluster.borrow().clone();
-            let folders = objects.iter().filter_map(|object| {
-                let parts: Vec<_> = object.location.prefix_match(&self.root)?.collect();
-                let [cluster, folder, file] = parts.as_slice() else { return None };
-                Name::parse(file.as_ref()).filter(|_| cluster.as_ref() != own)?;
-                Some((folder.as_ref().to_owned(), cluster.as_ref().to_owned()))
+            let folders = files.iter().filter_map(|(folder, file)| {
+                let (cluster, module) = folder.split_once('/')?;
+                Name::parse(file).filter(|_| cluster != own)?;
+                Some((module.to_owned(), cluster.to_owned()))
             });
             folders.collect()
         };
@@ -266,29 +237,6 @@ impl Checkpoints {
         let found = foreign.find(|(folder, _)| folder.split('.').next() == Some(shard.module()));
         found.map(|(_, cluster)| cluster.as_str())
     }
-}
-
-/// Returns the store of a URL, and the path in it.
-fn connect(url: &str) -> Result<(Arc<dyn ObjectStore>, Path), StartError> {
-    let url =
-        &Url::parse(url).map_err(|error| StartError::Checkpoints { url: String::new(), error: error.to_string() })?;
-    let shown = without_credentials(url);
-    let refused = |error: String| {
-        let error = error.replace(url.as_str(), &shown);
-        StartError::Checkpoints { url: shown.clone(), error }
-    };
-    // The variables have the names that the stores' own tools use, in capitals.
-    let options = std::env::vars().map(|(name, value)| (name.to_ascii_lowercase(), value));
-    let (store, root) = object_store::parse_url_opts(url, options).map_err(|error| refused(with_causes(&error)))?;
-    let folder = url.to_file_path().ok().filter(|_| url.scheme() == "file");
-    let Some(folder) = folder else { return Ok((store.into(), root)) };
-    let mut builder = std::fs::DirBuilder::new();
-    // A state is only for the user that the node runs as.
-    #[cfg(unix)]
-    std::os::unix::fs::DirBuilderExt::mode(&mut builder, 0o700);
-    builder.recursive(true).create(folder).map_err(|error| refused(with_causes(&error)))?;
-    // The store of the URL syncs nothing. A loss of power could take the new checkpoint, after the old ones were deleted.
-    Ok((Arc::new(LocalFileSystem::new().with_fsync(true)), root))
 }
 
 /// Returns the replies and the state in an object, if the object is whole.
@@ -309,25 +257,4 @@ fn content(object: Bytes) -> Option<(Bytes, Bytes)> {
 #[cfg(feature = "simulation")]
 pub(crate) fn state_of(object: Bytes) -> Option<Bytes> {
     content(object).map(|(_, state)| state)
-}
-
-/// Returns a URL without its credentials, as it may be shown.
-fn without_credentials(url: &Url) -> String {
-    let mut url = url.clone();
-    // A URL that can't have credentials has none.
-    let _ = url.set_username("");
-    let _ = url.set_password(None);
-    url.set_query(None);
-    url.to_string()
-}
-
-/// Returns how long ago an object was written, by the clocks of the store and of this node.
-fn age(object: &object_store::ObjectMeta) -> Duration {
-    // Simulated stores have the time of the real machine, so the age counts as zero.
-    let written = if cfg!(feature = "simulation") {
-        clock::wall().0
-    } else {
-        u64::try_from(object.last_modified.timestamp_millis()).unwrap_or_default()
-    };
-    Duration::from_millis(clock::wall().0.saturating_sub(written))
 }

@@ -21,7 +21,7 @@ use std::{
 
 use futures_util::FutureExt as _;
 use outpost_placement::{
-    Claim, Command, Hosting, State, StateClass,
+    Claim, Command, Hosting, KnownStore, State, StateClass,
     destination::{LocalState, Preference},
     migration::{Core, InstanceId, MoveCommand, MoveEvent, Release},
 };
@@ -63,11 +63,12 @@ use crate::{
     },
     membership::{CallsInside, InstanceReport, Members, Membership, Stage},
     module::{
-        BuiltService, Context, ErasedFactory, ErasedState, Limits, Ownership, StartError, Supply, Throttles, start,
+        BuiltService, Context, ErasedFactory, Limits, Ownership, StartError, StateMaker, Supply, Throttles, start,
     },
     observe::counters::Durations,
     routing::{ClusterView, Routes},
     security::NodeTls,
+    store::node_store::NodeStore,
     supervision::Supervisor,
 };
 use instance::{FactoryRun, Instance, Opening, finish_calls};
@@ -101,7 +102,9 @@ pub(crate) struct Runnable {
     pub(crate) factory: Arc<dyn ErasedFactory>,
     pub(crate) config: Option<ConfigValue>,
     /// Makes the state of a new instance, if the module has one.
-    pub(crate) state: Option<fn() -> ErasedState>,
+    pub(crate) state: Option<StateMaker>,
+    /// The node's store, if the module keeps its state there.
+    pub(crate) store: Option<Arc<NodeStore>>,
     pub(crate) class: StateClass,
     /// The interval between checkpoints, if the state is checkpointed.
     pub(crate) checkpoint_every: Duration,
@@ -174,6 +177,8 @@ pub(crate) struct Driver {
     budgets: Option<(u64, Vec<ModuleName>)>,
     /// The adoptions that the instances have been told of.
     adoptions: BTreeMap<ModuleName, Claim>,
+    /// The store that the instances have been told of.
+    store: Option<KnownStore>,
     /// The jobs of each instance: its start, its filling, its activation, its sealing.
     doing: HashMap<InstanceId, Vec<AbortHandle>>,
     /// The modules that are being sealed, on any node.
@@ -259,6 +264,7 @@ impl Driver {
             transfers: Arc::new(Semaphore::new(TRANSFERS)),
             budgets: None,
             adoptions: BTreeMap::new(),
+            store: None,
             doing: HashMap::new(),
             sealing: Arc::default(),
             events: mpsc::channel(QUEUE),
@@ -456,6 +462,13 @@ impl Driver {
     }
 
     fn follow_adoptions(&mut self, state: &State) {
+        if self.store != state.store {
+            self.store.clone_from(&state.store);
+            let stored = self.modules.values().filter(|runnable| runnable.store.is_some());
+            for module in stored.map(|runnable| runnable.supervisor.module().clone()).collect::<BTreeSet<_>>() {
+                self.retry_now(&module);
+            }
+        }
         if self.adoptions == state.adoptions {
             return;
         }
@@ -536,6 +549,9 @@ impl Driver {
         let kept = Dedupe::new(module.clone(), self.deps.dedupe, self.deps.limits.max_message_bytes);
         if let Some(runnable) = self.modules.get(&module) {
             runnable.supervisor.facts.host.instances.watch(&tasks.gate);
+            if runnable.store.is_some() && tasks.census().is_some_and(|census| census.keeps_answers()) {
+                kept.leave_doubts_to_the_store();
+            }
         }
         tracing::debug!(%module, "module started");
         let hooks = tasks.ownership.has_hooks();
@@ -583,8 +599,7 @@ impl Driver {
 
     fn prepare_as(&self, runnable: &Runnable, module: &ModuleName, range: HashRange) -> FactoryCall {
         // The module's own code runs here, and may panic.
-        let make = runnable.state;
-        let state = panic::catch_unwind(|| make.map(|make| make()));
+        let state = panic::catch_unwind(AssertUnwindSafe(|| runnable.state.as_ref().map(StateMaker::make)));
         let state = state.map_err(|panic| {
             let message = format!("while it made its state: {}", panic_text(&*panic));
             StartError::FactoryPanicked { module: module.clone(), message }
@@ -602,6 +617,7 @@ impl Driver {
             class: runnable.class,
             throttles: Arc::clone(&runnable.throttles),
             clock: self.deps.log.clock().clone(),
+            store: runnable.store.clone(),
         };
         Ok((runnable.index, Arc::clone(&runnable.factory), supply, running))
     }

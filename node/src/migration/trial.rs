@@ -33,7 +33,7 @@ use super::{Deps, Runnable, error::has_no_state, transfer::connect};
 use crate::{
     machine::clock,
     membership::Members,
-    module::{ErasedState, SnapshotReader},
+    module::{SnapshotReader, StateMaker},
     security::NodeTls,
     supervision::{Problem, Supervisor},
 };
@@ -63,7 +63,7 @@ pub(crate) struct Trial {
 #[derive(Debug)]
 struct Subject {
     supervisor: Arc<Supervisor>,
-    make_state: fn() -> ErasedState,
+    make_state: StateMaker,
 }
 
 /// The facts that a trial remembers between two rounds.
@@ -86,7 +86,7 @@ enum Verdict {
 impl Trial {
     pub(crate) fn new(deps: &Deps, modules: &BTreeMap<ModuleName, Runnable>, limit: Duration) -> Self {
         let subject = |runnable: &Runnable| {
-            let make_state = runnable.state.filter(|_| runnable.class.travels())?;
+            let make_state = runnable.state.clone().filter(|_| runnable.class.travels())?;
             Some(Subject { supervisor: Arc::clone(&runnable.supervisor), make_state })
         };
         Self {
@@ -185,7 +185,7 @@ impl Trial {
             let request =
                 SampleRequest { cluster: state.cluster.clone(), module: shard.to_string(), node: self.me.to_string() };
             match client.sample(request).await {
-                Ok(sample) => self.read(subject.make_state, sample.into_inner()).await.map(|()| true),
+                Ok(sample) => self.read(subject.make_state.clone(), sample.into_inner()).await.map(|()| true),
                 // If the shard has moved meanwhile, its new owner is asked. If not, it has no state in that program.
                 Err(status) if has_no_state(&status) => {
                     Ok(self.state.borrow().assignments.get(shard) == state.assignments.get(shard))
@@ -214,15 +214,11 @@ impl Trial {
     }
 
     /// Lets an empty state read a sample.
-    async fn read(
-        &self,
-        make_state: fn() -> ErasedState,
-        mut sample: Streaming<TransferResponse>,
-    ) -> Result<(), String> {
+    async fn read(&self, make_state: StateMaker, mut sample: Streaming<TransferResponse>) -> Result<(), String> {
         let (to, mut reader) = SnapshotReader::new();
         // The task ends with this future.
         let mut reading = JoinSet::new();
-        reading.spawn(async move { make_state().hooks.restore(&mut reader).await }.boxed());
+        reading.spawn(async move { make_state.make().hooks.restore(&mut reader).await }.boxed());
         let mut bytes = 0;
         loop {
             match sample.message().await.map_err(no_sample)?.and_then(|response| response.step) {

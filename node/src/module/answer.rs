@@ -8,6 +8,7 @@ pub(crate) enum Question {
     Clients,
     Shards,
     Budget,
+    Versions,
     Key,
     /// The routing of the method with this name.
     Routing(String),

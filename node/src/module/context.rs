@@ -126,6 +126,17 @@ impl Context {
         self.ownership.0.hooks.lock().after_activation = Some(Arc::new(prepare));
     }
 
+    /// Sets the work that raises the fence in the node's store. It runs before all hooks of [`Context::on_activate`], so that
+    /// they may use that store.
+    pub(super) fn before_activation(&self, prepare: impl Fn(u64) -> Work + Send + Sync + 'static) {
+        self.ownership.0.hooks.lock().on_activate.insert(0, Arc::new(prepare));
+    }
+
+    /// Returns the id of the store that the placement log has recorded.
+    pub(super) fn recorded_store(&self) -> Option<String> {
+        self.ownership.0.state.borrow().store.as_ref().map(|store| store.id.clone())
+    }
+
     /// Registers a hook that runs whenever this instance becomes the one that serves. The hook gets the new epoch. It runs
     /// after the module's state was restored, and before the first call. Callers wait meanwhile.
     ///

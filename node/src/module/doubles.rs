@@ -18,6 +18,7 @@ impl Module {
             factory::erase(move || future::ok::<_, BoxError>(servers.clone()), self.factory.config().copied());
         self.state = Some(StateClass::None);
         self.states.clear();
+        self.versioned = None;
         self.sharding = None;
         if self.kind == Kind::External {
             self.kind = Kind::Replicated(Count::Every);

@@ -11,11 +11,17 @@
 
 mod alarm;
 mod answers;
+mod catalog;
 mod doubt;
+mod durable;
 mod entity;
 mod eviction;
+mod inbox;
 mod memory;
+mod node_rows;
 mod orders;
+mod own_store;
+mod paging;
 mod parking;
 mod reminder;
 mod run_to_end;
@@ -25,8 +31,10 @@ mod store;
 mod store_health;
 mod table;
 mod turn;
+mod versions;
 
 use std::{
+    any::TypeId,
     fmt,
     sync::{Arc, OnceLock},
     time::Duration,
@@ -37,28 +45,35 @@ use outpost_placement::StateClass;
 use outpost_proto::id::Timestamp;
 use tokio::sync::{Mutex, Semaphore};
 
-use super::{Context, ErasedState, Needs, Parameter, Restart, State, Supply};
+use super::{Context, ErasedState, Needs, Parameter, Restart, State, StateMaker, StateParameter, Supply};
 use crate::machine::ClusterClock;
 use alarm::Pace;
+pub(crate) use catalog::StoreCatalog;
 use doubt::{Doubts, Gaps};
+pub use durable::{Durable, DurableMap};
 pub use entity::{Entity, EntityState};
 use memory::NodeMemory;
+use node_rows::NodeRows;
+pub use own_store::{OwnStore, Store, StoredEntity};
 pub use reminder::Reminder;
-use store::ErasedStore;
-pub use store::{Store, StoredEntity};
+use store::Backing;
 use store_health::StoreHealth;
 use table::Table;
 pub use turn::EntityService;
+pub use versions::Versions;
 
 /// The entities of one shard, each with a state `T`. A parameter of the module's factory, in place of a [`State`].
 ///
 /// The service sets `option (outpost.v1.entities) = true;`, and `outpost-build` generates the trait `KeyedFoo` for it.
 /// The factory returns `FooServer::new(entities.serve(methods))`.
+///
+/// The entities of a [durable](crate::Module::durable) module are in the node's store. An entity is then loaded by its first
+/// call, and each change is committed before its call is answered.
 pub struct Entities<T> {
     table: State<Table<T>>,
     context: Context,
     class: StateClass,
-    store: Option<Box<dyn ErasedStore<T>>>,
+    store: Option<Backing<T>>,
     store_timeout: Duration,
     health: StoreHealth,
     doubts: Doubts,
@@ -87,24 +102,38 @@ pub(crate) struct Throttles {
     gaps: Gaps,
 }
 
+/// The time without a call after which an entity with a store leaves memory.
+const IDLE: Duration = Duration::from_secs(15 * 60);
+
+/// Returns the maker of a module's tables.
+pub(super) fn maker<T: EntityState>(parameter: StateParameter, versions: Versions<T>) -> StateMaker {
+    let make = move || {
+        let table = Arc::new(Table::new(versions.clone(), parameter));
+        ErasedState::of(Arc::clone(&table), Some(table))
+    };
+    StateMaker { parameter, entity_type: Some(TypeId::of::<T>()), make: Arc::new(make) }
+}
+
 impl<T: EntityState> Parameter for Entities<T> {
     fn declare(needs: &mut Needs) {
-        needs.states.push(|| {
-            let table = Arc::new(Table::<T>::default());
-            ErasedState::of(Arc::clone(&table), Some(table))
-        });
+        needs.states.push(maker(StateParameter::Entities, Versions::<T>::default()));
     }
 
     fn take(supply: &mut Supply) -> Self {
+        let table: State<Table<T>> = State::take(supply);
+        let store = supply.store.clone().map(|store| Backing::Node(NodeRows::new(store, supply.context.module())));
+        if store.is_some() {
+            table.become_cache();
+        }
         Self {
-            table: State::take(supply),
+            table,
             context: supply.context.clone(),
             class: supply.class,
-            store: None,
+            idle: store.is_some().then_some(IDLE),
+            store,
             store_timeout: Duration::from_secs(10),
             health: StoreHealth::new(supply.context.clone()),
             doubts: Doubts::default(),
-            idle: None,
             memory: 256 << 20,
             max_wait: Duration::from_secs(5),
             max_loads: 64,
@@ -119,17 +148,9 @@ impl<T: EntityState> Parameter for Entities<T> {
 }
 
 impl<T: EntityState> Entities<T> {
-    /// Keeps the entities in a store. An entity is loaded by its first call. It is saved when it leaves memory, when a
-    /// reminder fires, and when its node stops and no other node takes it. In a
-    /// [durable](crate::StateClass::Durable) module, each change is saved before its call is answered.
-    #[must_use]
-    pub fn store(self, store: impl Store<T>) -> Self {
-        Self { store: Some(Box::new(store)), idle: self.idle.or(Some(Duration::from_secs(15 * 60))), ..self }
-    }
-
     /// Limits how long a load or a save may take. The default is 10 seconds.
     ///
-    /// A save that is given up [may arrive late](Store::may_arrive_late).
+    /// A save that is given up may still arrive. The entity's next call finds out whether it has.
     #[must_use]
     pub fn store_timeout(self, limit: Duration) -> Self {
         Self { store_timeout: limit, ..self }
@@ -186,14 +207,20 @@ impl<T: EntityState> Entities<T> {
     }
 
     /// Joins the entities with their methods. The result implements tonic's trait of the service.
-    ///
-    /// The entities first use their store after all hooks of [`Context::on_activate`], so such a hook can raise its fence.
     pub fn serve<S>(self, methods: S) -> KeyedService<S, T> {
+        KeyedService(Arc::new(KeyedParts { methods, entities: self.start() }))
+    }
+
+    /// Registers the hooks and the tasks of the entities.
+    fn start(self) -> Arc<Self> {
         let entities = Arc::new(self);
         let context = &entities.context;
-        if entities.store.is_some() || entities.is_durable() {
-            let activated = Arc::clone(&entities);
-            context.after_activation(move |epoch| Arc::clone(&activated).activate(epoch).boxed());
+        let activated = Arc::clone(&entities);
+        let activate = move |epoch| Arc::clone(&activated).activate(epoch).boxed();
+        match entities.store {
+            Some(Backing::Node(_)) => context.before_activation(activate),
+            None if !entities.is_durable() => {}
+            Some(Backing::Own(_)) | None => context.after_activation(activate),
         }
         if entities.store.is_some() {
             let saved = Arc::clone(&entities);
@@ -203,7 +230,7 @@ impl<T: EntityState> Entities<T> {
         context.supervise("eviction", Restart::Always, move || Arc::clone(&swept).sweep());
         let reminded = Arc::clone(&entities);
         context.supervise("reminders", Restart::Always, move || Arc::clone(&reminded).remind());
-        KeyedService(Arc::new(KeyedParts { methods, entities }))
+        entities
     }
 
     fn is_durable(&self) -> bool {

@@ -91,6 +91,9 @@ pub enum StartError {
         /// The highest epoch of the cluster. The next cluster has to begin above it: `cluster.epochs_above`.
         epoch: u64,
     },
+    /// The node can't use its store.
+    #[error("`store.url` can't be used: {0}")]
+    Store(String),
     /// Checkpoints can't be kept where `checkpoints.url` says.
     #[error("checkpoints can't be kept at {url} (`checkpoints.url`): {error}")]
     Checkpoints {

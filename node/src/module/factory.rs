@@ -16,6 +16,7 @@ use tonic::{body::Body, server::NamedService};
 use super::{
     Config, Context, Throttles, direct_of,
     snapshot::{ErasedState, Snapshot, State},
+    state_maker::StateMaker,
 };
 use crate::{
     BoxError,
@@ -23,6 +24,7 @@ use crate::{
     config::ModuleConfig,
     host::local::{Local, Tonic},
     machine::ClusterClock,
+    store::node_store::NodeStore,
 };
 
 /// The needs of a module, collected from the parameters of its factory.
@@ -33,7 +35,7 @@ pub struct Needs {
     /// The reader of the module's configuration.
     pub(crate) config: Option<ModuleConfig>,
     /// A constructor for each parameter that is a state.
-    pub(crate) states: Vec<fn() -> ErasedState>,
+    pub(crate) states: Vec<StateMaker>,
 }
 
 /// The source of the parameters for one instance of a module.
@@ -49,14 +51,18 @@ pub struct Supply {
     /// The limits that the entities of all shards of the module share on this node.
     pub(crate) throttles: Arc<OnceLock<Throttles>>,
     pub(crate) clock: ClusterClock,
+    /// The node's store, if the module keeps its state there.
+    pub(crate) store: Option<Arc<NodeStore>>,
 }
 
 /// A type that a factory may take as a parameter: a generated handle, [`Config`], [`State`],
-/// [`Entities`](super::Entities) or [`Context`].
+/// [`Entities`](super::Entities), [`Durable`](super::Durable), [`DurableMap`](super::DurableMap),
+/// [`OwnStore`](super::OwnStore) or [`Context`].
 #[diagnostic::on_unimplemented(
     message = "`{Self}` can't be a parameter of a module's factory",
     note = "a factory takes generated handles (`CartHandle`), `outpost::Config<T>` where T: Serialize + Deserialize + \
-            Clone, `outpost::State<T>` where T: Snapshot, `outpost::Entities<T>`, and `outpost::Context`"
+            Clone, `outpost::State<T>` where T: Snapshot, `outpost::Entities<T>`, `outpost::Durable<T>`, \
+            `outpost::DurableMap<T>`, `outpost::OwnStore<T>`, and `outpost::Context`"
 )]
 pub trait Parameter: Sized + Send {
     #[doc(hidden)]
@@ -103,7 +109,7 @@ where
 
 impl<T: Snapshot> Parameter for State<T> {
     fn declare(needs: &mut Needs) {
-        needs.states.push(ErasedState::maker::<T>());
+        needs.states.push(StateMaker::of::<T>());
     }
 
     fn take(supply: &mut Supply) -> Self {
@@ -116,8 +122,8 @@ impl<T: Snapshot> Parameter for State<T> {
 #[diagnostic::on_unimplemented(
     message = "this is not a factory of a module",
     note = "a factory is `async fn(..) -> Result<S, E>`: each parameter a handle, `Config<T>`, `State<T>`, \
-            `Entities<T>` or `Context` (12 at the most), `S` a tonic server or `outpost::services(a).and(b)`, and \
-            `E: Into<outpost::BoxError>`"
+            `Entities<T>`, `Durable<T>` or `Context` (12 at the most), `S` a tonic server or \
+            `outpost::services(a).and(b)`, and `E: Into<outpost::BoxError>`"
 )]
 pub trait Factory<P>: Send + Sync + 'static {
     /// The services that the factory builds.

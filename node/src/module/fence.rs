@@ -28,11 +28,11 @@ use outpost_placement::Claim;
 use outpost_proto::id::ModuleName;
 
 use super::Tasks;
+pub use crate::store::dialect::Dialect;
 use crate::{
     machine::probes::{self, Rule},
     supervision::Problem,
 };
-pub use sql::Dialect;
 
 /// The right of one instance to write to its module's database. [`Context::fence`](crate::Context::fence) returns it.
 ///

@@ -36,6 +36,8 @@ pub(crate) struct Registration<'a> {
     pub(crate) states: usize,
     pub(crate) checkpoint_every: Duration,
     pub(crate) budget: Budget,
+    /// The declarations that do not fit the factory's state, each with its problem.
+    pub(crate) misfits: Vec<(&'static str, String)>,
 }
 
 impl Registration<'_> {
@@ -69,6 +71,7 @@ impl Registration<'_> {
             faults.push(ProgramError::NoState(name.clone()));
         }
         let mut values = self.budget.faults();
+        values.extend_from_slice(&self.misfits);
         if let Kind::Replicated(Count::Exactly(hosts)) = self.kind
             && !(1..=Count::MAX).contains(&hosts)
         {
@@ -304,6 +307,7 @@ mod tests {
             states: 0,
             checkpoint_every: Duration::ZERO,
             budget: Budget::default(),
+            misfits: Vec::new(),
         }
     }
 

@@ -4,8 +4,6 @@
 //! source: State<T> ─ snapshot ─▶ SnapshotWriter ─ chunks, digest ═▶ SnapshotReader ─ restore ─▶ State<T> :target
 //! ```
 
-mod json;
-
 use std::{
     any::Any,
     ops::Deref,
@@ -18,6 +16,7 @@ use outpost_proto::shard::HashRange;
 use serde::{Serialize, de::DeserializeOwned};
 use tokio::sync::mpsc;
 
+use super::json;
 use crate::{BoxError, host::census::Census};
 
 /// The state of a module, in a form that can move between nodes.
@@ -516,11 +515,6 @@ pub(crate) struct ErasedState {
 }
 
 impl ErasedState {
-    /// Returns a function that makes an empty state of type `T`.
-    pub(crate) fn maker<T: Snapshot>() -> fn() -> Self {
-        || Self::of(Arc::new(T::default()), None)
-    }
-
     pub(super) fn of<T: Snapshot>(state: Arc<T>, census: Option<Arc<dyn Census>>) -> Self {
         Self { hooks: Arc::<T>::clone(&state), typed: state, census }
     }

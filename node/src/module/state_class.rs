@@ -24,17 +24,18 @@ pub enum StateClass {
     /// [`State`](crate::State) or [`Entities`](crate::Entities). Without those, only the replies that are kept for the
     /// module's `DEDUPE` methods move.
     Ephemeral,
-    /// The state moves with the module, and is also written to the object store of `checkpoints.url`: after each move, and
-    /// then in intervals. A crash loses only the changes since the last checkpoint.
+    /// The state moves with the module, and is also written to the node's store or to `checkpoints.url`: after each move,
+    /// and then in intervals. A crash loses only the changes since the last checkpoint.
     Checkpointed {
         /// The time between two checkpoints. It must be longer than zero.
         every: Duration,
     },
-    /// The module keeps its state in a store of its own, such as a database, and fences its writes with
-    /// [`Context::fence`](crate::Context::fence). A crash loses nothing, and neither a replaced owner nor another cluster
-    /// can write.
+    /// The state is in a database. A crash loses no change that was answered, and neither a replaced owner nor another
+    /// cluster can write.
     ///
-    /// A [`State`](crate::State) beside the store moves with the module, but is lost in a crash. Use it for a cache.
+    /// [`Entities`](crate::Entities), [`Durable`](crate::Durable) and [`DurableMap`](crate::DurableMap) are in the node's
+    /// store. A module with a database of its own fences its writes with [`Context::fence`](crate::Context::fence). A
+    /// [`State`](crate::State) beside that database moves with the module, but is lost in a crash. Use it for a cache.
     Durable,
     /// The module keeps state in memory that can't move. One node hosts it at a time. The cluster moves it only when that
     /// node stops, and an operator only with `--lose-state`. The state is then lost.

@@ -2,12 +2,15 @@
 
 use std::sync::{Arc, atomic::AtomicI64};
 
+use parking_lot::Mutex;
+
 use super::Node;
 use crate::{
     config::{Configuration, Setting, Sources},
     machine::Switch,
     module::{Factory, Module, Program, Registration, StartError},
     observe::interceptor::{Interceptor, Interceptors},
+    store::database::StoreFaults,
 };
 
 /// A program made of modules.
@@ -31,6 +34,7 @@ pub struct App {
     pub(crate) switch: Option<Arc<dyn Switch>>,
     /// The milliseconds by which a test sets the node's clock ahead.
     pub(crate) clock_error: Arc<AtomicI64>,
+    pub(crate) store_faults: Arc<Mutex<StoreFaults>>,
 }
 
 impl App {
@@ -44,6 +48,7 @@ impl App {
             interceptors: Vec::new(),
             switch: None,
             clock_error: Arc::default(),
+            store_faults: Arc::default(),
         }
     }
 
@@ -88,6 +93,7 @@ impl App {
                 states: module.states.len(),
                 checkpoint_every: module.checkpoint_every(),
                 budget: module.budget.clone(),
+                misfits: module.misfits(),
             })
             .collect();
         Program::check(&declared).map_err(StartError::Program)

@@ -29,9 +29,10 @@ use crate::{
     link::external::{Contract, Externals},
     machine::{Lag, Threads},
     migration::Runnable,
-    module::{Program, StartError},
+    module::{Program, StartError, entities::StoreCatalog},
     security::{CallPolicy, ExternalTrust, FileFollower},
     server::{Facts, GrpcHealth, ModuleEntry, Reflection},
+    store::node_store::NodeStore,
     supervision::Supervisor,
 };
 
@@ -75,13 +76,19 @@ pub(super) fn assemble(
     settings: &Settings,
     callers: &CallPolicy,
     workers: &Threads,
+    store: Option<&Arc<NodeStore>>,
 ) -> Result<(Modules, Workload), StartError> {
     let waits = Arc::new(StartupWaits::new(NODES.fetch_add(1, Ordering::Relaxed), program.names.clone()));
     let wake = Arc::new(Notify::new());
     let lag = Arc::new(Lag::default());
     let (notifier, notices) = mpsc::channel(NOTICES);
-    let facts = Arc::new(facts(app, program, callers, settings, &wake, &lag, &notifier));
-    let runnables = runnables(app, program, configs, &facts, &waits, settings);
+    let mut facts = facts(app, program, callers, settings, &wake, &lag, &notifier);
+    for (entry, _) in facts.modules.iter_mut().zip(&app.modules).filter(|(_, module)| module.uses_store()) {
+        let module = entry.supervisor.module().clone();
+        entry.catalog = store.map(|store| Arc::new(StoreCatalog { store: Arc::clone(store), module }) as _);
+    }
+    let facts = Arc::new(facts);
+    let runnables = runnables(app, program, configs, &facts, &waits, settings, store);
 
     let health = HealthReporter::new();
     let own = [Arc::new(Slot::built_in(HEALTH, Box::new(Tonic(GrpcHealth::server(&health)))))];
@@ -108,6 +115,7 @@ fn runnables(
     facts: &Facts,
     waits: &Arc<StartupWaits>,
     settings: &Settings,
+    store: Option<&Arc<NodeStore>>,
 ) -> BTreeMap<ModuleName, Runnable> {
     let modules = app.modules.iter().zip(&program.names).zip(&facts.modules).enumerate();
     let runnable = modules.map(|(index, ((module, name), entry))| {
@@ -121,7 +129,8 @@ fn runnables(
             index,
             factory: Arc::clone(&module.factory),
             config: configs.remove(name.as_str()).map(|config| Arc::new(Mutex::new(config))),
-            state: module.states.first().copied(),
+            state: module.states.first().cloned(),
+            store: store.filter(|_| module.uses_store()).cloned(),
             class: module.class(),
             checkpoint_every: module.checkpoint_every(),
             supervisor: Arc::clone(&entry.supervisor),
@@ -152,6 +161,7 @@ fn declared(app: &App, facts: &Facts, reflection: &Reflection, max_message: usiz
         let mut declared = ModuleDeclaration {
             kind: module.kind,
             state: module.class(),
+            uses_store: module.uses_store(),
             services: entry.services.clone(),
             interface: None,
             sharding: None,
@@ -278,6 +288,7 @@ fn facts(
         supervisor: supervisor(module, name),
         services: module.services.iter().map(ToString::to_string).collect(),
         calls: program.calls[name].iter().map(ToString::to_string).collect(),
+        catalog: None,
     });
     Facts::new(app.name.clone(), app.version.clone(), modules.collect(), program.cycles())
 }

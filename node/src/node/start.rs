@@ -8,7 +8,7 @@ use std::{
 };
 
 use futures_util::FutureExt as _;
-use outpost_placement::{Notice, StateClass};
+use outpost_placement::Notice;
 use outpost_proto::id::ModuleName;
 use tokio::{
     sync::{mpsc, oneshot, watch},
@@ -27,6 +27,7 @@ use super::{
     modules::{self, Modules},
     monitor::{self, Monitor},
     pools,
+    store::{self, Storage},
     stuck::Evacuation,
 };
 use crate::{
@@ -62,20 +63,29 @@ pub(super) async fn wire(
     let mut credentials = Credentials::load(&configuration.settings, name, services, app.switch.clone())?;
     let export = Some(Variables(&configuration.otel)).filter(|variables| variables.export()).map(Export::new);
     let export = export.transpose().map_err(StartError::Traces)?;
+    let storage = Storage::new(&app, &configuration.settings)?;
     let listeners = Listeners::bind(&configuration).await?;
     let Configuration { settings, modules: configs, .. } = configuration;
-    let (modules, workload) =
-        modules::assemble(&app, &program, configs, &settings, &credentials.callers, &runtimes.workers)?;
+    let (modules, workload) = modules::assemble(
+        &app,
+        &program,
+        configs,
+        &settings,
+        &credentials.callers,
+        &runtimes.workers,
+        storage.store.as_ref(),
+    )?;
     credentials.followed.extend(modules.followed.iter().cloned());
 
     // A node that waits for its cluster is alive, and answers probes.
-    let mut startup = Startup::new(&app, &settings, runtimes, credentials, modules, listeners.admin);
+    let mut startup = Startup::new(&app, &settings, runtimes, credentials, modules, storage, listeners.admin);
     let health_address = listeners.health.and_then(|listener| startup.serve_probes(listener));
     let metrics_address = listeners.metrics.and_then(|listener| startup.serve_metrics(listener));
     let cluster = startup.join(listeners.cluster).await?;
     let traces = export.map(|export| startup.export_traces(export, &cluster));
 
-    let deps = startup.driver_deps(&cluster)?;
+    startup.serve_store(&cluster);
+    let deps = startup.driver_deps(&cluster);
     let trial = Trial::new(&deps, &workload.runnables, settings.cluster.move_timeout.get());
     let stuck = startup.supervise(&cluster, workload.notices);
     let orders = startup.run_modules(&cluster, deps, workload.runnables).await?;
@@ -83,7 +93,7 @@ pub(super) async fn wire(
     startup.announce(&cluster, &ingress)?;
     startup.become_ready(&cluster, trial);
 
-    let Startup { runtimes, modules, phase, admin, tasks, .. } = startup;
+    let Startup { runtimes, modules, storage, phase, admin, tasks, .. } = startup;
     Ok(Node {
         phase,
         health_address,
@@ -97,6 +107,7 @@ pub(super) async fn wire(
         table: modules.table,
         orders,
         cluster,
+        store: storage.store,
         _tasks: tasks,
         stuck,
         traces,
@@ -115,6 +126,7 @@ struct Startup<'a> {
     runtimes: Runtimes,
     credentials: Credentials,
     modules: Modules,
+    storage: Storage,
     intake: Intake,
     telemetry: Arc<Telemetry>,
     phase: watch::Sender<Phase>,
@@ -137,6 +149,7 @@ impl<'a> Startup<'a> {
         runtimes: Runtimes,
         credentials: Credentials,
         modules: Modules,
+        storage: Storage,
         admin_port: Option<ReservedPort>,
     ) -> Self {
         let Credentials { for_clients, for_nodes, for_gossip, callers, followed, .. } = credentials.clone();
@@ -159,6 +172,7 @@ impl<'a> Startup<'a> {
             runtimes,
             credentials,
             modules,
+            storage,
             intake,
             telemetry: Arc::new(telemetry),
             phase: watch::Sender::new(Phase::Joining),
@@ -209,6 +223,7 @@ impl<'a> Startup<'a> {
             cluster: cluster_name(self.app, self.settings),
             settings: self.settings,
             declaration: self.modules.declaration.clone(),
+            store: self.runtimes.workers.around(self.storage.reach()).await,
             credentials: self.credentials.clone(),
             table: Arc::clone(&self.modules.table),
             facts: self.facts(),
@@ -239,17 +254,19 @@ impl<'a> Startup<'a> {
         exporter
     }
 
-    fn driver_deps(&self, cluster: &Cluster) -> Result<Deps, StartError> {
-        let Self { app, settings, modules, .. } = self;
-        let max_state = settings.cluster.max_state_size.bytes();
-        let checkpointed = app.modules.iter().any(|module| module.class() == StateClass::Checkpointed);
-        let place = checkpointed.then(|| checkpoint_url(settings)).flatten();
-        if let Some(risk) = risk_of_checkpoints(settings).filter(|_| checkpointed) {
-            tracing::warn!("{risk}");
+    fn serve_store(&mut self, cluster: &Cluster) {
+        if let Some(store) = self.storage.store.clone() {
+            let serving = store::run(store, cluster.log.clone(), cluster.me.clone(), self.facts());
+            self.tasks.spawn_on(serving.boxed(), self.runtimes.workers.handle());
         }
-        let checkpoints =
-            Checkpoints::open(place.as_deref(), cluster.log.cluster(), max_state, settings.checkpoints.timeout.get())?;
-        Ok(Deps {
+    }
+
+    fn driver_deps(&self, cluster: &Cluster) -> Deps {
+        let Self { settings, modules, .. } = self;
+        let max_state = settings.cluster.max_state_size.bytes();
+        let shelf = self.storage.checkpoints.clone();
+        let checkpoints = Checkpoints::new(shelf, cluster.log.cluster(), max_state, settings.checkpoints.timeout.get());
+        Deps {
             me: cluster.me.clone(),
             trust: self.credentials.for_nodes.clone(),
             log: cluster.log.clone(),
@@ -275,7 +292,7 @@ impl<'a> Startup<'a> {
                 entries: settings.cluster.dedupe_entries,
                 bytes: settings.cluster.dedupe_bytes.in_memory(),
             },
-        })
+        }
     }
 
     /// Starts the tasks that watch the modules. The result names a module that is stuck, once the node has given all
@@ -323,6 +340,7 @@ impl<'a> Startup<'a> {
             lease: Arc::clone(&cluster.lease.end),
             links: driver.links(),
             pauses: driver.pauses(),
+            store: self.storage.store.clone(),
         });
         if cluster.is_alone() {
             // A lone node has no other place for a module that does not start, so the node does not start either.
@@ -433,38 +451,6 @@ async fn follow_loss(mut lost: watch::Receiver<Option<LogLoss>>, phase: watch::S
             };
             std::mem::replace(phase, next) != next
         });
-    }
-}
-
-/// Returns the URL of the store for checkpoints. `None` means memory, for a node that keeps nothing else either.
-fn checkpoint_url(settings: &Settings) -> Option<String> {
-    let url = &settings.checkpoints.url;
-    if !url.is_empty() {
-        return Some(url.clone());
-    }
-    let folder = std::path::absolute(settings.node.data_dir.as_ref()?.join("checkpoints")).ok()?;
-    url::Url::from_directory_path(folder).ok().map(String::from)
-}
-
-/// Returns a warning for settings under which a later start may not find the checkpoints that this node writes.
-fn risk_of_checkpoints(settings: &Settings) -> Option<&'static str> {
-    let url = &settings.checkpoints.url;
-    let has_disk = settings.node.data_dir.is_some();
-    if url.starts_with("memory:") || (url.is_empty() && !has_disk) {
-        Some(
-            "checkpoints are kept in memory, and end with this process; set `node.data_dir`, and `checkpoints.url` in a cluster",
-        )
-    } else if url.is_empty() {
-        Some(
-            "checkpoints are kept where only this node finds them; set `checkpoints.url` to a place that every node \
-             reaches, or a crash of this node loses the state of its checkpointed modules",
-        )
-    } else if !has_disk && settings.cluster.seeds.is_empty() && settings.cluster.seeds_file.is_none() {
-        Some(
-            "the next start of this node founds another cluster, which does not read these checkpoints; set `node.data_dir`",
-        )
-    } else {
-        None
     }
 }
 

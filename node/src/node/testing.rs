@@ -2,9 +2,11 @@
 
 use std::sync::{Arc, atomic::AtomicI64};
 
+use parking_lot::Mutex;
+
 use super::App;
 use crate::module::ServiceSet;
-pub use crate::{machine::Switch, module::factory::Nothing};
+pub use crate::{machine::Switch, module::factory::Nothing, store::database::StoreFaults};
 
 /// Puts a switch between the node and the other nodes.
 pub fn set_switch(app: &mut App, switch: Arc<dyn Switch>) {
@@ -14,6 +16,11 @@ pub fn set_switch(app: &mut App, switch: Arc<dyn Switch>) {
 /// Sets the clock by which the node fires reminders and ends pins ahead, by a number of milliseconds that may change.
 pub fn set_clock_error(app: &mut App, error: Arc<AtomicI64>) {
     app.clock_error = error;
+}
+
+/// Puts faults, which may change, between the node and its store.
+pub fn set_store_faults(app: &mut App, faults: Arc<Mutex<StoreFaults>>) {
+    app.store_faults = faults;
 }
 
 /// Has each local call encoded and decoded.

@@ -123,6 +123,8 @@ pub(crate) struct ModuleMetrics {
     pub(crate) over_budget: AtomicU64,
     /// The time that calls have waited for room in the module's budget.
     pub(crate) queued_us: AtomicU64,
+    /// The microseconds that loads and saves of entities have waited for their store.
+    pub(crate) store_us: AtomicU64,
     /// The number of calls that were refused in an overload.
     pub(crate) shed: AtomicU64,
     /// Whether the log has a warning of errors that are too long.

@@ -4,6 +4,7 @@
 //! Every node answers from what it knows, and forwards changes to the leader. A request is checked here, against the
 //! same facts that the leader plans with. The log then accepts the change only if nobody was faster.
 
+mod entities;
 pub(crate) mod error;
 mod external;
 pub(crate) mod guard;
@@ -21,12 +22,13 @@ use outpost_placement::{
 };
 use outpost_proto::{
     admin::v1::{
-        self as proto, AbortMoveRequest, AdoptRequest, ApplyRequest, AuditRequest, AuditResponse, Changed,
-        CordonRequest, DescribeRequest, DescribeResponse, DrainRequest, EventsRequest, ExplainRequest, ExplainResponse,
-        ForgetRequest, HistoryRequest, HistoryResponse, MoveRequest, PinRequest, PlanRequest, PlanResponse,
-        RemindersRequest, RemindersResponse, RollbackRequest, ScaleRequest, SetVotersRequest, SplitRequest,
-        SplitResponse, TopRequest, TopResponse, TrafficRequest, TrafficResponse, TreeRequest, TreeResponse,
-        UnparkRequest, UnparkResponse, UnpinRequest, WatchRequest,
+        self as proto, AbortMoveRequest, AdoptRequest, AdoptStoreRequest, ApplyRequest, AuditRequest, AuditResponse,
+        Changed, CordonRequest, DescribeRequest, DescribeResponse, DrainRequest, EntitiesRequest, EntitiesResponse,
+        EventsRequest, ExplainRequest, ExplainResponse, ForgetRequest, HistoryRequest, HistoryResponse, MoveRequest,
+        PinRequest, PlanRequest, PlanResponse, PutEntitiesRequest, PutEntitiesResponse, RemindersRequest,
+        RemindersResponse, RollbackRequest, ScaleRequest, SetVotersRequest, SplitRequest, SplitResponse, TopRequest,
+        TopResponse, TrafficRequest, TrafficResponse, TreeRequest, TreeResponse, UnparkRequest, UnparkResponse,
+        UnpinRequest, WatchRequest,
         admin_server::{Admin, AdminServer},
     },
     external::TARGET,
@@ -45,6 +47,7 @@ use crate::{
     link::external::Externals,
     security::{Operator, OperatorDenial},
 };
+use entities::RecentImports;
 use error::AdminError;
 
 /// Minimum time between two views of the cluster in a stream.
@@ -55,7 +58,7 @@ const NAMED: usize = 20;
 const MAX_TEXT: usize = 1024;
 
 pub(crate) fn server(facts: Arc<Facts>, view: View, externals: Arc<Externals>) -> AdminServer<impl Admin> {
-    AdminServer::new(Operators { facts, view, externals }).max_decoding_message_size(2 * document::MAX_SIZE)
+    AdminServer::new(Operators { facts, view, externals, imports: RecentImports::default() })
 }
 
 /// Returns the cluster as operators see it.
@@ -70,6 +73,7 @@ struct Operators {
     facts: Arc<Facts>,
     view: View,
     externals: Arc<Externals>,
+    imports: RecentImports,
 }
 
 type ResponseStream<T> = stream::BoxStream<'static, Result<T, Status>>;
@@ -301,13 +305,17 @@ fn told(command: &Command) -> (&'static str, String) {
         Command::Drain { node, why, .. } => ("drain", with_reason(node.to_string(), why)),
         Command::Cordon { node, cordoned } => (if *cordoned { "cordon" } else { "uncordon" }, node.to_string()),
         Command::Adopt { module, from } => ("adopt", format!("{module} from cluster {from}")),
+        Command::AdoptStore { id } => ("adopt", format!("store {id}")),
         Command::Forget(node) => ("forget", node.to_string()),
         Command::SetVoters { count: 0 } => ("voters", "as many as the cluster chooses".to_owned()),
         Command::SetVoters { count } => ("voters", format!("{count} nodes vote")),
         // Operators can't give these commands.
-        Command::Found { .. } | Command::Register(_) | Command::Leave(_) | Command::Expire(_) | Command::Notice(_) => {
-            ("other", String::new())
-        }
+        Command::Found { .. }
+        | Command::Register(_)
+        | Command::Leave(_)
+        | Command::Expire(_)
+        | Command::ReachStore { .. }
+        | Command::Notice(_) => ("other", String::new()),
     }
 }
 
@@ -391,8 +399,18 @@ impl Admin for Operators {
     }
 
     async fn reminders(&self, request: Request<RemindersRequest>) -> Result<Response<RemindersResponse>, Status> {
-        self.module_for(&asker(&request)?, &self.state(), &request.get_ref().module)?;
-        Ok(Response::new(reports::reminders(&self.facts, &self.view, request.get_ref()).await))
+        Ok(Response::new(self.next_reminders(&asker(&request)?, request.get_ref()).await?))
+    }
+
+    async fn entities(&self, request: Request<EntitiesRequest>) -> Result<Response<EntitiesResponse>, Status> {
+        Ok(Response::new(self.read_entities(&asker(&request)?, request.get_ref()).await?))
+    }
+
+    async fn put_entities(
+        &self,
+        request: Request<PutEntitiesRequest>,
+    ) -> Result<Response<PutEntitiesResponse>, Status> {
+        Ok(Response::new(self.write_entities(&asker(&request)?, request.get_ref()).await?))
     }
 
     async fn split(&self, request: Request<SplitRequest>) -> Result<Response<SplitResponse>, Status> {
@@ -730,6 +748,16 @@ impl Admin for Operators {
             return Ok(self.unchanged(&state));
         }
         self.carry_out(&asker, by, Command::Adopt { module, from }).await
+    }
+
+    async fn adopt_store(&self, request: Request<AdoptStoreRequest>) -> Result<Response<Changed>, Status> {
+        let asker = asker_for_all(&request)?;
+        let AdoptStoreRequest { id, by } = request.into_inner();
+        let state = self.state();
+        if state.store.as_ref().is_some_and(|store| store.id == id) {
+            return Ok(self.unchanged(&state));
+        }
+        self.carry_out(&asker, by, Command::AdoptStore { id }).await
     }
 
     async fn unpark(&self, request: Request<UnparkRequest>) -> Result<Response<UnparkResponse>, Status> {

@@ -15,6 +15,7 @@
 mod kinds;
 mod methods;
 mod page;
+mod store;
 mod supervision;
 
 use std::{
@@ -53,6 +54,7 @@ use crate::{
     membership::InstanceReport,
     observe::counters::{Codes, Durations, Endings},
     security::{Acceptor, CallPolicy, Datagrams, FileFollower, GossipKeys, NodeTls, TrustSummary},
+    store::node_store::NodeStore,
 };
 use page::{Description, Page};
 
@@ -78,6 +80,7 @@ pub(crate) struct ClusterSources {
     pub(crate) lease: Arc<LeaseEnd>,
     pub(crate) links: Arc<Links>,
     pub(crate) pauses: Arc<Durations>,
+    pub(crate) store: Option<Arc<NodeStore>>,
 }
 
 /// The content type of OpenMetrics, the standard, for clients that ask for it.
@@ -501,6 +504,9 @@ impl Collector for Telemetry {
             Some(joined) => {
                 kinds::write(&mut page, &joined.view)?;
                 joined.placement(&mut page)?;
+                if let Some(store) = &joined.store {
+                    store::write(&mut page, store)?;
+                }
                 joined.links(&mut page)
             }
         }

@@ -11,16 +11,17 @@ use std::{
 use futures_util::future::join_all;
 use outpost_proto::{
     admin::v1::{
-        BusyKey, BusyShard, MethodTraffic, NodeTraffic, Reminder, RemindersRequest, RemindersResponse, SupervisedNode,
-        TopRequest, TopResponse, TrafficResponse, TreeResponse, UnparkRequest, UnparkResponse,
+        BusyKey, BusyShard, MethodTraffic, NodeTraffic, PutEntitiesRequest, Reminder, RemindersRequest,
+        RemindersResponse, SupervisedNode, TopRequest, TopResponse, TrafficResponse, TreeResponse, UnparkRequest,
+        UnparkResponse,
     },
     cluster::v1::{
-        NodeRemindersRequest, NodeTopRequest, NodeUnparkRequest, ReportRequest,
+        NodePutRequest, NodePutResponse, NodeRemindersRequest, NodeTopRequest, NodeUnparkRequest, ReportRequest,
         supervision_client::SupervisionClient,
         supervision_server::{Supervision, SupervisionServer},
     },
     id::NodeId,
-    shard::Key,
+    shard::{AsKey as _, HashRange, Key},
 };
 use tokio::{
     sync::{oneshot, watch},
@@ -32,7 +33,7 @@ use super::view::{Facts, View};
 use crate::{
     context::error::CallError,
     host::{
-        census::{Selection, Unpark, UnparkOrder},
+        census::{Action, Order, Selection, Unpark},
         shard::Shard,
     },
     machine::clock,
@@ -41,10 +42,10 @@ use crate::{
 
 /// How long a node may take to answer.
 const TIMEOUT: Duration = Duration::from_secs(2);
-/// How long a shard may take to change its parked reminders.
-const UNPARK_TIMEOUT: Duration = Duration::from_secs(6);
+/// How long a shard may take to carry an order out.
+const ORDER_TIMEOUT: Duration = Duration::from_secs(6);
 /// The most keys or reminders in an answer.
-const MAX_LISTED: usize = 1000;
+pub(super) const MAX_LISTED: usize = 1000;
 /// The age up to which a trace is named as an example.
 const RECENT_MS: u64 = 60_000;
 
@@ -87,6 +88,11 @@ impl Supervision for Reporter {
     async fn unpark(&self, request: Request<NodeUnparkRequest>) -> Result<Response<UnparkResponse>, Status> {
         let NodeUnparkRequest { cluster, request } = request.into_inner();
         Ok(Response::new(own_unpark(self.facts(&cluster)?, &request.unwrap_or_default()).await))
+    }
+
+    async fn put_entities(&self, request: Request<NodePutRequest>) -> Result<Response<NodePutResponse>, Status> {
+        let NodePutRequest { cluster, request } = request.into_inner();
+        Ok(Response::new(own_put(self.facts(&cluster)?, &request.unwrap_or_default()).await))
     }
 }
 
@@ -272,7 +278,10 @@ fn own_reminders(facts: &Facts, request: &RemindersRequest) -> RemindersResponse
 }
 
 /// Merges lists of reminders, each with the number of all that it was taken from.
-fn next_of(request: &RemindersRequest, lists: impl Iterator<Item = (Vec<Reminder>, u64)>) -> RemindersResponse {
+pub(super) fn next_of(
+    request: &RemindersRequest,
+    lists: impl Iterator<Item = (Vec<Reminder>, u64)>,
+) -> RemindersResponse {
     lists.fold(RemindersResponse::default(), |mut all, (next, total)| {
         all.total += total;
         all.reminders.extend(next);
@@ -286,7 +295,7 @@ pub(super) async fn unpark(facts: &Facts, view: &View, request: &UnparkRequest) 
     let ask = |mut node: SupervisionClient<Channel>, cluster| async move {
         node.unpark(NodeUnparkRequest { cluster, request: Some(request.clone()) }).await
     };
-    let answers = ask_all(view, TIMEOUT + UNPARK_TIMEOUT, own_unpark(facts, request), ask).await;
+    let answers = ask_all(view, TIMEOUT + ORDER_TIMEOUT, own_unpark(facts, request), ask).await;
     let mut all = UnparkResponse { count: 0, problems: problems(&answers) };
     for answer in answers.into_values().flatten() {
         all.count += answer.count;
@@ -302,23 +311,72 @@ async fn own_unpark(facts: &Facts, request: &UnparkRequest) -> UnparkResponse {
         only_parked: true,
     };
     let action = if request.cancel { Unpark::Cancel } else { Unpark::Retry };
-    let order = |shard: &Arc<Shard>| {
-        let census = shard.usage().census.clone().filter(|census| census.parked() > 0)?;
-        let (done, answer) = oneshot::channel();
-        census.unpark(UnparkOrder { selection: selection.clone(), action, done });
-        let name = shard.name.clone();
-        Some(async move {
-            let answer = timeout(UNPARK_TIMEOUT, answer).await.ok().and_then(Result::ok);
-            let answer = answer.unwrap_or_else(|| Err("it is not done yet, or moves".to_owned()));
-            answer.map_err(|error| format!("{name}: {error}"))
-        })
+    let order = |shard: Arc<Shard>| {
+        let has_parked = shard.usage().parked_reminders() > 0;
+        has_parked.then(|| give_order(&shard, Action::Unpark(selection.clone(), action)))?
     };
     let shards = facts.module(&request.module).into_iter().flat_map(|module| module.whole.leaves());
-    let orders: Vec<_> = shards.filter_map(order).collect();
+    let orders: Vec<_> = shards.cloned().filter_map(order).collect();
     let mut own = UnparkResponse::default();
     for answer in join_all(orders).await {
         match answer {
             Ok(count) => own.count += count,
+            Err(problem) => own.problems.push(problem),
+        }
+    }
+    own
+}
+
+/// Leaves an order for a shard, if it serves here. The result is the shard's count.
+fn give_order(shard: &Shard, action: Action) -> Option<impl Future<Output = Result<u64, String>> + use<>> {
+    let census = shard.usage().census.clone()?;
+    let (done, answer) = oneshot::channel();
+    census.order(Order { action, done });
+    let name = shard.name.clone();
+    Some(async move {
+        let answer = timeout(ORDER_TIMEOUT, answer).await.ok().and_then(Result::ok);
+        let answer = answer.unwrap_or_else(|| Err("it is not done yet, or moves".to_owned()));
+        answer.map_err(|error| format!("{name}: {error}"))
+    })
+}
+
+/// Sends entities to all nodes, each of which writes those that it owns. A node that owns none need not answer.
+pub(super) async fn put(facts: &Facts, view: &View, request: &PutEntitiesRequest) -> NodePutResponse {
+    let ask = |mut node: SupervisionClient<Channel>, cluster| async move {
+        node.put_entities(NodePutRequest { cluster, request: Some(request.clone()) }).await
+    };
+    let answers = ask_all(view, TIMEOUT + ORDER_TIMEOUT, own_put(facts, request), ask).await;
+    let unanswered = problems(&answers);
+    let mut all = NodePutResponse::default();
+    for answer in answers.into_values().flatten() {
+        all.handled += answer.handled;
+        all.written += answer.written;
+        all.problems.extend(answer.problems);
+    }
+    all.problems.extend(unanswered);
+    all
+}
+
+async fn own_put(facts: &Facts, request: &PutEntitiesRequest) -> NodePutResponse {
+    let hashes: Vec<HashRange> = request.entities.iter().map(|entity| HashRange::of(entity.key.key_hash())).collect();
+    let order = |shard: &Arc<Shard>| {
+        let own = request.entities.iter().zip(&hashes).filter(|(_, hash)| shard.range.overlaps(**hash));
+        let entities: Vec<_> = own.map(|(entity, _)| entity.clone()).collect();
+        let count = Some(entities.len() as u64).filter(|count| *count > 0)?;
+        let overwrite = request.overwrite;
+        let action = if request.check_only { Action::Check(entities) } else { Action::Put { entities, overwrite } };
+        let written = give_order(shard, action)?;
+        Some(async move { (count, written.await) })
+    };
+    let module = facts.module(&request.module).filter(|_| facts.catalog(&request.module).is_some());
+    let orders: Vec<_> = module.into_iter().flat_map(|module| module.whole.leaves()).filter_map(order).collect();
+    let mut own = NodePutResponse::default();
+    for (count, written) in join_all(orders).await {
+        match written {
+            Ok(written) => {
+                own.handled += count;
+                own.written += written;
+            }
             Err(problem) => own.problems.push(problem),
         }
     }

@@ -21,6 +21,7 @@ use super::ingress::Server;
 use crate::{
     call::module::ModuleFacts,
     consensus::{LeaseView, Log, leader},
+    host::census::Catalog,
     machine::clock,
     membership::{InstanceReport, Members, Stage},
     supervision::{Problem, Supervisor},
@@ -52,6 +53,8 @@ pub(crate) struct ModuleEntry {
     pub(crate) services: Vec<String>,
     /// The modules that it declares as its dependencies.
     pub(crate) calls: Vec<String>,
+    /// The rows of the module, if they are in this node's store.
+    pub(crate) catalog: Option<Arc<dyn Catalog>>,
 }
 
 #[derive(Debug)]
@@ -97,6 +100,10 @@ impl Facts {
 
     pub(crate) fn module(&self, name: &str) -> Option<&ModuleFacts> {
         self.modules().find(|module| module.name.as_str() == name)
+    }
+
+    pub(super) fn catalog(&self, name: &str) -> Option<&dyn Catalog> {
+        self.modules.iter().find(|module| module.supervisor.module().as_str() == name)?.catalog.as_deref()
     }
 
     pub(crate) fn supervisors(&self) -> impl Iterator<Item = &Arc<Supervisor>> {

@@ -19,7 +19,9 @@ pub(crate) enum Problem {
     Unreadable,
     /// The data belongs to another cluster, or the fence is off.
     Fence,
-    /// The store of the entities fails, or does not answer.
+    /// The node's store does not answer.
+    StoreAway,
+    /// The store of the entities fails for some keys.
     Store,
     /// A checkpoint is not written.
     Checkpoint,
@@ -35,6 +37,7 @@ impl Problem {
     pub(super) const ALL: &[Self] = &[
         Self::Unreadable,
         Self::Fence,
+        Self::StoreAway,
         Self::Store,
         Self::Checkpoint,
         Self::DamagedEntity,
@@ -47,6 +50,7 @@ impl Problem {
         match self {
             Self::Unreadable => "unreadable-state",
             Self::Fence => "fence",
+            Self::StoreAway => "store-away",
             Self::Store => "store",
             Self::Checkpoint => "checkpoint",
             Self::DamagedEntity => "damaged-entity",

@@ -553,6 +553,7 @@ impl Supervisor {
             panics: self.facts.observer.metrics.panics.load(Ordering::Relaxed),
             budget: terms.budget.values().into_iter().map(|(key, value)| format!("{key} = {value}")).collect(),
             queued_us: self.facts.observer.metrics.queued_us.load(Ordering::Relaxed),
+            store_us: self.facts.observer.metrics.store_us.load(Ordering::Relaxed),
             queued: terms.limiter.map_or(0, |limiter| limiter.waiting() as u64)
                 + terms.pool.map_or(0, |pool| pool.waiting() as u64),
             refused: self.facts.observer.metrics.over_budget.load(Ordering::Relaxed),

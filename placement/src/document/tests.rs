@@ -281,6 +281,7 @@ impl Cluster {
                 standing: Standing::Ready,
                 lets_go: false,
                 checkpoints_since: None,
+                store_problem: None,
                 is_known: true,
                 modules: std::sync::Arc::new(
                     modules
@@ -303,6 +304,7 @@ impl Cluster {
         let declared = modules.iter().map(|name| {
             let state = if *name == "ledger" { StateClass::Fixed } else { StateClass::None };
             let declared = ModuleDeclaration {
+                uses_store: false,
                 kind: Kind::Exclusive,
                 state,
                 services: Vec::new(),

@@ -43,6 +43,7 @@ impl World {
         };
         for name in ["a", "b"] {
             let declared = ModuleDeclaration {
+                uses_store: false,
                 kind: Kind::Exclusive,
                 state: class,
                 services: Vec::new(),

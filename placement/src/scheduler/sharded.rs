@@ -94,6 +94,10 @@ pub(super) fn decide<'a>(survey: &Survey<'a>, targets: &mut Targets<'a>) {
             }
         }
         let mut nodes = open_nodes(survey, targets, module, &shards);
+        // An older program refuses the states that a newer one has stored.
+        if survey.facts.declared[*module].uses_store && nodes.keys().any(|node| !survey.is_outdated(node)) {
+            nodes.retain(|node, _| !survey.is_outdated(node));
+        }
         leaving.sort_by_key(|shard| Reverse(shard.weight));
         for alike in leaving.chunk_by(|a, b| a.weight == b.weight) {
             let mut chosen = Vec::new();

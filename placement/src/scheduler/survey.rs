@@ -62,6 +62,8 @@ pub enum Obstacle<'a> {
     },
     Left,
     Unfit(&'a str),
+    /// The node does not reach the cluster's store.
+    Store(&'a str),
     Silent,
     Draining,
     /// The module failed to start on the node, for this reason.
@@ -84,7 +86,7 @@ impl fmt::Display for Obstacle<'_> {
                 write!(f, "it has no label {label}, and {label} = {wanted} is required")
             }
             Self::Left => f.write_str("it has left"),
-            Self::Unfit(problem) | Self::Avoided(problem) => f.write_str(problem),
+            Self::Unfit(problem) | Self::Store(problem) | Self::Avoided(problem) => f.write_str(problem),
             Self::Silent => f.write_str("it does not answer"),
             Self::Draining => f.write_str("it is draining"),
             Self::Failed(error) => {
@@ -227,7 +229,9 @@ impl<'a> Survey<'a> {
             .get(module.module())
             .filter(|_| !(present && self.keeps(module, node)))
             .map(|problem| Obstacle::Unfit(problem));
-        self.rule_against(module, node, facts).or(facts.standing.obstacle()).or(failed).or(unfit).or(cordoned)
+        let uses_store = facts.modules.get(module.module()).is_some_and(|declared| declared.uses_store);
+        let store = facts.store_problem.as_deref().filter(|_| uses_store).map(Obstacle::Store);
+        self.rule_against(module, node, facts).or(facts.standing.obstacle()).or(store).or(failed).or(unfit).or(cordoned)
     }
 
     /// Returns whether the node's present process is the one that has the module. A process that has replaced it starts

@@ -26,7 +26,7 @@ pub fn node(name: &str) -> NodeId {
 
 pub fn declared(kind: Kind, stateful: bool) -> ModuleDeclaration {
     let state = if stateful { StateClass::Fixed } else { StateClass::None };
-    ModuleDeclaration { kind, state, services: Vec::new(), interface: None, sharding: None }
+    ModuleDeclaration { uses_store: false, kind, state, services: Vec::new(), interface: None, sharding: None }
 }
 
 /// Returns the record of a node that has nothing special.
@@ -52,6 +52,7 @@ pub fn node_record(generation: u64, modules: BTreeMap<ModuleName, ModuleDeclarat
         left_at: Timestamp(0),
         protocol: ProtocolLevel::CURRENT,
         keeps_checkpoints: false,
+        store: None,
         build: String::new(),
     }
 }

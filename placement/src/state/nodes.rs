@@ -78,6 +78,7 @@ impl State {
         self.begin_epochs_above(record.epochs_above);
         self.learn_keys(&record);
         self.nodes.insert(node.clone(), record);
+        self.learn_store(node);
         self.share_programs();
         self.drop_interfaces();
         Ok(EventDraft::new("node-joined", text).on(node))

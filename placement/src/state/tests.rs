@@ -25,6 +25,7 @@ impl World {
     ) -> Outcome {
         let declared = |(name, state): &(&str, StateClass)| {
             let declared = ModuleDeclaration {
+                uses_store: false,
                 kind: Kind::Exclusive,
                 state: *state,
                 services: Vec::new(),

@@ -62,6 +62,7 @@ fn descriptors(methods: &[&str], kind: Type) -> Vec<u8> {
 fn record(generation: u64, version: &str, descriptors: &[u8]) -> (Node, BTreeMap<String, Interface>) {
     let (digest, interface) = Interface::pack(&BTreeMap::from([("a.S", descriptors)]));
     let declared = ModuleDeclaration {
+        uses_store: false,
         sharding: None,
         kind: Kind::Exclusive,
         state: StateClass::None,

@@ -45,7 +45,7 @@ pub(crate) fn items(service: &str, service_trait: &Ident, methods: &[Method]) ->
             let write = run(quote!(turn.entity()));
             let recall = options.dedupe.then(|| {
                 quote! {
-                    if let ::std::option::Option::Some(response) = turn.recall(request.metadata())? {
+                    if let ::std::option::Option::Some(response) = turn.recall(request.metadata()).await? {
                         return ::std::result::Result::Ok(::tonic::Response::new(response));
                     }
                 }

@@ -2,7 +2,7 @@
 
 use std::sync::atomic::{AtomicBool, AtomicUsize};
 
-use outpost::{BoxError, Context, Entities, HashRange, Key, Shards, Store, StoredEntity};
+use outpost::{BoxError, Context, Entities, HashRange, Key, OwnStore, Shards, Store, StoredEntity};
 use outpost_tests::keyed::v1::counter_server::CounterServer;
 
 use super::*;
@@ -34,9 +34,9 @@ impl Store<i64> for FencedStore {
 
 #[tokio::test]
 async fn entities_read_their_store_after_a_hook_that_is_registered_later() {
-    let factory = async |ctx: Context, entities: Entities<i64>| {
+    let factory = async |ctx: Context, entities: OwnStore<i64>| {
         let is_raised = Arc::new(AtomicBool::new(false));
-        let _served = entities.store(FencedStore(Arc::clone(&is_raised))).serve(());
+        let _served = entities.with(FencedStore(Arc::clone(&is_raised))).serve(());
         ctx.on_activate(move |_| {
             is_raised.store(true, SeqCst);
             async { Ok::<_, BoxError>(()) }

@@ -35,7 +35,7 @@ async fn reads_run_together_and_a_write_runs_alone() {
 
 #[tokio::test]
 async fn circle_is_refused_at_once_over_nodes_and_threads() {
-    let patient: Tune = |entities, _| entities.max_wait(Duration::from_secs(3600));
+    let patient = Tune::Plain(|it| it.max_wait(Duration::from_secs(3600)));
     let (cluster, counters, _) = start(balanced(2), patient, |it| it.sharded(Shards::new(2))).await;
     at_rest(&cluster, "counter", |it| shares(it) == [1, 1]).await;
     for budget in ["", "[module.counter]\nthreads = 1"] {
@@ -53,7 +53,8 @@ async fn circle_is_refused_at_once_over_nodes_and_threads() {
 
 #[tokio::test]
 async fn calls_that_hold_what_the_other_needs_end_without_a_deadline() {
-    let (_cluster, counters, rig) = start(nodes(1), |it, _| it.max_wait(Duration::from_millis(50)), |it| it).await;
+    let (_cluster, counters, rig) =
+        start(nodes(1), Tune::Plain(|it| it.max_wait(Duration::from_millis(50))), |it| it).await;
     rig.calls.shut(true);
     let first = counters.add(waiting(calling("ada", add("bob", 1))));
     let second = counters.add(calling("eve", waiting(calling("bob", add("ada", 1)))));
@@ -66,7 +67,7 @@ async fn calls_that_hold_what_the_other_needs_end_without_a_deadline() {
 
 #[tokio::test]
 async fn least_recently_used_go_to_the_store_and_one_in_use_stays() {
-    let (_cluster, counters, rig) = start(nodes(1), |it, rows| it.store(rows).memory(4000), |it| it).await;
+    let (_cluster, counters, rig) = start(nodes(1), Tune::Own(|it, rows| it.with(rows).memory(4000)), |it| it).await;
     rig.calls.shut(true);
     let mut busy = pin!(counters.add(waiting(add("busy", 1))));
     assert!(busy.as_mut().now_or_never().is_none());
@@ -86,7 +87,7 @@ async fn least_recently_used_go_to_the_store_and_one_in_use_stays() {
 /// INV-11 for entities.
 #[tokio::test]
 async fn full_shard_refuses_new_keys_and_drops_nothing() {
-    let tunes: [Tune; 2] = [|it, _| it.memory(4000), |it, rows| it.store(rows).memory(4000)];
+    let tunes: [Tune; 2] = [Tune::Plain(|it| it.memory(4000)), Tune::Own(|it, rows| it.with(rows).memory(4000))];
     for tune in tunes {
         let (_cluster, counters, rig) = start(nodes(1), tune, |it| it).await;
         rig.is_broken.store(true, SeqCst);
@@ -112,7 +113,8 @@ async fn full_shard_refuses_new_keys_and_drops_nothing() {
 #[tokio::test]
 async fn idle_entity_ends() {
     const SOON: Duration = Duration::from_millis(40);
-    let cases: [(Tune, i64); 2] = [(|it, rows| it.store(rows).idle(SOON), 3), (|it, _| it.idle(SOON), 0)];
+    let cases: [(Tune, i64); 2] =
+        [(Tune::Own(|it, rows| it.with(rows).idle(SOON)), 3), (Tune::Plain(|it| it.idle(SOON)), 0)];
     for (tune, left) in cases {
         let (cluster, counters, _) = start(nodes(1), tune, |it| it).await;
         counters.add(add("ada", 3)).await.unwrap();
@@ -145,11 +147,9 @@ async fn durable_entity_shows_only_what_its_store_has() {
 
 #[tokio::test]
 async fn entities_load_lazily_after_a_crash_and_few_at_once() {
-    let (mut cluster, counters, rig) = start(
-        nodes(1),
-        |it, rows| it.store(rows).max_loads(3),
-        |it| it.sharded(Shards::new(8)).state(StateClass::Durable),
-    )
+    let (mut cluster, counters, rig) = start(nodes(1), Tune::Own(|it, rows| it.with(rows).max_loads(3)), |it| {
+        it.sharded(Shards::new(8)).state(StateClass::Durable)
+    })
     .await;
     let keys: Vec<String> = (0..20).map(|key| key.to_string()).collect();
     join_all(keys.iter().map(|key| counters.add(add(key, 1)))).await;
@@ -167,7 +167,8 @@ async fn entities_load_lazily_after_a_crash_and_few_at_once() {
 
 #[tokio::test]
 async fn memory_is_one_limit_for_the_shards_of_a_node_and_a_move_frees_it() {
-    let (mut cluster, counters, _) = start(nodes(1), |it, _| it.memory(4000), |it| it.sharded(Shards::new(16))).await;
+    let (mut cluster, counters, _) =
+        start(nodes(1), Tune::Plain(|it| it.memory(4000)), |it| it.sharded(Shards::new(16))).await;
     // An entity takes more than 100 bytes.
     let fill = async |prefix: &str| {
         let mut kept = 0;
@@ -200,7 +201,7 @@ async fn memory_is_one_limit_for_the_shards_of_a_node_and_a_move_frees_it() {
 #[tokio::test]
 async fn shards_of_a_full_node_send_entities_to_the_store() {
     let (_cluster, counters, rig) =
-        start(nodes(1), |it, rows| it.store(rows).memory(8000), |it| it.sharded(Shards::new(8))).await;
+        start(nodes(1), Tune::Own(|it, rows| it.with(rows).memory(8000)), |it| it.sharded(Shards::new(8))).await;
     for key in 0..160 {
         counters.add(add(&key.to_string(), 1)).await.unwrap();
     }
@@ -214,7 +215,7 @@ async fn shards_of_a_full_node_send_entities_to_the_store() {
 
 #[tokio::test]
 async fn entities_that_the_store_refuses_keep_no_others_in_memory() {
-    let (_cluster, counters, _) = start(nodes(1), |it, rows| it.store(rows).memory(4000), |it| it).await;
+    let (_cluster, counters, _) = start(nodes(1), Tune::Own(|it, rows| it.with(rows).memory(4000)), |it| it).await;
     for key in (0..10).map(|key| format!("huge-{key}")).chain((0..20).map(|key| key.to_string())) {
         until("room", async || counters.add(add(&key, 1)).await.map_err(|status| status.to_string())).await;
     }
@@ -242,7 +243,8 @@ async fn stuck_writer_holds_up_no_move_and_a_durable_version_saves_what_it_gets(
 
 #[tokio::test]
 async fn dedupe_keeps_a_busy_error_only_if_the_method_has_begun() {
-    let (_cluster, counters, rig) = start(nodes(1), |it, _| it.max_wait(Duration::from_millis(10)), |it| it).await;
+    let (_cluster, counters, rig) =
+        start(nodes(1), Tune::Plain(|it| it.max_wait(Duration::from_millis(10))), |it| it).await;
     let calls = async || {
         let steps = [add("ada", 1), Step { then: Some(Box::new(add("ada", 1))), ..add("bob", 1) }];
         let mut codes = Vec::new();

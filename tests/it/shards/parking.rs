@@ -27,7 +27,7 @@ async fn unpark(cluster: &TestCluster, key: &str, cancel: bool) -> u64 {
 
 #[tokio::test]
 async fn reminder_outlives_any_error_and_waits_for_an_operator_after_its_last_attempt() {
-    let tune: Tune = |it, rows| it.store(rows).reminder_attempts(2);
+    let tune = Tune::Own(|it, rows| it.with(rows).reminder_attempts(2));
     let (mut cluster, counters, rig) =
         start(nodes(2).set("metrics.listen", "127.0.0.1:0"), tune, |it| it.state(StateClass::Durable)).await;
     rig.refusals.store(1, SeqCst);
@@ -58,7 +58,7 @@ async fn reminder_outlives_any_error_and_waits_for_an_operator_after_its_last_at
 
 #[tokio::test]
 async fn reminders_that_panic_restart_nothing_and_fire_on_no_half_change() {
-    let tune: Tune = |it, rows| it.store(rows).reminder_attempts(3);
+    let tune = Tune::Own(|it, rows| it.with(rows).reminder_attempts(3));
     let cases: [(Register, u32, i64); 2] = [(|it| it.state(StateClass::Durable), 3, 0), (|it| it, 1, 1)];
     for (register, attempts, left) in cases {
         let (cluster, counters, _) = start(nodes(1), tune, register).await;

@@ -1,4 +1,4 @@
-//! The fence on a real PostgreSQL, with `psql` as the driver. `tests/postgres.sh` starts the server.
+//! The fence on a real PostgreSQL, with `psql` as the driver.
 
 use std::process::Stdio;
 
@@ -7,7 +7,7 @@ use outpost::{
     fence::{Dialect, Fence, FenceError},
 };
 use outpost_proto::admin::v1::AdoptRequest;
-use outpost_tests::{Obedient, v1::kinds_server::KindsServer};
+use outpost_tests::{Obedient, postgres::Postgres, v1::kinds_server::KindsServer};
 use tokio::{
     io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader},
     process::{Child, Command},
@@ -15,23 +15,22 @@ use tokio::{
 
 use super::{stores::advised, *};
 
-/// A schema of one test's own.
+/// A server of one test's own, and the options of its sessions.
 #[derive(Clone)]
-struct Database(String);
+struct Database(Arc<Postgres>, &'static str);
 
 impl Database {
-    async fn new(options: &str) -> Self {
-        let schema = format!("s{}", rand::random::<u64>());
-        let database = Self(format!("-c search_path={schema} {options}"));
-        database.run(&format!("CREATE SCHEMA {schema}; CREATE TABLE rows (epoch BIGINT, at BIGSERIAL)")).await.unwrap();
-        database
+    async fn new(options: &'static str) -> Option<Self> {
+        let database = Self(Arc::new(Postgres::start().await?), options);
+        database.run("CREATE TABLE rows (epoch BIGINT, at BIGSERIAL)").await.unwrap();
+        Some(database)
     }
 
     fn psql(&self) -> Command {
         let mut psql = Command::new("psql");
-        psql.arg(std::env::var("TEST_POSTGRES").expect("tests/postgres.sh sets it"));
+        psql.arg(self.0.url());
         psql.args(["--no-psqlrc", "--quiet", "--tuples-only", "--no-align"])
-            .env("PGOPTIONS", &self.0)
+            .env("PGOPTIONS", self.1)
             .kill_on_drop(true);
         psql
     }
@@ -81,9 +80,9 @@ fn at(shard: &str, epoch: u64) -> Fence {
 }
 
 #[tokio::test]
-#[ignore = "needs PostgreSQL"]
+#[ignore = "slow"]
 async fn frozen_owner_holds_up_no_successor_and_is_ended_by_nobody_else() {
-    let database = Database::new("").await;
+    let Some(database) = Database::new("").await else { return };
     database.raise(&at("cart", 4)).await.unwrap();
     let _frozen = database.freeze(&at("cart", 4)).await;
     let sessions = "SELECT count(*) FROM pg_locks WHERE relation = 'rows'::regclass";
@@ -97,10 +96,10 @@ async fn frozen_owner_holds_up_no_successor_and_is_ended_by_nobody_else() {
 }
 
 #[tokio::test]
-#[ignore = "needs PostgreSQL"]
+#[ignore = "slow"]
 async fn racing_owners_write_in_the_order_of_their_epochs_at_any_isolation() {
     for options in ["", r"-c default_transaction_isolation=repeatable\ read"] {
-        let database = Database::new(options).await;
+        let Some(database) = Database::new(options).await else { return };
         let owner = async |epoch: u64| {
             if let Err(error) = database.raise(&at("cart", epoch)).await {
                 // A later owner was first, or has ended this one's read.
@@ -125,9 +124,9 @@ async fn racing_owners_write_in_the_order_of_their_epochs_at_any_isolation() {
 }
 
 #[tokio::test]
-#[ignore = "needs PostgreSQL"]
+#[ignore = "slow"]
 async fn adoption_takes_all_shards_of_the_other_cluster_even_from_a_frozen_owner() {
-    let database = Database::new("").await;
+    let Some(database) = Database::new("").await else { return };
     database.raise(&at("counter/7", 50)).await.unwrap();
     let _frozen = database.freeze(&at("counter/7", 50)).await;
     let shared = database.clone();

@@ -24,7 +24,7 @@ pub(super) async fn listed(cluster: &TestCluster, fact: impl Fn(&RemindersRespon
 async fn reminders_follow_moves_and_splits_and_take_effect_once() {
     let setup = nodes(2).voters(1);
     let (cluster, counters, _) =
-        start(setup, |it, rows| it.store(rows).memory(8000), |it| it.sharded(Shards::new(1))).await;
+        start(setup, Tune::Own(|it, rows| it.with(rows).memory(8000)), |it| it.sharded(Shards::new(1))).await;
     counters.add(later("ada", 3_600_000, 0)).await.unwrap();
     for key in 0..60 {
         counters.add(later(&key.to_string(), key * 10, 0)).await.unwrap();
@@ -62,11 +62,9 @@ async fn periodic_reminder_repeats_until_it_is_cancelled() {
 
 #[tokio::test]
 async fn durable_reminders_outlive_failures_and_a_crash_and_catch_up_at_their_rate() {
-    let (mut cluster, counters, rig) = start(
-        nodes(1),
-        |it, rows| it.store(rows).reminder_rate(50),
-        |it| it.sharded(Shards::new(4)).state(StateClass::Durable),
-    )
+    let (mut cluster, counters, rig) = start(nodes(1), Tune::Own(|it, rows| it.with(rows).reminder_rate(50)), |it| {
+        it.sharded(Shards::new(4)).state(StateClass::Durable)
+    })
     .await;
     let keys: Vec<String> = (0..25).map(|key| key.to_string()).collect();
     rig.calls.shut(true);

@@ -11,7 +11,7 @@ use wallets::v1::{DepositRequest, wallet_client::WalletClient};
 
 use super::*;
 
-const FENCED: Tune = |entities, rows| entities.store(rows.with_token());
+const FENCED: Tune = Tune::Own(|it, rows| it.with(rows.with_token()));
 
 /// Returns the cluster that a problem in `status` tells the operator to adopt from.
 pub(super) fn advised(troubles: &[String]) -> Option<String> {
@@ -22,7 +22,7 @@ pub(super) fn advised(troubles: &[String]) -> Option<String> {
 #[tokio::test]
 async fn second_process_in_one_folder_is_refused_and_the_first_goes_on_after_a_restart() {
     let alone = ["cluster.seeds=[]", "cluster.initial_voters=[]", "node.name=node-1", "cluster.call_wait=200ms"];
-    let mut fleet = Fleet::of(env!("CARGO_BIN_EXE_node"), 2, &alone);
+    let mut fleet = Fleet::of(env!("CARGO_BIN_EXE_node"), 2, &[&alone[..], &["store.url=sqlite:wallets.db"]].concat());
     for index in 0..2 {
         fleet.node_mut(index).wrapper.extend(["env", "TEST_APP=wallets"].map(str::to_owned));
         fleet.node_mut(index).data_dir = "".into();
@@ -97,7 +97,7 @@ async fn failure_of_the_store_shows_until_it_ends_without_a_call() {
 
 #[tokio::test]
 async fn save_that_may_arrive_late_blocks_only_its_key_until_a_new_epoch() {
-    let tune: Tune = |it, rows| it.store(rows).store_timeout(Duration::from_millis(300));
+    let tune = Tune::Own(|it, rows| it.with(rows).store_timeout(Duration::from_millis(300)));
     for never_returns in [true, false] {
         let (cluster, counters, rig) = start(nodes(1), tune, |it| it.state(StateClass::Durable)).await;
         let before = at_rest(&cluster, "counter", |_| true).await.epoch;

@@ -108,7 +108,7 @@ async fn entity_that_a_method_replaces_is_saved_under_its_own_key() {
 /// INV-2 and INV-5.
 #[tokio::test]
 async fn errors_of_entities_tell_their_outcome_on_each_path() {
-    let tune: Tune = |it, rows| it.store(rows).max_wait(Duration::from_millis(20));
+    let tune = Tune::Own(|it, rows| it.with(rows).max_wait(Duration::from_millis(20)));
     let (cluster, counters, rig) = start(nodes(2), tune, |it| it.state(StateClass::Durable)).await;
     rig.is_damaged.store(true, SeqCst);
     rig.calls.shut(true);

@@ -160,6 +160,8 @@ impl World {
             ("cluster.max_rebalancing", random.random_range(0..=2).to_string()),
             ("cluster.call_wait", format!("{call_wait}s")),
             ("cluster.max_waiting_calls", MOST_WAITING.to_string()),
+            ("store.url", simulation::STORE.to_owned()),
+            ("store.timeout", "1s".to_owned()),
             ("checkpoints.url", simulation::CHECKPOINTS.to_owned()),
             ("node.stop_timeout", format!("{}s", random.random_range(2..20))),
         ];
@@ -422,6 +424,7 @@ fn story(
     }
     world.call(random.random_range(2..=4), random.random_range(5..=60), chaos.favourite);
     book::lists(|lists| lists.slow = true);
+    simulation::disturb_store(true);
     // Things go wrong.
     let until = if plan.hog { world.now } else { world.now + plan.seconds * SECOND };
     while fine() && world.now < until {
@@ -502,6 +505,7 @@ fn recover(world: &mut World, chaos: &mut Chaos, report: &mut Report) {
     chaos.end(*now, sites, network);
     world.orders.borrow_mut().crowds = false;
     book::lists(|lists| lists.slow = false);
+    simulation::disturb_store(false);
     let ended = world.now;
     let mut well = None;
     while fine() {

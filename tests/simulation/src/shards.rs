@@ -1,7 +1,8 @@
 //! Runs two modules of entities, calls them, and checks each key. An entity is a list of the calls that it has had.
 //!
 //! - `tally` lives in memory. It begins whole, and an operator splits it.
-//! - `vault` is durable, and begins with shards. Its entities soon leave memory, and have reminders.
+//! - `vault` is durable, and begins with shards. Its entities soon leave memory, and have reminders. While faults last, its
+//!   store loses requests and answers, and takes batches late.
 
 use std::{
     cell::RefCell,
@@ -12,7 +13,7 @@ use std::{
 };
 
 use futures_util::FutureExt as _;
-use outpost::{BoxError, Context, Entities, Entity, HashRange, Key, Module, Shards, StateClass, Store, StoredEntity};
+use outpost::{BoxError, Context, Entities, Entity, Key, Module, Shards, simulation};
 use tokio::time::{sleep, timeout};
 use tonic::{Request, Status};
 
@@ -41,8 +42,6 @@ type List = Vec<String>;
 
 #[derive(Debug, Default)]
 struct Notes {
-    /// The store: the fence of each key, and its entity.
-    rows: BTreeMap<Key, (u64, Option<StoredEntity<List>>)>,
     /// The shard, the epoch and the key of each method that runs.
     writers: BTreeSet<(String, u64, u32)>,
     /// The answered calls of each module and key, with their epochs.
@@ -63,18 +62,10 @@ pub fn modules() -> [Module; 2] {
     let tally =
         async |ctx: Context, lists: Entities<List>| Ok::<_, BoxError>(TallyServer::new(lists.serve(Shard(ctx))));
     let vault = async |ctx: Context, lists: Entities<List>| {
-        let range = ctx.range();
-        ctx.on_activate(move |epoch| async move {
-            raise_fence(range, epoch);
-            Ok::<_, BoxError>(())
-        });
-        let lists = lists.store(Shard(ctx.clone())).idle(Duration::from_millis(80));
+        let lists = lists.idle(Duration::from_millis(80));
         Ok::<_, BoxError>(VaultServer::new(lists.serve(Shard(ctx))))
     };
-    [
-        Module::new(TALLY, tally).sharded(Shards::new(1)),
-        Module::new(VAULT, vault).state(StateClass::Durable).sharded(Shards::new(2)),
-    ]
+    [Module::new(TALLY, tally).sharded(Shards::new(1)), Module::new(VAULT, vault).durable().sharded(Shards::new(2))]
 }
 
 /// Returns whether a name is one of the two modules, or a shard.
@@ -132,17 +123,6 @@ impl Shard {
         list.push(id);
         Listed { ids: list.to_vec(), shard, epoch }
     }
-
-    /// Reads or writes a row, some time after it was asked for.
-    async fn row<T>(&self, key: &Key, act: impl FnOnce(&mut Option<StoredEntity<List>>) -> T) -> Result<T, BoxError> {
-        let epoch = self.0.epoch();
-        let is_slow = book::lists(|lists| lists.slow) && rand::random_ratio(1, 10);
-        sleep(Duration::from_millis(rand::random_range(0..if is_slow { 600 } else { 5 }))).await;
-        NOTES.with_borrow_mut(|notes| {
-            let (fence, row) = notes.rows.entry(key.clone()).or_default();
-            if epoch < *fence { Err("fenced".into()) } else { Ok(act(row)) }
-        })
-    }
 }
 
 impl KeyedTally for Shard {
@@ -168,41 +148,6 @@ impl KeyedVault for Shard {
 /// Returns the request of a call's reminder.
 fn echo(entry: &KeyedEntry) -> KeyedEntry {
     KeyedEntry { id: format!("echo-{}", entry.id), reminds: false, ..*entry }
-}
-
-impl Store<List> for Shard {
-    async fn load(&self, key: &Key) -> Result<Option<StoredEntity<List>>, BoxError> {
-        self.row(key, |row| row.clone()).await
-    }
-
-    async fn save(&self, key: &Key, entity: Option<StoredEntity<&List>>) -> Result<(), BoxError> {
-        let stored = entity.map(|StoredEntity { state, reminders, answers }| StoredEntity {
-            state: state.clone(),
-            reminders,
-            answers,
-        });
-        self.row(key, |row| *row = stored).await
-    }
-
-    async fn reminders(&self, _: HashRange) -> Result<Vec<(Key, Vec<u8>)>, BoxError> {
-        NOTES.with_borrow(|notes| {
-            Ok(notes
-                .rows
-                .iter()
-                .filter_map(|(key, (_, row))| Some((key.clone(), row.as_ref()?.reminders.clone())))
-                .collect())
-        })
-    }
-}
-
-/// Raises the fence of a shard's rows.
-fn raise_fence(range: HashRange, epoch: u64) {
-    for key in (0..KEYS).filter(|key| range.contains(key)) {
-        NOTES.with_borrow_mut(|notes| {
-            let (fence, _) = notes.rows.entry(Key::new(&key)).or_default();
-            *fence = epoch.max(*fence);
-        });
-    }
 }
 
 /// Calls random keys at random nodes. Each answer must have all calls that were answered before its own began (I3).
@@ -260,13 +205,14 @@ fn answered(module: &'static str, entry: KeyedEntry, Listed { ids, shard, epoch 
 pub fn last_check() {
     NOTES.with_borrow(|notes| {
         for KeyedEntry { key, id, .. } in &notes.promised {
-            let is_parked = |row: &StoredEntity<List>| {
-                let reminders = String::from_utf8_lossy(&row.reminders);
+            let (state, reminders) = simulation::stored_entity(VAULT, &Key::new(key)).unwrap_or_default();
+            let is_parked = || {
+                let reminders = String::from_utf8_lossy(&reminders);
                 // The reason follows the request, before the next reminder's method.
                 let own = reminders.split_once(id).and_then(|(_, rest)| rest.split(SERVICES[1]).next());
                 own.is_some_and(|own| own.contains("two crashes"))
             };
-            if notes.rows[&Key::new(key)].1.as_ref().is_none_or(|row| !row.state.contains(id) && !is_parked(row)) {
+            if !serde_json::from_slice::<List>(&state).unwrap_or_default().contains(id) && !is_parked() {
                 book::violation("a reminder fires", format!("key {key} lacks {id}"));
             }
         }

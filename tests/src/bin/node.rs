@@ -4,14 +4,16 @@
 //! - `kinds`: only the first two of these modules;
 //! - `library`: these two, and a module with each type of field and with HTTP rules;
 //! - `wallets`: the example;
+//! - `counter`: a durable number for each key, in four shards;
 //! - `whole`, `precopied`, `checkpointed`, or the address of a database: module `store` with that kind of state.
 //!   With `TEST_SHARDED`, a `whole` store is registered as sharded.
 
-use std::{process::ExitCode, time::Duration};
+use std::{process::ExitCode, sync::Arc, time::Duration};
 
-use outpost::{App, StateClass};
+use outpost::{App, Shards, StateClass};
 use outpost_tests::{
     Obedient, app, database, fleet,
+    keyed::{Tune, counter},
     store::{PreCopied, Whole, durable, shards, store},
 };
 
@@ -26,6 +28,7 @@ fn main() -> ExitCode {
         "kinds" => return app(Obedient::default()).main(),
         "library" => return outpost_tests::library::app(Obedient::default()).main(),
         "wallets" => return wallets::app().main(),
+        "counter" => counter(&Arc::default(), Tune::Plain(|it| it)).durable().sharded(Shards::new(4)),
         "whole" if std::env::var_os("TEST_SHARDED").is_some() => store::<Whole>(&process).sharded(shards(8)),
         "whole" => store::<Whole>(&process),
         "precopied" => store::<PreCopied>(&process),

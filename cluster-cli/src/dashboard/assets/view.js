@@ -83,7 +83,7 @@ export function figures(of) {
   ].map(([title, cell]) => [title, (row) => (of(row) ? cell(of(row)) : "–"), "number"]);
 }
 
-const PARTS = Object.entries({ own: "the module itself", callees: "other modules", network: "between nodes" });
+const PARTS = Object.entries({ own: "the module itself", store: "its store", callees: "other modules", network: "between nodes" });
 export const legend = () => PARTS.map(([part, text]) => [h("span", { class: part }, " ■ "), text]);
 
 // Draws where the time of a call goes. The full width stands for `most` seconds.

@@ -171,30 +171,9 @@ async fn orders_survive_the_crash_of_their_node() {
         ..shop::v1::OrdersCreateRequest::default()
     };
     let created = orders.create(create.clone()).await.unwrap().into_inner().order.unwrap();
-    let holds = |path: &std::path::Path| {
-        let id = created.id.as_bytes();
-        std::fs::read(path).is_ok_and(|bytes| bytes.windows(id.len()).any(|window| window == id))
-    };
-    until("the order to be in a checkpoint", async || {
-        let mut folders = vec![cluster.folder().join("checkpoints")];
-        while let Some(next) = folders.pop() {
-            for path in std::fs::read_dir(next).into_iter().flatten().map(|entry| entry.unwrap().path()) {
-                if path.is_dir() {
-                    folders.push(path);
-                } else if holds(&path) {
-                    return Ok(());
-                }
-            }
-        }
-        Err("it is in none".to_owned())
-    })
-    .await;
     cluster.kill(&home);
     let found = until("somebody to take over", async || order(&orders, &created.id).await.map_err(|e| e.to_string()));
     assert_eq!(found.await.user_id, "ada");
-    let again = orders.create(create.clone()).await.unwrap().into_inner().order.unwrap();
-    assert_eq!(again.id, created.id);
-    let next = shop::v1::OrdersCreateRequest { idempotency_key: "next".into(), ..create };
-    let next = orders.create(next).await.unwrap().into_inner().order.unwrap();
-    assert!(next.id > created.id, "ids grow: {} after {}", next.id, created.id);
+    let again = orders.create(create).await.unwrap().into_inner().order.unwrap();
+    assert_eq!(again.created_at_unix_ms, created.created_at_unix_ms);
 }

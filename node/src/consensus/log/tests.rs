@@ -262,6 +262,7 @@ impl TestNode {
             left_at: Timestamp(0),
             protocol: ProtocolLevel::CURRENT,
             keeps_checkpoints: false,
+            store: None,
             build: String::new(),
         }
     }

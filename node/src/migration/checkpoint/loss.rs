@@ -17,7 +17,8 @@ pub(super) struct CheckpointRead {
 /// Returns what is lost of the state that `owner` had. Only a final checkpoint of that owner has all of it.
 pub(super) fn since(owner: &LastOwner, found: Option<CheckpointRead>) -> Option<String> {
     let node = &owner.who.node;
-    let unfound = format!("what it had on {node} is lost: no checkpoint of that node was found (checkpoints.url)");
+    let unfound =
+        format!("what it had on {node} is lost: no checkpoint of that node was found (store.url, checkpoints.url)");
     match found {
         None => Some(format!("{unfound}; it goes on from nothing")),
         Some(CheckpointRead { epoch, age, .. }) if epoch < owner.since => {
@@ -34,6 +35,6 @@ pub(super) fn since(owner: &LastOwner, found: Option<CheckpointRead>) -> Option<
 pub(super) fn of_other_cluster(cluster: &str) -> String {
     format!(
         "it begins empty: its checkpoints in the store belong to cluster {cluster}, and are not read; a cluster keeps its \
-         id only with `node.data_dir`, and each cluster needs a `checkpoints.url` of its own"
+         id only with `node.data_dir`, and each cluster needs a store of its own"
     )
 }

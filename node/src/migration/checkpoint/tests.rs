@@ -1,13 +1,16 @@
 use std::future::pending;
 
-use object_store::throttle::{ThrottleConfig, ThrottledStore};
+use object_store::{
+    memory::InMemory,
+    throttle::{ThrottleConfig, ThrottledStore},
+};
 use outpost_proto::id::{Incarnation, NodeId};
 use parking_lot::Mutex;
 
 use super::*;
 use crate::{
     host::dedupe::book::Bounds,
-    module::{Ownership, SerdeState, Snapshot, SnapshotReader, SnapshotWriter},
+    module::{Ownership, SerdeState, Snapshot, SnapshotReader, SnapshotWriter, StartError, StateMaker},
     supervision::Supervisor,
 };
 
@@ -32,7 +35,8 @@ impl Snapshot for Text {
 }
 
 fn open(url: Option<&str>) -> Result<Checkpoints, StartError> {
-    Checkpoints::open(url, watch::channel("c1".to_owned()).1, 1 << 20, TIMEOUT)
+    let shelf = url.map_or_else(|| Ok(Shelf::in_memory()), Shelf::at)?;
+    Ok(Checkpoints::new(shelf, watch::channel("c1".to_owned()).1, 1 << 20, TIMEOUT))
 }
 
 fn cart() -> ModuleName {
@@ -49,8 +53,8 @@ fn owner(checkpoints: &Checkpoints, epoch: u64) -> Writer {
     Writer {
         checkpoints: checkpoints.clone(),
         shard: cart(),
-        state: ErasedState::maker::<Text>()(),
-        make_state: ErasedState::maker::<Text>(),
+        state: StateMaker::of::<Text>().make(),
+        make_state: StateMaker::of::<Text>(),
         replies: replies(),
         ownership,
         supervisor: Supervisor::detached(cart()),
@@ -76,7 +80,7 @@ async fn take_over(checkpoints: &Checkpoints, since: u64) -> Result<(String, Opt
         epoch: Epoch(20),
         is_confirmed: false,
         last_owner: Some(LastOwner { who, since: Epoch(since) }),
-        state: ErasedState::maker::<Text>()(),
+        state: StateMaker::of::<Text>().make(),
         replies: replies(),
     };
     let loss = checkpoints.recover(&recovery).await.map_err(|error| error.to_string())?;
@@ -113,18 +117,19 @@ async fn damaged_checkpoint_is_skipped_and_the_loss_is_told() {
     set(&owner, "two");
     owner.write_last(Epoch(1), false, TIMEOUT).await;
     let names = checkpoints.list(&cart()).await.unwrap();
-    let newest = checkpoints.path(&cart(), names[0]);
-    let whole = checkpoints.store.get(&newest).await.unwrap().bytes().await.unwrap();
+    let newest = names[0].file();
+    let folder = checkpoints.of(&cart());
+    let whole = checkpoints.shelf.read(&folder, &newest).await.unwrap().0;
     for damaged in [whole.slice(1..), whole.slice(..whole.len() - 1), Bytes::new()] {
-        checkpoints.store.put(&newest, damaged.into()).await.unwrap();
+        checkpoints.shelf.write(&folder, &newest, vec![damaged]).await.unwrap();
         let (text, loss) = take_over(&checkpoints, 1).await.unwrap();
         assert_eq!(text, "one");
         assert!(loss.unwrap().starts_with("what came after the last checkpoint of a is lost"));
     }
-    checkpoints.store.put(&newest, whole.clone().into()).await.unwrap();
+    checkpoints.shelf.write(&folder, &newest, vec![whole.clone()]).await.unwrap();
     assert_eq!(take_over(&checkpoints, 1).await.unwrap(), ("two".to_owned(), None));
     for name in names {
-        checkpoints.store.put(&checkpoints.path(&cart(), name), whole.slice(1..).into()).await.unwrap();
+        checkpoints.shelf.write(&folder, &name.file(), vec![whole.slice(1..)]).await.unwrap();
     }
     let refused = take_over(&checkpoints, 1).await.unwrap_err();
     assert!(refused.contains("none of the 2 checkpoints of module `cart`"), "{refused}");
@@ -157,7 +162,10 @@ async fn unreadable_state_pushes_no_checkpoint_out() {
 #[tokio::test(start_paused = true)]
 async fn store_or_hook_that_never_answers_is_an_error() {
     let store = Arc::new(ThrottledStore::new(InMemory::new(), ThrottleConfig::default()));
-    let checkpoints = Checkpoints { store: Arc::clone(&store) as _, ..open(None).unwrap() };
+    let checkpoints = Checkpoints {
+        shelf: Shelf::Objects { store: Arc::clone(&store) as _, root: "".into() },
+        ..open(None).unwrap()
+    };
     let owner = owner(&checkpoints, 1);
     let late = |step: &str| format!("{step} has not ended within 30s (checkpoints.timeout)");
     write(&owner, "one").await.unwrap();
@@ -187,7 +195,7 @@ async fn checkpoint_from_beyond_the_log_is_refused() {
 #[test]
 fn folder_is_synced() {
     let folder = tempfile::tempdir().unwrap();
-    let store = open(Some(&format!("file://{}", folder.path().display()))).unwrap().store;
+    let store = open(Some(&format!("file://{}", folder.path().display()))).unwrap().shelf;
     assert!(format!("{store:?}").contains("fsync: true"), "{store:?}");
 }
 

@@ -7,7 +7,6 @@ use std::{
 
 use bytes::Bytes;
 use futures_util::FutureExt as _;
-use object_store::{ObjectStoreExt as _, PutPayload};
 use outpost_proto::id::{Epoch, ModuleName};
 use parking_lot::Mutex;
 use tokio::{
@@ -20,7 +19,7 @@ use crate::{
     BoxError,
     host::dedupe::Dedupe,
     machine::disk,
-    module::{ErasedState, Ownership, SnapshotReader, SnapshotWriter},
+    module::{ErasedState, Ownership, SnapshotReader, SnapshotWriter, StateMaker},
     supervision::{Problem, Supervisor},
 };
 
@@ -36,7 +35,7 @@ pub(crate) struct Writer {
     pub(crate) shard: ModuleName,
     pub(crate) state: ErasedState,
     /// Makes an empty state, which reads each checkpoint before the store gets it.
-    pub(crate) make_state: fn() -> ErasedState,
+    pub(crate) make_state: StateMaker,
     pub(crate) replies: Arc<Dedupe>,
     pub(crate) ownership: Ownership,
     pub(crate) supervisor: Arc<Supervisor>,
@@ -157,9 +156,9 @@ impl Writer {
 
     /// Lets an empty state read a snapshot, as the next owner will.
     async fn read_back(&self, snapshot: Vec<Bytes>) -> Result<(), BoxError> {
-        let make_state = self.make_state;
+        let make_state = self.make_state.clone();
         let mut reading = JoinSet::new();
-        reading.spawn(async move { make_state().hooks.restore(&mut SnapshotReader::of(snapshot)).await }.boxed());
+        reading.spawn(async move { make_state.make().hooks.restore(&mut SnapshotReader::of(snapshot)).await }.boxed());
         reading.join_next().await.ok_or("the module was dropped")??
     }
 
@@ -171,7 +170,7 @@ impl Writer {
         }
         let head = [Bytes::copy_from_slice(&length_of(&replies)), replies];
         let trailer = Bytes::from([MAGIC.as_slice(), digest.as_bytes()].concat());
-        let object = PutPayload::from_iter(head.into_iter().chain(state).chain([trailer]));
+        let object = head.into_iter().chain(state).chain([trailer]).collect();
         // The delay lets the simulation test what a former owner writes late.
         #[cfg(feature = "simulation")]
         {
@@ -179,8 +178,10 @@ impl Writer {
             tokio::time::sleep(wait).await;
         }
         self.set_stored(None);
-        let path = checkpoints.path(shard, Name { epoch, number, is_final });
-        checkpoints.bounded("a write to the store", checkpoints.store.put(&path, object)).await?;
+        let file = Name { epoch, number, is_final }.file();
+        checkpoints
+            .bounded("a write to the store", checkpoints.shelf.write(&checkpoints.of(shard), &file, object))
+            .await?;
         self.set_stored(Some(digest));
         // The next checkpoint deletes what is left, also of a former owner. Some stores refuse to delete a missing object.
         if !is_final && let Err(error) = self.delete_old().await {
@@ -191,9 +192,9 @@ impl Writer {
 
     async fn delete_old(&self) -> Result<(), BoxError> {
         let checkpoints = &self.checkpoints;
+        let folder = checkpoints.of(&self.shard);
         for old in checkpoints.list(&self.shard).await?.into_iter().skip(KEPT) {
-            let path = checkpoints.path(&self.shard, old);
-            checkpoints.bounded("a deletion in the store", checkpoints.store.delete(&path)).await?;
+            checkpoints.bounded("a deletion in the store", checkpoints.shelf.delete(&folder, &old.file())).await?;
         }
         Ok(())
     }

@@ -36,7 +36,7 @@ impl Driver {
             checkpoints: self.deps.checkpoints.clone(),
             shard: instance.module.clone(),
             state: instance.running.state.clone()?,
-            make_state: runnable.state?,
+            make_state: runnable.state.clone()?,
             replies: Arc::clone(&instance.kept),
             ownership: instance.running.ownership.clone(),
             supervisor: Arc::clone(&runnable.supervisor),

@@ -73,7 +73,9 @@ impl<T: EntityState> Entities<T> {
             let fired = due.for_each_concurrent(AT_ONCE, |attempt| self.fire(attempt).boxed());
             tokio::select! {
                 () = fired => {}
-                () = self.tend_parked() => {}
+                () = self.report_parked_for_ever() => {}
+                () = self.obey_orders() => {}
+                () = self.page_reminders() => {}
             }
             Ok(())
         })

@@ -17,7 +17,7 @@ use tokio::{
 };
 
 use super::{
-    Entities, EntityState,
+    Entities, Entity, EntityState,
     snapshot::encode,
     table::{Cell, Cells},
 };
@@ -31,7 +31,7 @@ pub(super) const AT_ONCE: usize = 8;
 impl<T: EntityState> Entities<T> {
     /// Evicts entities, and watches over a store that has failed, until the future is dropped.
     pub(super) async fn sweep(self: Arc<Self>) -> Result<(), BoxError> {
-        tokio::join!(self.evict_for_ever(), self.probe_for_ever(), self.end_doubts());
+        tokio::join!(self.evict_for_ever(), self.probe_for_ever(), self.end_doubts(), self.follow_store());
         Ok(())
     }
 
@@ -128,6 +128,17 @@ impl<T: EntityState> Entities<T> {
         stream::iter(chosen).map(Ok).try_for_each_concurrent(AT_ONCE, evict).boxed().await.is_ok()
     }
 
+    /// Removes an entity that its store has, unless somebody else holds its cell.
+    pub(super) fn put_to_sleep(&self, cell: &Arc<Cell<T>>, entity: &Entity<T>) -> bool {
+        // The next call of the key may load the entity as soon as its cell is gone, and then sets its reminders.
+        let mut cells = self.table.cells();
+        let has_left = cells.evict(cell);
+        if has_left && self.node_rows().is_some() {
+            self.table.schedule.leave_to_store(&cell.key, entity.reminders());
+        }
+        has_left
+    }
+
     async fn evict_one(self: Arc<Self>, used: u64, key: Key) -> Result<(), ()> {
         consume_budget().await;
         let Some(cell) = self.table.cells().get(&key) else {
@@ -141,7 +152,7 @@ impl<T: EntityState> Entities<T> {
             if self.store.is_none() && entity.reminders().is_empty() {
                 self.table.cells().evict(&cell);
             }
-            if self.store.is_none() || (!entity.is_unsaved && self.table.cells().evict(&cell)) {
+            if self.store.is_none() || (!entity.is_unsaved && self.put_to_sleep(&cell, &entity)) {
                 return Ok(());
             }
         }

@@ -1,28 +1,86 @@
-//! Hands the orders of operators from the admin API to a shard's own task.
+//! Carries out the orders of operators in a shard's own task. The admin API may not run a module's code itself.
 
-use parking_lot::Mutex;
-use tokio::sync::Notify;
+use std::sync::Arc;
 
-use crate::host::census::UnparkOrder;
+use futures_util::{FutureExt as _, StreamExt as _, TryStreamExt as _, future::BoxFuture, stream};
+use outpost_proto::{admin::v1::StoredEntity, shard::Key};
+use prost::Message as _;
+use tokio::time::timeout;
 
-/// The orders of operators that wait for the shard's task. The admin API may not run a module's code itself.
-#[derive(Debug, Default)]
-pub(super) struct Orders {
-    waiting: Mutex<Vec<UnparkOrder>>,
-    pub(super) added: Notify,
-}
+use super::{
+    Entities, Entity, EntityState, answers::Answers, node_rows::NodeRows, reminder::SavedReminders, versions::Encoded,
+};
+use crate::host::census::{Action, Order};
 
-impl Orders {
-    pub(super) fn add(&self, order: UnparkOrder) {
-        let mut waiting = self.waiting.lock();
-        waiting.retain(|order| !order.done.is_closed());
-        waiting.push(order);
-        self.added.notify_one();
+/// The most entities of one order that are written at a time.
+const PUT_AT_ONCE: usize = 64;
+
+impl<T: EntityState> Entities<T> {
+    /// Carries out one order after the other. Never returns.
+    pub(super) async fn obey_orders(self: &Arc<Self>) {
+        loop {
+            let Order { action, done } = self.table.orders.next().await;
+            let result = match action {
+                Action::Unpark(selection, action) => self.unpark(&selection, action).await,
+                Action::Check(entities) => {
+                    let this = Arc::clone(self);
+                    let check =
+                        async move { entities.into_iter().try_for_each(|it| this.entity_of(it).map(drop)).map(|()| 0) };
+                    self.finish_order(check.boxed()).await
+                }
+                Action::Put { entities, overwrite } => {
+                    let put = |stored| self.finish_order(Arc::clone(self).put(stored, overwrite).boxed());
+                    let counts = stream::iter(entities).map(put).buffer_unordered(PUT_AT_ONCE).boxed();
+                    counts.try_collect::<Vec<u64>>().await.map(|counts| counts.into_iter().sum())
+                }
+            };
+            // The operator may have gone.
+            let _ = done.send(result);
+        }
     }
 
-    /// Takes the orders whose operators still wait.
-    pub(super) fn take(&self) -> impl Iterator<Item = UnparkOrder> + use<> {
-        let waiting = std::mem::take(&mut *self.waiting.lock());
-        waiting.into_iter().filter(|order| !order.done.is_closed())
+    /// Runs a part of an order to its end, inside the gate.
+    pub(super) fn finish_order(
+        &self,
+        part: BoxFuture<'static, Result<u64, String>>,
+    ) -> BoxFuture<'_, Result<u64, String>> {
+        let cut = || Err("the shard moves or restarts, or the module has panicked".to_owned());
+        self.finish("an order", part).map(move |ended| ended.unwrap_or_else(cut)).boxed()
+    }
+
+    /// Writes or deletes one entity, between two of its calls. Returns 1, or 0 if the entity stays as it is.
+    async fn put(self: Arc<Self>, stored: StoredEntity, overwrite: bool) -> Result<u64, String> {
+        let new = self.entity_of(stored)?;
+        let key = new.key().clone();
+        let failed = |error: &dyn ToString| format!("entity {key:?}: {}", error.to_string());
+        let cell = self.open_cell(key.clone()).await.map_err(|error| failed(&error))?;
+        let mut entity = timeout(self.max_wait, cell.entity.write()).await.map_err(|_| failed(&"it is busy"))?;
+        // A row that can't be loaded can still be replaced.
+        if !overwrite {
+            self.load(&cell, &mut entity).await.map_err(|error| failed(&error))?;
+        }
+        let is_written = overwrite || !entity.exists;
+        if is_written {
+            *entity = new;
+            self.write_through(&cell, &mut entity).await.map_err(|error| failed(&error))?;
+        }
+        // An import must not fill the memory.
+        self.put_to_sleep(&cell, &entity);
+        Ok(is_written.into())
+    }
+
+    /// Reads an entity of an operator, and checks that it could be saved.
+    fn entity_of(&self, stored: StoredEntity) -> Result<Entity<T>, String> {
+        let key = Key::new(&stored.key);
+        let failed = |error: String| format!("entity {key:?}: {error}");
+        let mut entity = Entity::empty(key.clone(), true);
+        if let Some(state) = stored.state {
+            entity.state = self.table.versions.read(stored.version, Encoded::Json(state.as_bytes())).map_err(failed)?;
+            entity.exists = true;
+            let reminders = SavedReminders::decode(&*stored.reminders).map_err(|error| failed(error.to_string()))?;
+            entity.set_rare(reminders.reminders, Answers::default());
+            NodeRows::change(&mut entity, &self.table.versions).map_err(failed)?;
+        }
+        Ok(entity)
     }
 }

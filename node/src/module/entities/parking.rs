@@ -4,11 +4,11 @@ use std::{sync::Arc, time::Duration};
 
 use futures_util::{FutureExt as _, StreamExt as _, TryStreamExt as _, stream};
 use outpost_proto::shard::Key;
-use tokio::time::timeout;
+use tokio::time::sleep;
 
 use super::{Entities, EntityState, eviction::AT_ONCE, reminder::SavedReminder};
 use crate::{
-    host::census::{Selection, Unpark, UnparkOrder},
+    host::census::{Selection, Unpark},
     supervision::Problem,
 };
 
@@ -16,19 +16,15 @@ use crate::{
 const INTERVAL: Duration = Duration::from_secs(1);
 
 impl<T: EntityState> Entities<T> {
-    /// Carries out orders, and keeps `outpost status` up to date. Never returns.
-    pub(super) async fn tend_parked(self: &Arc<Self>) {
+    /// Keeps `outpost status` up to date. Never returns.
+    pub(super) async fn report_parked_for_ever(&self) {
         let mut reported = None;
         loop {
-            for UnparkOrder { selection, action, done } in self.table.orders.take() {
-                // The operator may have gone.
-                let _ = done.send(self.unpark(&selection, action).await);
-            }
             let parked = self.table.schedule.parked();
             if reported.replace(parked) != Some(parked) {
                 self.report_parked();
             }
-            let _ = timeout(INTERVAL, self.table.orders.added.notified()).await;
+            sleep(INTERVAL).await;
         }
     }
 
@@ -49,7 +45,7 @@ impl<T: EntityState> Entities<T> {
     }
 
     /// Returns how many reminders were changed. Stops at the first entity that can't be changed.
-    async fn unpark(self: &Arc<Self>, selection: &Selection, action: Unpark) -> Result<u64, String> {
+    pub(super) async fn unpark(self: &Arc<Self>, selection: &Selection, action: Unpark) -> Result<u64, String> {
         let mut keys = self.table.schedule.parked_keys();
         keys.retain(|key| selection.key.as_ref().is_none_or(|wanted| wanted == key));
         let one = |key: Key| {
@@ -59,11 +55,12 @@ impl<T: EntityState> Entities<T> {
                 let edited = this.edit_reminders(&key, |reminders| apply(action, reminders, &key, &selection)).await;
                 edited.map_err(|error| format!("entity {key:?}: {error}"))
             };
-            let edited = self.finish("an order for reminders", edit.boxed());
-            edited.map(|edited| edited.unwrap_or_else(|| Err("the shard moves or restarts".to_owned()))).boxed()
+            self.finish_order(edit.boxed())
         };
         let counts = stream::iter(keys).map(one).buffer_unordered(AT_ONCE).boxed();
-        Ok(counts.try_collect::<Vec<u64>>().await?.into_iter().sum())
+        let counts = counts.try_collect::<Vec<u64>>().await;
+        self.report_parked();
+        Ok(counts?.into_iter().sum())
     }
 }
 

@@ -2,7 +2,10 @@
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use outpost_proto::shard::{AsKey, Key};
+use outpost_proto::{
+    admin::v1 as admin,
+    shard::{AsKey, Key},
+};
 use prost::Message;
 use tonic::Status;
 
@@ -175,6 +178,22 @@ impl SavedReminder {
         self.progress.as_ref().is_some_and(|progress| progress.is_parked)
     }
 
+    /// Describes the reminder for operators, without its shard.
+    pub(super) fn describe(&self, key: &Key) -> admin::Reminder {
+        let Self { name, method, due_ms, every_ms, progress, .. } = self.clone();
+        admin::Reminder {
+            shard: String::new(),
+            key: key.to_string(),
+            name,
+            method,
+            due_ms,
+            every_ms,
+            attempts: self.attempts(),
+            parked: self.is_parked(),
+            error: progress.unwrap_or_default().error,
+        }
+    }
+
     /// Returns whether an operator's selection has this reminder of a key.
     pub(super) fn matches(&self, key: &Key, selection: &Selection) -> bool {
         selection.key.as_ref().is_none_or(|wanted| wanted == key)
@@ -241,6 +260,11 @@ impl SavedReminder {
         self.progress = None;
         true
     }
+}
+
+/// Returns the time from which the owner of an entity must know its reminders. It always knows a parked one, to report it.
+pub(super) fn wanted_from<'a>(reminders: impl IntoIterator<Item = &'a SavedReminder>) -> Option<u64> {
+    reminders.into_iter().map(|reminder| if reminder.is_parked() { 0 } else { reminder.due_ms }).min()
 }
 
 /// Returns the id of the firing, if a call id is that of an attempt.

@@ -1,7 +1,7 @@
 //! Orders the reminders of a shard by time, including those of entities that are not in memory.
 //!
-//! **Invariant:** the schedule has each reminder of each entity. It may have more: an entity checks a firing against its
-//! own reminders, and corrects the schedule.
+//! **Invariant:** the schedule has each reminder of each entity, apart from those that `paging` has yet to read. It may have
+//! more: an entity checks a firing against its own reminders, and corrects the schedule.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,7 +9,7 @@ use outpost_proto::{admin::v1 as admin, shard::Key};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-use super::reminder::SavedReminder;
+use super::reminder::{SavedReminder, wanted_from};
 use crate::host::census::Selection;
 
 /// The pause after the first try of an alarm, in milliseconds. It doubles up to seven minutes.
@@ -20,6 +20,8 @@ pub(super) struct Schedule {
     alarms: Mutex<Alarms>,
     /// Notified when an alarm may be due sooner.
     pub(super) changed: Notify,
+    /// Notified when a try begins.
+    pub(super) taken: Notify,
 }
 
 #[derive(Debug, Default)]
@@ -28,6 +30,8 @@ struct Alarms {
     /// Each key that waits, by the time of its first alarm.
     queue: BTreeSet<(u64, Key)>,
     parked: usize,
+    /// The latest time for which a page of the store was asked.
+    kept_until_ms: u64,
 }
 
 /// A firing, as this instance knows it.
@@ -66,18 +70,8 @@ impl Alarm {
     }
 
     fn describe(&self, key: &Key) -> admin::Reminder {
-        let SavedReminder { name, method, due_ms, every_ms, progress, .. } = self.reminder.clone();
-        admin::Reminder {
-            shard: String::new(),
-            key: key.to_string(),
-            name,
-            method,
-            due_ms,
-            every_ms,
-            attempts: self.reminder.attempts(),
-            parked: self.reminder.is_parked(),
-            error: self.obstacle.clone().unwrap_or(progress.unwrap_or_default().error),
-        }
+        let described = self.reminder.describe(key);
+        admin::Reminder { error: self.obstacle.clone().unwrap_or(described.error), ..described }
     }
 }
 
@@ -138,6 +132,25 @@ impl Schedule {
         self.changed.notify_one();
     }
 
+    /// Notes that a page of the store is asked for the reminders until a time.
+    pub(super) fn keep_until(&self, until_ms: u64) {
+        let mut alarms = self.alarms.lock();
+        alarms.kept_until_ms = until_ms.max(alarms.kept_until_ms);
+    }
+
+    /// Forgets the reminders of an entity that leaves memory, if a later page of the store will have them.
+    pub(super) fn leave_to_store(&self, key: &Key, reminders: &[SavedReminder]) {
+        let mut alarms = self.alarms.lock();
+        if wanted_from(reminders).is_some_and(|due_ms| due_ms > alarms.kept_until_ms) {
+            alarms.change(key, |alarms| alarms.retain(|alarm| alarm.ringing.is_some()));
+        }
+    }
+
+    /// Returns whether so many keys wait for a try by a time.
+    pub(super) fn has_waiting(&self, count: usize, until_ms: u64) -> bool {
+        self.alarms.lock().queue.iter().nth(count - 1).is_some_and(|(at, _)| *at <= until_ms)
+    }
+
     pub(super) fn of(&self, key: &Key) -> Vec<SavedReminder> {
         self.alarms.lock().by_key.get(key).into_iter().flatten().map(|alarm| alarm.reminder.clone()).collect()
     }
@@ -172,6 +185,7 @@ impl Schedule {
     pub(super) fn take_due(&self, now_ms: u64) -> Option<(Key, Alarm)> {
         let mut alarms = self.alarms.lock();
         let (at, key) = alarms.queue.first().filter(|(at, _)| *at <= now_ms)?.clone();
+        self.taken.notify_one();
         alarms.change(&key, |alarms| {
             let alarm = alarms.iter_mut().find(|alarm| alarm.at() == Some(at))?;
             // With 60 bits, the id has 64 characters at most.

@@ -6,24 +6,28 @@
 //!
 //! A snapshot never has half of a call. A checkpoint waits for the writer of each entity. A move copies the entities while
 //! the shard serves, and callers wait only for those that were busy or have changed meanwhile.
+//!
+//! Entities that the node's store has stay out of a snapshot. Only a sample has them, as the store would give them.
 
 use std::{sync::atomic::Ordering::Relaxed, time::Duration};
 
 use bytes::{Buf as _, Bytes};
 use outpost_proto::shard::{HashRange, Key};
 use prost::Message;
-use rmp_serde::{Deserializer, Serializer};
+use rmp_serde::Serializer;
 use tokio::{task::coop::consume_budget, time::timeout};
 
 use super::{
     Entity, EntityState,
     answers::Answers,
     reminder::SavedReminder,
+    store::may_be_unsaved,
     table::{Cells, Table},
+    versions::Encoded,
 };
 use crate::{
     BoxError,
-    module::{Snapshot, SnapshotReader, SnapshotWriter},
+    module::{Snapshot, SnapshotReader, SnapshotWriter, json},
 };
 
 const MAGIC: &[u8; 8] = b"entity-1";
@@ -49,6 +53,12 @@ struct Record {
     reminders: Vec<SavedReminder>,
     #[prost(message, optional, tag = "5")]
     answers: Option<Answers>,
+    /// The version of the state.
+    #[prost(uint32, tag = "6")]
+    version: u32,
+    /// Whether the state is in JSON, and not in MessagePack.
+    #[prost(bool, tag = "7")]
+    is_json: bool,
 }
 
 impl Record {
@@ -59,18 +69,35 @@ impl Record {
         Ok(framed)
     }
 
-    /// Returns a new entity, which stands in a sample for those that only the store has. It shows a field that has changed its
-    /// type, or is missing. Returns `None` if not even this version can read it.
-    fn specimen<T: EntityState>() -> Option<Self> {
-        let mut state = Vec::new();
-        encode(&T::default(), &mut state).ok()?;
-        T::deserialize(&mut Deserializer::from_read_ref(&state).with_human_readable()).ok()?;
-        Some(Self { key: Bytes::from_static(b"(any new one)"), state: state.into(), ..Self::default() })
+    fn encoded(&self) -> Encoded<'_> {
+        if self.is_json { Encoded::Json(&self.state) } else { Encoded::MessagePack(&self.state) }
     }
 }
 
 impl<T: EntityState> Table<T> {
-    async fn write(&self, keys: Vec<Key>, out: &mut SnapshotWriter) -> Result<(), BoxError> {
+    /// Returns a record that has only a key and a state.
+    fn with_state(&self, key: Bytes, state: &T) -> Result<Record, BoxError> {
+        let is_json = self.is_cache();
+        let mut encoded = Vec::with_capacity(64);
+        if is_json {
+            encoded = json::encode(state)?;
+        } else {
+            encode(state, &mut encoded)?;
+        }
+        Ok(Record { key, state: encoded.into(), version: self.versions.current(), is_json, ..Record::default() })
+    }
+
+    /// Returns a new entity, which stands in a sample for those that only the store has. It shows a field that has changed its
+    /// type, or is missing. Returns `None` if not even this version can read it.
+    fn specimen(&self) -> Option<Record> {
+        let specimen = self.with_state(Bytes::from_static(b"(any new one)"), &T::default()).ok()?;
+        self.versions.read(specimen.version.into(), specimen.encoded()).is_ok().then_some(specimen)
+    }
+
+    async fn write(&self, mut keys: Vec<Key>, out: &mut SnapshotWriter) -> Result<(), BoxError> {
+        if self.is_cache() && !out.is_sample {
+            keys.retain(|key| self.cells().get(key).is_some_and(|cell| may_be_unsaved(&cell)));
+        }
         for key in keys {
             let record = self
                 .record(&key, out.is_precopy)
@@ -97,23 +124,23 @@ impl<T: EntityState> Table<T> {
             }
         };
         if entity.exists {
-            let mut state = Vec::with_capacity(64);
-            encode(&entity.state, &mut state)?;
-            record.state = state.into();
+            record = self.with_state(record.key, &entity.state)?;
         }
         let reminders = if entity.is_loaded { entity.reminders().to_vec() } else { self.schedule.of(key) };
         Ok(Record { is_unsaved: entity.is_unsaved, reminders, answers: entity.answers().cloned(), ..record })
     }
 
-    fn put(&self, Record { key, state, is_unsaved, reminders, answers }: Record) -> Result<(), String> {
-        let key = Key::new(&key);
+    fn put(&self, record: Record) -> Result<(), String> {
+        let key = Key::new(&record.key);
+        let read = (!record.state.is_empty()).then(|| self.versions.read(record.version.into(), record.encoded()));
+        let read = read.transpose().map_err(|error| format!("can't read entity {key:?}: {error}"))?;
+        let Record { state, is_unsaved, reminders, answers, .. } = record;
         self.schedule.set(&key, &reminders);
         let mut entity = Entity::<T>::empty(key.clone(), true);
-        entity.exists = !state.is_empty();
         entity.is_unsaved = is_unsaved;
-        if entity.exists {
-            entity.state = T::deserialize(&mut Deserializer::from_read_ref(&state).with_human_readable())
-                .map_err(|error| format!("can't read entity {key:?}: {error}"))?;
+        if let Some(read) = read {
+            entity.exists = true;
+            entity.state = read;
             entity.set_rare(reminders, answers.unwrap_or_default());
         }
         let size = state.len() + entity.rare_size();
@@ -132,7 +159,7 @@ impl<T: EntityState> Table<T> {
 impl<T: EntityState> Snapshot for Table<T> {
     async fn snapshot(&self, out: &mut SnapshotWriter) -> Result<(), BoxError> {
         out.write([*MAGIC, self.epoch.load(Relaxed).to_le_bytes()].concat()).await?;
-        if let Some(specimen) = out.is_sample.then(Record::specimen::<T>).flatten() {
+        if let Some(specimen) = out.is_sample.then(|| self.specimen()).flatten() {
             out.write(specimen.framed()?).await?;
         }
         let awake: Vec<Key> = Cells::by_use(self.cells(), u64::MAX).into_iter().map(|(_, key, _)| key).collect();

@@ -1,103 +1,56 @@
-//! Defines [`Store`], and loads and saves entities.
+//! Loads and saves entities, in the node's store or in one of the module's own.
 //!
 //! **Invariant:** the loads and saves of one key never overlap, and a move waits for them. A save that may still reach the
-//! database counts as under way, until a new epoch fences it off: see `doubt`.
+//! database counts as under way. The node's store settles it by a later batch. Any other store needs a new epoch: see `doubt`.
 
 use std::{
+    collections::BTreeSet,
     panic::AssertUnwindSafe,
     sync::{Arc, atomic::Ordering::Relaxed},
 };
 
 use futures_util::{FutureExt as _, StreamExt as _, future::BoxFuture, stream};
 use outpost_placement::StateClass;
-use outpost_proto::{
-    shard::{HashRange, Key},
-    text::with_causes,
-};
+use outpost_proto::{shard::Key, text::with_causes};
 use prost::Message as _;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
+use tracing::{Instrument as _, Span, info_span};
 
 use super::{
-    Entities, Entity, EntityState, answers::Answers, eviction::AT_ONCE, reminder::SavedReminders, store_health::Access,
+    Entities, Entity, EntityState,
+    answers::Answers,
+    eviction::AT_ONCE,
+    node_rows::NodeRows,
+    own_store::{ErasedStore, StoredEntity},
+    reminder::SavedReminders,
+    store_health::Access,
     table::Cell,
 };
 use crate::{
     BoxError,
-    context::{error::CallError, panics::panic_text},
+    context::{CallContext, error::CallError, panics::panic_text},
 };
 
-/// An entity as a store keeps it.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct StoredEntity<T> {
-    /// The state.
-    pub state: T,
-    /// The entity's reminders, encoded. Empty if it has none.
-    pub reminders: Vec<u8>,
-    /// The entity's last answers of `DEDUPE` methods, encoded. Empty if it has none.
-    pub answers: Vec<u8>,
+/// The store behind the entities of a shard.
+pub(super) enum Backing<T> {
+    Node(NodeRows),
+    Own(Box<dyn ErasedStore<T>>),
 }
 
-/// The database behind the entities of a shard.
-///
-/// An error or a panic fails one call with UNAVAILABLE, and `outpost status` shows it until the key works again. A replaced
-/// owner may still save, so a store should [fence](crate::fence) its writes.
-pub trait Store<T>: Send + Sync + 'static {
-    /// Returns an entity, or `None` for a new key. The future is dropped if the call ends first.
-    fn load(&self, key: &Key) -> impl Future<Output = Result<Option<StoredEntity<T>>, BoxError>> + Send;
+pub(super) type StoreFuture<'a, T> = BoxFuture<'a, Result<T, BoxError>>;
 
-    /// Writes all parts of an entity in one transaction, or deletes the entity if it is `None`.
-    ///
-    /// After an error, the write may have happened or not. The future runs to its end even if the call does not, for
-    /// [`Entities::store_timeout`] at most.
-    fn save(&self, key: &Key, entity: Option<StoredEntity<&T>>) -> impl Future<Output = Result<(), BoxError>> + Send;
-
-    /// Returns whether a write may still happen after [`Store::save`] has returned this error, as after a broken connection.
-    /// The key then fails until its shard has restarted, at an epoch that fences the write off.
-    ///
-    /// The default says so of each error. Return `false` for an answer of the database itself, to save that restart.
-    fn may_arrive_late(&self, _error: &BoxError) -> bool {
-        true
-    }
-
-    /// Returns the key and the [`StoredEntity::reminders`] of each entity in `range` that has some. A shard asks before it
-    /// serves after a crash. Keys outside the range are ignored, but a column with
-    /// [`key_hash`](crate::AsKey::key_hash) saves reading them.
-    fn reminders(&self, range: HashRange) -> impl Future<Output = Result<Vec<(Key, Vec<u8>)>, BoxError>> + Send;
-}
-
-type StoreFuture<'a, T> = BoxFuture<'a, Result<T, BoxError>>;
-
-/// A [`Store`] without its type.
-pub(super) trait ErasedStore<T>: Send + Sync {
-    fn load<'a>(&'a self, key: &'a Key) -> StoreFuture<'a, Option<StoredEntity<T>>>;
-    fn save<'a>(&'a self, entity: &'a Entity<T>) -> StoreFuture<'a, ()>;
-    fn may_arrive_late(&self, error: &BoxError) -> bool;
-    fn reminders(&self, range: HashRange) -> StoreFuture<'_, Vec<(Key, Vec<u8>)>>;
-}
-
-impl<T: EntityState, S: Store<T>> ErasedStore<T> for S {
-    fn load<'a>(&'a self, key: &'a Key) -> StoreFuture<'a, Option<StoredEntity<T>>> {
-        caught(async move { Store::load(self, key).await })
-    }
-
-    fn save<'a>(&'a self, entity: &'a Entity<T>) -> StoreFuture<'a, ()> {
-        let reminders = SavedReminders { reminders: entity.reminders().to_vec() }.encode_to_vec();
-        let answers = entity.answers().map(Answers::encode_to_vec).unwrap_or_default();
-        let stored = entity.exists.then_some(StoredEntity { state: &entity.state, reminders, answers });
-        caught(async move { Store::save(self, entity.key(), stored).await })
-    }
-
-    fn may_arrive_late(&self, error: &BoxError) -> bool {
-        Store::may_arrive_late(self, error)
-    }
-
-    fn reminders(&self, range: HashRange) -> StoreFuture<'_, Vec<(Key, Vec<u8>)>> {
-        Store::reminders(self, range).boxed()
-    }
+/// The reason why an entity was not saved. The texts are for people.
+#[derive(Debug, thiserror::Error)]
+enum Unsaved {
+    /// The state would not be read back. The store was not asked.
+    #[error("{0}")]
+    State(String),
+    #[error("{0}")]
+    Store(String),
 }
 
 /// Turns a panic of the store into its error.
-fn caught<'a, T>(access: impl Future<Output = Result<T, BoxError>> + Send + 'a) -> StoreFuture<'a, T> {
+pub(super) fn caught<'a, T>(access: impl Future<Output = Result<T, BoxError>> + Send + 'a) -> StoreFuture<'a, T> {
     let error = |panic: Box<dyn std::any::Any + Send>| Err(format!("it panicked: {}", panic_text(&*panic)).into());
     AssertUnwindSafe(access).catch_unwind().map(move |ended| ended.unwrap_or_else(error)).boxed()
 }
@@ -105,10 +58,28 @@ fn caught<'a, T>(access: impl Future<Output = Result<T, BoxError>> + Send + 'a) 
 impl<T: EntityState> Entities<T> {
     /// Prepares the shard to serve at an epoch. Loads no entity.
     pub(super) async fn activate(self: Arc<Self>, epoch: u64) -> Result<(), BoxError> {
-        let store = self
-            .store
-            .as_ref()
-            .ok_or("the module is durable, and its entities have no store: call `Entities::store`")?;
+        match &self.store {
+            None => return Err("the module is durable, and this node has no store; set `store.url`".into()),
+            Some(Backing::Node(rows)) => self.activate_in_node_store(rows).await?,
+            Some(Backing::Own(store)) => self.activate_in_own_store(&**store, epoch).await?,
+        }
+        if self.is_durable() {
+            // The previous owner may have run a version that was not durable.
+            Arc::clone(&self).save_all().await?;
+        }
+        self.table.epoch.store(epoch, Relaxed);
+        Ok(())
+    }
+
+    async fn activate_in_node_store(&self, rows: &NodeRows) -> Result<(), BoxError> {
+        rows.raise(&self.context).await?;
+        self.table.cells().retain(may_be_unsaved);
+        let awake: BTreeSet<Key> = self.table.cells().iter().map(|cell| cell.key.clone()).collect();
+        self.table.schedule.retain(|key| awake.contains(key));
+        Ok(())
+    }
+
+    async fn activate_in_own_store(&self, store: &dyn ErasedStore<T>, epoch: u64) -> Result<(), BoxError> {
         self.doubts.end();
         // After a gap in the epochs, another owner may have written to the store. So may the writer of a checkpoint.
         let last = self.table.epoch.load(Relaxed);
@@ -126,12 +97,12 @@ impl<T: EntityState> Entities<T> {
                 }
             }
         }
-        if self.is_durable() {
-            // The previous owner may have run a version that was not durable.
-            Arc::clone(&self).save_all().await?;
-        }
-        self.table.epoch.store(epoch, Relaxed);
         Ok(())
+    }
+
+    /// Returns the shard's rows, if they are in the node's store.
+    pub(super) fn node_rows(&self) -> Option<&NodeRows> {
+        if let Some(Backing::Node(rows)) = &self.store { Some(rows) } else { None }
     }
 
     /// Saves each entity whose changes the store lacks. No call may be able to begin.
@@ -154,7 +125,7 @@ impl<T: EntityState> Entities<T> {
     async fn flush(self: Arc<Self>, key: Key) -> Result<(), String> {
         let Some(cell) = self.table.cells().get(&key) else { return Ok(()) };
         match cell.entity.try_write() {
-            Ok(mut entity) if entity.is_unsaved => self.write(&mut entity).await,
+            Ok(mut entity) if entity.is_unsaved => self.write(&mut entity).await.map_err(|error| error.to_string()),
             // A durable entity has all that was answered in its store.
             Err(_) if !self.is_durable() => Err(format!("entity {key:?} is still busy")),
             _ => Ok(()),
@@ -179,7 +150,7 @@ impl<T: EntityState> Entities<T> {
         if self.doubts.has(key) {
             return Err(not_loaded());
         }
-        let stored = self.bounded(store.load(key)).await;
+        let stored = self.read(store, key).await;
         if let Some(stored) = stored.map_err(|error| failed(Access::Load, error))? {
             let damaged = |error: prost::DecodeError| failed(Access::Decode, error.to_string());
             let reminders = SavedReminders::decode(&*stored.reminders).map_err(damaged)?.reminders;
@@ -199,7 +170,15 @@ impl<T: EntityState> Entities<T> {
     pub(super) async fn is_loadable(&self, key: &Key) -> bool {
         let Some(store) = &self.store else { return true };
         let _turn = self.throttles().loads.acquire().await;
-        self.bounded(store.load(key)).await.is_ok()
+        self.read(store, key).await.is_ok()
+    }
+
+    async fn read(&self, store: &Backing<T>, key: &Key) -> Result<Option<StoredEntity<T>>, String> {
+        let load = match store {
+            Backing::Node(rows) => caught(rows.load(key, &self.table.versions)),
+            Backing::Own(store) => store.load(key),
+        };
+        self.bounded(|| info_span!("store.load"), load).await
     }
 
     /// Saves the change of a durable entity. If the save fails or the future is dropped, the next call loads the entity
@@ -218,40 +197,62 @@ impl<T: EntityState> Entities<T> {
 
     /// Saves an entity while the shard serves. Not cancel safe: if the future is dropped, the key is in doubt.
     pub(super) async fn save(&self, entity: &mut Entity<T>) -> Result<(), CallError> {
-        let is_saved = !self.doubts.has(entity.key()) && self.write(entity).await.is_ok();
-        is_saved.then_some(()).ok_or_else(|| CallError::NotSaved { module: self.context.module().clone() })
+        let module = || self.context.module().clone();
+        if self.doubts.has(entity.key()) {
+            return Err(CallError::NotSaved { module: module() });
+        }
+        self.write(entity).await.map_err(|unsaved| match unsaved {
+            Unsaved::State(problem) => {
+                tracing::warn!(module = %module(), key = ?entity.key(), "a change was undone: {problem}");
+                CallError::Unsavable { module: module(), problem }
+            }
+            Unsaved::Store(_) => CallError::NotSaved { module: module() },
+        })
     }
 
-    /// Writes an entity to the store. The error is a text for operators.
-    async fn write(&self, entity: &mut Entity<T>) -> Result<(), String> {
-        let Some(store) = &self.store else { return Ok(()) };
-        let under_way = self.doubts.save_begins(entity.key());
-        let save = store.save(entity).inspect(|saved| {
-            if !saved.as_ref().is_err_and(|error| store.may_arrive_late(error)) {
-                under_way.end();
+    /// Writes an entity to the store.
+    async fn write(&self, entity: &mut Entity<T>) -> Result<(), Unsaved> {
+        let save = match &self.store {
+            None => return Ok(()),
+            Some(Backing::Node(rows)) => {
+                let change = NodeRows::change(entity, &self.table.versions).map_err(Unsaved::State)?;
+                rows.save(change, &self.context).boxed()
             }
-        });
-        if let Err(error) = self.bounded(save.boxed()).await {
+            Some(Backing::Own(store)) => {
+                let under_way = self.doubts.save_begins(entity.key());
+                let save = store.save(entity).inspect(|saved| {
+                    if !saved.as_ref().is_err_and(|error| store.may_arrive_late(error)) {
+                        under_way.end();
+                    }
+                });
+                save.boxed()
+            }
+        };
+        if let Err(error) = self.bounded(|| info_span!("store.save"), save).await {
             // The fence may have refused the save. The table's other entities are then out of date too.
             self.table.epoch.store(0, Relaxed);
             self.health.failed(entity.key(), Access::Save, &error);
-            return Err(Access::Save.describe(entity.key(), &error));
+            return Err(Unsaved::Store(Access::Save.describe(entity.key(), &error)));
         }
         entity.is_unsaved = false;
         self.health.worked(entity.key(), Access::Save);
         Ok(())
     }
 
-    /// Waits for the store's answer. The error is a text for operators.
-    async fn bounded<R>(&self, access: StoreFuture<'_, R>) -> Result<R, String> {
+    /// Waits for the store's answer, and counts the time. The error is a text for operators.
+    pub(super) async fn bounded<R>(&self, span: fn() -> Span, access: StoreFuture<'_, R>) -> Result<R, String> {
         let limit = self.store_timeout;
-        let answer = timeout(limit, access).await;
+        let span = if CallContext::is_recorded() { span() } else { Span::none() };
+        let began = Instant::now();
+        let answer = timeout(limit, access).instrument(span).await;
+        let metrics = &self.context.tasks.supervisor().facts.observer.metrics;
+        metrics.store_us.fetch_add(began.elapsed().as_micros() as u64, Relaxed);
         let answer = answer.map_err(|_| format!("it has not answered within {limit:?} (`Entities::store_timeout`)"))?;
         answer.map_err(|error| with_causes(&*error))
     }
 }
 
 /// Returns whether the store may lack a change of a cell's entity.
-fn may_be_unsaved<T>(cell: &Cell<T>) -> bool {
+pub(super) fn may_be_unsaved<T>(cell: &Cell<T>) -> bool {
     cell.entity.try_read().map_or(true, |entity| entity.is_unsaved)
 }

@@ -129,6 +129,8 @@ impl<T: EntityState> Entities<T> {
         let cell = self.open_cell(key.clone()).await.ok()?;
         let mut entity = cell.entity.try_write().ok()?;
         self.load(&cell, &mut entity).await.ok()?;
+        // The entity may be in memory, while the question for one of its answers has failed.
+        self.health.worked(&key, Access::Load);
         if self.health.failures.lock().contains_key(&key) {
             self.context.tasks.gate().may_answer().ok()?;
             self.save(&mut entity).await.ok()?;

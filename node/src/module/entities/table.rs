@@ -20,22 +20,27 @@ use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::RwLock;
 
 use super::{
-    Entity, EntityState,
+    Entity, EntityState, Versions,
+    inbox::Inbox,
     memory::{NodeMemory, ShardMemory},
-    orders::Orders,
     schedule::Schedule,
 };
 use crate::{
-    host::census::{Census, Selection, UnparkOrder},
+    host::census::{Census, Order, Selection},
     machine::probes::{self, Rule},
+    module::StateParameter,
 };
 
 pub(super) struct Table<T> {
     cells: Mutex<Cells<T>>,
     pub(super) schedule: Schedule,
-    pub(super) orders: Orders,
+    pub(super) orders: Inbox,
     /// The epoch at which the table was last checked against its store; 0 if the store has failed since.
     pub(super) epoch: AtomicU64,
+    pub(super) versions: Versions<T>,
+    parameter: StateParameter,
+    /// Whether the node's store has the entities. A snapshot then leaves them out.
+    is_cache: AtomicBool,
 }
 
 pub(super) struct Cells<T> {
@@ -90,8 +95,14 @@ impl<T> PartialEq for CellByKey<T> {
 
 impl<T> Eq for CellByKey<T> {}
 
-impl<T> Default for Table<T> {
+impl<T: EntityState> Default for Table<T> {
     fn default() -> Self {
+        Self::new(Versions::default(), StateParameter::Entities)
+    }
+}
+
+impl<T: EntityState> Table<T> {
+    pub(super) fn new(versions: Versions<T>, parameter: StateParameter) -> Self {
         // Callers choose the keys, and must not know which ones collide.
         #[expect(clippy::mutable_key_type, reason = "only the key is hashed, and it never changes")]
         let all = HashSet::with_hasher(FixedState::with_seed(rand::random()));
@@ -102,11 +113,30 @@ impl<T> Default for Table<T> {
             unmeasured: VecDeque::new(),
             removed: None,
         });
-        Self { cells, schedule: Schedule::default(), orders: Orders::default(), epoch: AtomicU64::new(0) }
+        Self {
+            cells,
+            schedule: Schedule::default(),
+            orders: Inbox::default(),
+            epoch: AtomicU64::new(0),
+            versions,
+            parameter,
+            is_cache: AtomicBool::new(false),
+        }
     }
-}
 
-impl<T: EntityState> Table<T> {
+    pub(super) fn become_cache(&self) {
+        self.is_cache.store(true, Relaxed);
+    }
+
+    pub(super) fn is_cache(&self) -> bool {
+        self.is_cache.load(Relaxed)
+    }
+
+    /// Returns whether the entities are those of a service. Only they have reminders and answers.
+    pub(super) fn has_methods(&self) -> bool {
+        !self.parameter.needs_store()
+    }
+
     #[inline]
     pub(super) fn cells(&self) -> MutexGuard<'_, Cells<T>> {
         self.cells.lock()
@@ -235,7 +265,11 @@ impl<T: EntityState> Census for Table<T> {
         self.schedule.list(selection, limit)
     }
 
-    fn unpark(&self, order: UnparkOrder) {
+    fn keeps_answers(&self) -> bool {
+        self.has_methods()
+    }
+
+    fn order(&self, order: Order) {
         self.orders.add(order);
     }
 }

@@ -26,17 +26,21 @@ use tokio::{
     time::timeout,
 };
 use tonic::{Status, metadata::MetadataMap};
+use tracing::info_span;
 
 use super::{
     Entities, Entity, EntityState, KeyedService,
-    answers::{self, Answers, CallDigest},
+    answers::{self, Answers, MAX_IN_ENTITY, MAX_IN_NODE_STORE},
+    node_rows::NodeRows,
     reminder::firing_of,
     run_to_end::turn_begins,
+    store_health::Access,
     table::Cell,
 };
 use crate::{
     call::shard::key_field,
     context::{CallContext, caller::BaggageId, chain::Frame, error::CallError},
+    store::batch::{Answer, CallDigest},
     supervision::Incident,
 };
 
@@ -123,6 +127,9 @@ impl<T: EntityState> Visit<'_, T> {
             None => self.wait_to_write().await.map_err(CallError::into_inside_status)?,
         };
         self.holds();
+        if self.entities.is_durable() {
+            self.entities.check_store().map_err(CallError::into_inside_status)?;
+        }
         let mut turn = Turn { visit: self, entity, rare: None, is_running: false };
         if turn.entity.rare.is_some() || !metadata.is_empty() {
             turn.prepare(metadata).map_err(CallError::into_inside_status)?;
@@ -193,6 +200,24 @@ impl<T: EntityState> Visit<'_, T> {
     }
 }
 
+impl<T: EntityState> Entities<T> {
+    /// Refuses to begin a change that the store would most likely not take.
+    pub(super) fn check_store(&self) -> Result<(), CallError> {
+        match self.node_rows().is_some_and(|rows| rows.0.node.is_given_up()) {
+            true => Err(CallError::StoreAway { module: self.context.module().clone() }),
+            false => Ok(()),
+        }
+    }
+
+    async fn recall(&self, rows: &NodeRows, key: &Key, call: CallDigest) -> Result<Option<Answer>, CallError> {
+        let recall = async move { Ok(rows.0.recall(key, call).await?) };
+        self.bounded(|| info_span!("store.recall"), recall.boxed()).await.map_err(|error| {
+            self.health.failed(key, Access::Load, &error);
+            CallError::NotLoaded { module: self.context.module().clone() }
+        })
+    }
+}
+
 /// The turn of the one call that may change an entity.
 #[derive(Debug)]
 pub struct Turn<'a, T: EntityState> {
@@ -225,9 +250,9 @@ impl<T: EntityState> Turn<'_, T> {
     /// this call's response.
     ///
     /// # Errors
-    /// The call has run, and its response was not kept.
-    pub fn recall<R: Message + Default>(&mut self, metadata: &MetadataMap) -> Result<Option<R>, Status> {
-        let Visit { entities, baggage, .. } = self.visit;
+    /// The call has run, and its response was not kept. Or the store fails.
+    pub async fn recall<R: Message + Default>(&mut self, metadata: &MetadataMap) -> Result<Option<R>, Status> {
+        let Visit { entities, cell, baggage, .. } = self.visit;
         let Some(id) = metadata.get(CALL_ID).filter(|_| entities.store.is_some() && self.entity.firing().is_none())
         else {
             return Ok(None);
@@ -235,7 +260,13 @@ impl<T: EntityState> Turn<'_, T> {
         let client = baggage.and_then(BaggageId::client).map(|client| client.key()).unwrap_or_default();
         let call = answers::digest(self.visit.method_name(), id.as_encoded_bytes(), &client);
         let rare = self.rare.get_or_insert_default();
-        let Some(answer) = rare.answers.find(call) else {
+        let answer = match entities.node_rows() {
+            Some(rows) => {
+                entities.recall(rows, &cell.key, call).boxed().await.map_err(CallError::into_inside_status)?
+            }
+            None => rare.answers.find(call),
+        };
+        let Some(answer) = answer else {
             rare.call = Some(call);
             return Ok(None);
         };
@@ -251,7 +282,8 @@ impl<T: EntityState> Turn<'_, T> {
         self.is_running = false;
         let Visit { entities, cell, .. } = self.visit;
         if let Some(rare) = &mut self.rare {
-            rare.method_returned(&mut self.entity, response, entities.clock.now().0);
+            let most = if entities.node_rows().is_some() { MAX_IN_NODE_STORE } else { MAX_IN_ENTITY };
+            rare.method_returned(&mut self.entity, response, most, entities.clock.now().0);
         }
         if entities.is_durable() && self.close() {
             entities.write_through(cell, &mut self.entity).boxed().await.map_err(CallError::into_inside_status)?;
@@ -285,7 +317,9 @@ impl<T: EntityState> Turn<'_, T> {
         let entity = &mut *self.entity;
         if let Some(rare) = self.rare.take() {
             let reminders = entity.rare.take().map(|rare| rare.reminders).unwrap_or_default();
-            entity.set_rare(reminders, if entity.exists { rare.answers } else { Answers::default() });
+            // The node's store also knows the call that has deleted an entity.
+            let has_answers = entity.exists || self.visit.entities.node_rows().is_some();
+            entity.set_rare(reminders, if has_answers { rare.answers } else { Answers::default() });
         }
         for reminder in entity.rare.iter_mut().flat_map(|rare| &mut rare.reminders) {
             reminder.begin_delay(|| self.visit.entities.clock.now().0);
@@ -319,7 +353,13 @@ impl<T: EntityState> Turn<'_, T> {
 
 impl RareTurn {
     /// Ends the firing of a method that has succeeded, and keeps the answer of one that has changed the entity.
-    fn method_returned<T>(&mut self, entity: &mut Entity<T>, response: Option<&impl Message>, now_ms: u64) {
+    fn method_returned<T>(
+        &mut self,
+        entity: &mut Entity<T>,
+        response: Option<&impl Message>,
+        most_bytes: usize,
+        now_ms: u64,
+    ) {
         if let Some(firing) = self.firing.as_deref().filter(|_| response.is_some()) {
             if let Some(rare) = &mut entity.rare {
                 rare.reminders.retain_mut(|reminder| reminder.firing() != firing || reminder.advance(now_ms));
@@ -327,7 +367,8 @@ impl RareTurn {
             entity.is_touched = true;
         }
         if let Some(call) = self.call.filter(|_| entity.is_touched) {
-            self.answers.keep(call, response, now_ms);
+            let kept = response.filter(|response| response.encoded_len() <= most_bytes);
+            self.answers.keep(call, kept.map(Message::encode_to_vec), now_ms);
         }
     }
 }

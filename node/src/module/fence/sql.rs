@@ -8,45 +8,7 @@ use std::iter::successors;
 use outpost_proto::id::ModuleName;
 
 use super::Fence;
-
-/// The table has a row for each module and shard that has ever served.
-macro_rules! create_table {
-    () => {
-        "CREATE TABLE IF NOT EXISTS outpost_fence (shard TEXT PRIMARY KEY, module TEXT NOT NULL, owner TEXT NOT NULL, \
-         epoch BIGINT NOT NULL, holder TEXT NOT NULL)"
-    };
-}
-
-/// Lets PostgreSQL run one raise at a time. The number is `outpost` in ASCII.
-macro_rules! lock {
-    () => {
-        "SELECT pg_advisory_xact_lock(31372865377891188)"
-    };
-}
-
-/// The databases that [`Fence`] has statements for.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
-pub enum Dialect {
-    /// SQLite. Begin each transaction that writes, and each raise, with `BEGIN IMMEDIATE`.
-    Sqlite,
-    /// PostgreSQL.
-    Postgres,
-}
-
-impl Dialect {
-    /// Returns the statements that create the fence's table, unless it exists. Several nodes may run them at once.
-    ///
-    /// Send them as one batch, outside of a transaction.
-    #[must_use]
-    pub fn table(self) -> &'static str {
-        match self {
-            Self::Sqlite => create_table!(),
-            // Without the lock, one of two sessions fails.
-            Self::Postgres => concat!(lock!(), "; ", create_table!()),
-        }
-    }
-}
+use crate::store::dialect::{Dialect, POSTGRES_LOCK};
 
 impl Fence {
     /// Returns the statements that shut out the earlier owners of this shard, and of the shards that it was split from.
@@ -69,7 +31,7 @@ impl Fence {
             statements.extend([
                 // At a stricter level, the statements below would not see what they have waited for.
                 "SET TRANSACTION ISOLATION LEVEL READ COMMITTED".to_owned(),
-                lock!().to_owned(),
+                POSTGRES_LOCK.to_owned(),
                 // A frozen owner would hold its row for ever. A row's `xmax` is the transaction that has locked it.
                 format!(
                     "SELECT pg_terminate_backend(pid) FROM pg_locks WHERE granted AND transactionid::text IN \

@@ -11,7 +11,7 @@ use std::{
 
 use futures_util::FutureExt as _;
 use outpost_placement::{
-    Command, Interface, Limits, ModuleDeclaration, Node as Record, Registration, Rejection, Versions,
+    Command, Interface, Limits, ModuleDeclaration, Node as Record, Registration, Rejection, StoreReach, Versions,
 };
 use outpost_proto::{
     cluster::v1::handoff_server::HandoffServer,
@@ -65,6 +65,8 @@ pub(crate) struct Applicant<'a> {
     pub(crate) cluster: &'a str,
     pub(crate) settings: &'a Settings,
     pub(crate) declaration: Declaration,
+    /// The store that the node reaches, if its program needs one.
+    pub(crate) store: Option<StoreReach>,
     pub(crate) credentials: Credentials,
     pub(crate) table: Arc<Table>,
     pub(crate) facts: Arc<Facts>,
@@ -276,7 +278,7 @@ impl Applicant<'_> {
 
     /// Returns the parts of this node's registration that are the same in each attempt.
     fn registration(&self, identity: &Identity) -> Registration {
-        let Settings { node, cluster, checkpoints, .. } = self.settings;
+        let Settings { node, cluster, store, checkpoints, .. } = self.settings;
         let record = Record {
             generation: identity.generation,
             marker: identity.marker.clone(),
@@ -297,7 +299,8 @@ impl Applicant<'_> {
             left: false,
             left_at: Timestamp(0),
             protocol: ProtocolLevel::CURRENT,
-            keeps_checkpoints: node.data_dir.is_some() && checkpoints.url.is_empty(),
+            keeps_checkpoints: node.data_dir.is_some() && checkpoints.url.is_empty() && store.url.expose().is_empty(),
+            store: self.store.clone(),
             build: disk::program_stamp(),
         };
         let mut before = identity.starts.clone();

@@ -58,6 +58,12 @@ pub(crate) enum AdminError {
     Forbidden(#[from] OperatorDenial),
     #[error("{0}")]
     CommandRejected(#[from] Rejection),
+    #[error("module `{0}` has no entities in the store; only a module with `.durable()` and without `OwnStore` has")]
+    NotStored(ModuleName),
+    #[error("a key has {0} bytes; it must have 1 to 1024")]
+    BadKey(usize),
+    #[error("{0}")]
+    Store(String),
     #[error("{0}")]
     Propose(#[from] ProposeError),
 }
@@ -81,6 +87,7 @@ impl From<AdminError> for Status {
             | AdminError::NoFormat(_)
             | AdminError::NoCluster(_)
             | AdminError::NoReason
+            | AdminError::BadKey(_)
             | AdminError::BadVoters(_)
             | AdminError::Faults(_) => Code::InvalidArgument,
             AdminError::PlacementChanged { .. } | AdminError::ModuleChanged { .. } => Code::Aborted,
@@ -89,12 +96,13 @@ impl From<AdminError> for Status {
             | AdminError::CannotAbort { .. }
             | AdminError::WouldLose { .. }
             | AdminError::NoReplicas(_)
+            | AdminError::NotStored(_)
             | AdminError::StillAlive(_) => Code::FailedPrecondition,
             AdminError::CommandRejected(refused) => match refused {
                 Rejection::SpecChanged { .. } | Rejection::AssignmentChanged { .. } | Rejection::Uncompared { .. } => {
                     Code::Aborted
                 }
-                Rejection::NoNode(_) => Code::NotFound,
+                Rejection::NoNode(_) | Rejection::NoStore(_) => Code::NotFound,
                 Rejection::Founded
                 | Rejection::Superseded { .. }
                 | Rejection::Retired(_)
@@ -112,7 +120,7 @@ impl From<AdminError> for Status {
                 | OperatorDenial::Module { .. }
                 | OperatorDenial::Wide { .. } => Code::PermissionDenied,
             },
-            AdminError::Propose(_) => Code::Unavailable,
+            AdminError::Store(_) | AdminError::Propose(_) => Code::Unavailable,
         };
         Status::new(code, error.to_string())
     }

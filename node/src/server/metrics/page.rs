@@ -88,6 +88,16 @@ impl<'a> Page<'a> {
         })
     }
 
+    /// Writes a histogram of counts. Each bucket has its upper bound, and nothing is above the last one.
+    pub(crate) fn sizes(&mut self, about: Description, buckets: Vec<(u64, u64)>, sum: u64) -> fmt::Result {
+        self.family(&about, None, MetricType::Histogram, [([], buckets)], |mut encoder, buckets| {
+            let count = buckets.iter().map(|(_, count)| count).sum();
+            let bounded = buckets.into_iter().map(|(bound, count)| (bound as f64, count));
+            let buckets: Vec<_> = bounded.chain([(f64::INFINITY, 0)]).collect();
+            encoder.encode_histogram::<NoLabelSet>(sum as f64, count, &buckets, None)
+        })
+    }
+
     fn family<'v, const N: usize, V>(
         &mut self,
         Description(name, help): &Description,

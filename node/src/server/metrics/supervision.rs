@@ -24,6 +24,13 @@ pub(super) fn write(page: &mut Page<'_>, modules: &[SupervisedModule]) -> fmt::R
         }),
     )?;
 
+    let stored =
+        modules.iter().filter(|it| it.store_us > 0).map(|it| ([("module", &*it.name)], it.store_us as f64 / 1e6));
+    page.seconds(
+        Description("module_store", "The time that a module has waited for the store of its entities."),
+        stored,
+    )?;
+
     let problems = || {
         modules.iter().flat_map(|module| {
             module.problems.iter().map(|problem| ([("module", &*module.name), ("kind", &*problem.kind)], problem))

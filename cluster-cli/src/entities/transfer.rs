@@ -1,0 +1,148 @@
+//! Exports and imports all entities of a module, a page at a time.
+
+use std::{
+    fs::File,
+    io::{self, BufRead as _, BufReader, Write as _},
+    path::Path,
+    time::Duration,
+};
+
+use outpost_proto::admin::v1::{EntitiesRequest, PutEntitiesRequest, StoredEntity};
+use serde_json::json;
+use tempfile::NamedTempFile;
+use tokio::time::{Instant, sleep};
+use tonic::Code;
+
+use super::{Entities, line::Line, progress::Progress};
+use crate::{
+    args::{
+        common::DataOutput,
+        entities::{ExportArgs, ImportArgs},
+    },
+    change::asker,
+    error::CliError,
+    output::Output,
+    status::printable,
+};
+
+/// The most entities of a page.
+const PAGE: usize = 1000;
+/// The size at which a page of an import takes no further line, in bytes.
+const PAGE_BYTES: usize = 1 << 20;
+/// How long a page is sent again while a shard or the store is away. A take-over ends sooner.
+const PATIENCE: Duration = Duration::from_secs(20);
+const PAUSE: Duration = Duration::from_millis(500);
+
+fn unusable(path: &Path, verb: &str, error: &io::Error) -> CliError {
+    CliError::Refusal(format!("can't {verb} {}: {error}", path.display()))
+}
+
+pub(super) async fn export(args: &ExportArgs, out: &mut Output) -> Result<(), CliError> {
+    let entities = Entities::of(&args.module, &args.node).await?;
+    let Some(path) = &args.file else {
+        return each_page(&entities, async |lines| out.print(&lines).await).await.map(drop);
+    };
+    let unwritable = |error: io::Error| unusable(path, "write", &error);
+    let folder = path.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."));
+    let mut file = NamedTempFile::new_in(folder).map_err(unwritable)?;
+    let count = each_page(&entities, async |lines| file.write_all(lines.as_bytes()).map_err(unwritable)).await?;
+    file.as_file().sync_all().map_err(unwritable)?;
+    file.persist(path).map_err(|failed| unwritable(failed.error))?;
+    out.print(&format!("exported {} of {} to {}", counted(count), entities.module, path.display())).await
+}
+
+/// Passes the lines of each page on, and returns their number.
+async fn each_page(
+    entities: &Entities,
+    mut take: impl AsyncFnMut(String) -> Result<(), CliError>,
+) -> Result<u64, CliError> {
+    let request = |after, count| EntitiesRequest { after, limit: PAGE as u32, count, ..EntitiesRequest::default() };
+    let mut page = entities.read(request(None, true)).await?;
+    let mut progress = Progress::new("exported", page.total);
+    while let Some(last) = page.entities.last() {
+        take(page.entities.iter().map(|entity| Line::write(entity) + "\n").collect()).await?;
+        progress.add(page.entities.len());
+        page = patiently(async || entities.read(request(Some(last.key.clone()), false)).await).await?;
+    }
+    Ok(progress.count)
+}
+
+pub(super) async fn import(args: &ImportArgs, out: &mut Output) -> Result<(), CliError> {
+    let entities = Entities::of(&args.module, &args.change.node).await?;
+    let request = |entities, check_only| PutEntitiesRequest {
+        entities,
+        overwrite: args.overwrite,
+        by: asker(args.change.by.as_deref()),
+        why: args.why.clone(),
+        check_only,
+        ..PutEntitiesRequest::default()
+    };
+    let mut checked = Progress::new("checked", None);
+    for page in pages(&args.file)? {
+        let page = page?;
+        checked.add(page.len());
+        let refused = |error| CliError::Failed(printable(&format!("nothing was imported: {error}")));
+        entities.write(request(page, true)).await.map_err(refused)?;
+    }
+    let mut sent = Progress::new("imported", Some(checked.count));
+    let mut written = 0;
+    for page in pages(&args.file)? {
+        let page = page?;
+        let result = patiently(async || entities.write(request(page.clone(), false)).await).await;
+        let broken = |error| format!("the import has broken off after {}; run it again: {error}", counted(sent.count));
+        written += result.map_err(|error| CliError::Failed(printable(&broken(error))))?;
+        sent.add(page.len());
+    }
+    let kept = sent.count - written;
+    let imported = format!("imported {} into {}", counted(written), entities.module);
+    match args.change.output {
+        DataOutput::Json => out.print_json(&json!({"imported": written, "existed": kept})).await,
+        DataOutput::Table if kept == 0 => out.print(&imported).await,
+        DataOutput::Table => {
+            out.print(&format!("{imported}; {kept} existed, and only --overwrite replaces them")).await
+        }
+    }
+}
+
+/// Reads a file in pages.
+fn pages(path: &Path) -> Result<impl Iterator<Item = Result<Vec<StoredEntity>, CliError>>, CliError> {
+    let unreadable = |error: io::Error| unusable(path, "read", &error);
+    if !path.metadata().map_err(unreadable)?.is_file() {
+        return Err(unreadable(io::Error::other("it is read twice, so it must be a plain file")));
+    }
+    let mut lines = (1_u64..).zip(BufReader::new(File::open(path).map_err(unreadable)?).lines());
+    let mut next_page = move || {
+        let mut page = Vec::new();
+        let mut bytes = 0;
+        while page.len() < PAGE && bytes < PAGE_BYTES {
+            let Some((number, line)) = lines.next() else { break };
+            let line = line.map_err(unreadable)?;
+            bytes += line.len();
+            let bad = |problem| CliError::Refusal(printable(&format!("{}, line {number}: {problem}", path.display())));
+            let line = line.trim_start_matches('\u{feff}').trim();
+            if !line.is_empty() {
+                page.push(Line::read(line).map_err(bad)?);
+            }
+        }
+        Ok(Some(page).filter(|_| bytes > 0))
+    };
+    Ok(std::iter::from_fn(move || next_page().transpose()))
+}
+
+/// Makes a request again while the cluster says that it may work later.
+async fn patiently<T>(request: impl AsyncFn() -> Result<T, CliError>) -> Result<T, CliError> {
+    let began = Instant::now();
+    loop {
+        match request().await {
+            Err(CliError::Answered(answer)) if answer.code() == Code::Unavailable && began.elapsed() < PATIENCE => {
+                eprintln!("waiting: {answer}");
+                sleep(PAUSE).await;
+            }
+            result => return result,
+        }
+    }
+}
+
+fn counted(entities: u64) -> String {
+    if entities == 1 { "1 entity".to_owned() } else { format!("{entities} entities") }
+}

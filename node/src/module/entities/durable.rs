@@ -1,0 +1,203 @@
+//! Defines [`Durable`] and [`DurableMap`]: entities in the node's store, for a service of any shape.
+
+use std::sync::Arc;
+
+use futures_util::FutureExt as _;
+use outpost_proto::shard::{AsKey, Key};
+use tokio::{sync::RwLockWriteGuard, time::timeout};
+use tonic::Status;
+
+use super::{Entities, Entity, EntityState, Versions, maker, table::Cell};
+use crate::{
+    call::shard::key_field,
+    context::error::CallError,
+    module::{Needs, Parameter, StateParameter, Supply},
+};
+
+/// The key of a [`Durable`] in the store.
+const ONLY_KEY: &str = "value";
+
+/// One value that survives a crash. A parameter of a module's factory, which makes the module durable. Cheap to clone.
+///
+/// The value is `T::default()` until its first change. Each change writes the whole value, so keep it small. It can be used
+/// once the instance serves: in calls, in supervised tasks, and in [`Context::on_activate`](crate::Context::on_activate).
+///
+/// ```
+/// use outpost::Durable;
+/// use serde::{Deserialize, Serialize};
+/// use tonic::Status;
+///
+/// #[derive(Default, Serialize, Deserialize)]
+/// struct Limits {
+///     daily: u64,
+/// }
+///
+/// async fn raise(limits: &Durable<Limits>) -> Result<u64, Status> {
+///     limits.change(|it| it.daily += 500).await?;
+///     limits.read(|it| it.daily).await
+/// }
+/// ```
+#[derive(Debug)]
+pub struct Durable<T>(DurableMap<T>);
+
+/// A value for each key, which survives a crash. A parameter of a module's factory, which makes the module durable. Cheap to
+/// clone.
+///
+/// This is for a service that [`Entities`] do not suit: it has streams, or its methods make their keys themselves. A value is
+/// `T::default()` until its first change. In a sharded module, each shard has only the keys of its own range.
+///
+/// ```
+/// use outpost::DurableMap;
+/// use tonic::Status;
+///
+/// async fn take_one(stock: &DurableMap<u32>, product: &str) -> Result<(), Status> {
+///     let take = |left: &mut u32| {
+///         *left = left.checked_sub(1).ok_or_else(|| Status::failed_precondition("sold out"))?;
+///         Ok(())
+///     };
+///     stock.try_change(product, take).await
+/// }
+/// ```
+#[derive(Debug)]
+pub struct DurableMap<T>(Arc<Entities<T>>);
+
+impl<T: EntityState> Durable<T> {
+    /// Looks at the value as the store has it.
+    ///
+    /// # Errors
+    /// As for [`DurableMap::read`].
+    pub async fn read<R>(&self, look: impl FnOnce(&T) -> R) -> Result<R, Status> {
+        self.0.read(ONLY_KEY, look).await
+    }
+
+    /// Changes the value, and returns after the commit.
+    ///
+    /// # Errors
+    /// As for [`DurableMap::change`].
+    /// # Cancel safety
+    /// If the future is dropped, the change is stored whole or not at all.
+    pub async fn change<R>(&self, edit: impl FnOnce(&mut T) -> R) -> Result<R, Status> {
+        self.0.change(ONLY_KEY, edit).await
+    }
+
+    /// Changes the value like [`Durable::change`], unless `edit` fails.
+    ///
+    /// # Errors
+    /// As for [`DurableMap::try_change`].
+    pub async fn try_change<R>(&self, edit: impl FnOnce(&mut T) -> Result<R, Status>) -> Result<R, Status> {
+        self.0.try_change(ONLY_KEY, edit).await
+    }
+}
+
+impl<T: EntityState> DurableMap<T> {
+    /// Looks at the value of a key as the store has it. Only a key that is not in memory costs a request.
+    ///
+    /// # Errors
+    /// UNAVAILABLE if the store fails. INVALID_ARGUMENT unless the key has 1 to 1,024 bytes, and belongs to this shard.
+    /// ABORTED if changes hold the key for five seconds.
+    pub async fn read<R>(&self, key: &(impl AsKey + ?Sized), look: impl FnOnce(&T) -> R) -> Result<R, Status> {
+        let cell = self.cell(Key::new(key)).await?;
+        if let Some(entity) = cell.entity.try_read().ok().filter(|entity| entity.is_loaded) {
+            return Ok(look(&entity.state));
+        }
+        let mut entity = self.lock(&cell).await?;
+        self.0.load(&cell, &mut entity).boxed().await?;
+        Ok(look(&entity.state))
+    }
+
+    /// Changes the value of a key, and returns after the commit. Changes of one key take turns, and no read sees one before
+    /// its commit. A panic of `edit` undoes the change.
+    ///
+    /// # Errors
+    /// The errors of [`DurableMap::read`]. INTERNAL, with the field, if the value would not be read back as
+    /// it is. After UNAVAILABLE, the change may be stored or not, and the next read tells which.
+    /// # Cancel safety
+    /// If the future is dropped, the change is stored whole or not at all.
+    pub async fn change<R>(&self, key: &(impl AsKey + ?Sized), edit: impl FnOnce(&mut T) -> R) -> Result<R, Status> {
+        self.try_change(key, |value| Ok(edit(value))).await
+    }
+
+    /// Changes the value of a key like [`DurableMap::change`], unless `edit` fails.
+    ///
+    /// # Errors
+    /// The error of `edit`, which undoes the change, or one of [`DurableMap::change`].
+    pub async fn try_change<R>(
+        &self,
+        key: &(impl AsKey + ?Sized),
+        edit: impl FnOnce(&mut T) -> Result<R, Status>,
+    ) -> Result<R, Status> {
+        let cell = self.cell(Key::new(key)).await?;
+        let mut entity = self.lock(&cell).await?;
+        self.0.check_store()?;
+        self.0.load(&cell, &mut entity).boxed().await?;
+        // Unless the edit succeeds, the next use loads the value again.
+        let mut changed = entity.unload();
+        let result = edit(&mut changed.state)?;
+        *entity = Entity { exists: true, ..changed };
+        self.0.write_through(&cell, &mut entity).boxed().await?;
+        Ok(result)
+    }
+
+    /// Deletes the value of a key, and returns after the commit.
+    ///
+    /// # Errors
+    /// As for [`DurableMap::change`].
+    /// # Cancel safety
+    /// If the future is dropped, the value may be deleted or not.
+    pub async fn remove(&self, key: &(impl AsKey + ?Sized)) -> Result<(), Status> {
+        let cell = self.cell(Key::new(key)).await?;
+        let mut entity = self.lock(&cell).await?;
+        entity.unload();
+        entity.is_loaded = true;
+        Ok(self.0.write_through(&cell, &mut entity).boxed().await?)
+    }
+
+    fn cell(&self, key: Key) -> impl Future<Output = Result<Arc<Cell<T>>, CallError>> + Send {
+        async move {
+            key_field::check("key", key.as_bytes())?;
+            if !self.0.context.range().contains(&key) {
+                return Err(key_field::fault("key", "belongs to another shard than the call"));
+            }
+            self.0.open_cell(key).await
+        }
+        .boxed()
+    }
+
+    async fn lock<'a>(&self, cell: &'a Cell<T>) -> Result<RwLockWriteGuard<'a, Entity<T>>, CallError> {
+        let wait = self.0.max_wait;
+        let busy = |_| CallError::EntityBusy(format!("changes have held key {:?} for {wait:?}", cell.key));
+        timeout(wait, cell.entity.write()).await.map_err(busy)
+    }
+}
+
+impl<T: EntityState> Parameter for DurableMap<T> {
+    fn declare(needs: &mut Needs) {
+        needs.states.push(maker(StateParameter::DurableMap, Versions::<T>::default()));
+    }
+
+    fn take(supply: &mut Supply) -> Self {
+        Self(Entities::take(supply).start())
+    }
+}
+
+impl<T: EntityState> Parameter for Durable<T> {
+    fn declare(needs: &mut Needs) {
+        needs.states.push(maker(StateParameter::Durable, Versions::<T>::default()));
+    }
+
+    fn take(supply: &mut Supply) -> Self {
+        Self(DurableMap::take(supply))
+    }
+}
+
+impl<T> Clone for DurableMap<T> {
+    fn clone(&self) -> Self {
+        Self(Arc::clone(&self.0))
+    }
+}
+
+impl<T> Clone for Durable<T> {
+    fn clone(&self) -> Self {
+        Self(self.0.clone())
+    }
+}

@@ -1,0 +1,111 @@
+//! Keeps the entities of a shard in the node's store: turns an entity into a row and back, and follows the store's condition.
+
+use std::{future::pending, sync::Arc};
+
+use outpost_proto::{id::ModuleName, shard::Key};
+use prost::Message as _;
+
+use super::{
+    Entities, Entity, EntityState, Versions,
+    own_store::StoredEntity,
+    reminder::{SavedReminders, wanted_from},
+    versions::Encoded,
+};
+use crate::{
+    BoxError,
+    module::{Context, json},
+    store::{
+        batch::{Change, Row},
+        engine::StoreError,
+        node_store::NodeStore,
+        shard_store::ShardStore,
+    },
+    supervision::Problem,
+};
+
+/// The most bytes of a state with its reminders. All calls of a node wait for the batch that has it.
+const MAX_ROW: usize = 2 << 20;
+
+#[derive(Debug)]
+pub(super) struct NodeRows(pub(super) ShardStore);
+
+impl NodeRows {
+    pub(super) fn new(store: Arc<NodeStore>, shard: &ModuleName) -> Self {
+        Self(ShardStore::new(store, shard.clone()))
+    }
+
+    /// Shuts the shard's earlier owners out.
+    pub(super) async fn raise(&self, context: &Context) -> Result<(), BoxError> {
+        let fence = context.fence();
+        let statements = fence.raise(self.0.node.database.dialect());
+        let raised = self.0.raise(context.recorded_store().as_deref(), statements, fence.token()).await;
+        self.explain(raised, context).await
+    }
+
+    pub(super) async fn load<T: EntityState>(
+        &self,
+        key: &Key,
+        versions: &Versions<T>,
+    ) -> Result<Option<StoredEntity<T>>, BoxError> {
+        let Some(Row { version, state, reminders }) = self.0.load(key).await? else { return Ok(None) };
+        Ok(Some(StoredEntity { state: versions.read(version, Encoded::Json(&state))?, reminders, answers: Vec::new() }))
+    }
+
+    /// Returns all that the store must write for an entity. Takes the entity's answer, which only the store keeps.
+    ///
+    /// # Errors
+    /// The state would not be read back as it is, or is too large.
+    pub(super) fn change<T: EntityState>(entity: &mut Entity<T>, versions: &Versions<T>) -> Result<Change, String> {
+        let answer = entity.rare.as_mut().and_then(|rare| std::mem::take(&mut rare.answers).into_last());
+        let row = if entity.exists { Some(row(entity, versions)?) } else { None };
+        let reminders = entity.reminders();
+        let due_ms = wanted_from(reminders).map(|due_ms| i64::try_from(due_ms).unwrap_or(i64::MAX));
+        Ok(Change { key: entity.key().clone(), row, reminder_count: reminders.len() as i64, due_ms, answer })
+    }
+
+    pub(super) async fn save(&self, change: Change, context: &Context) -> Result<(), BoxError> {
+        self.explain(self.0.save(change).await, context).await
+    }
+
+    /// Names the owner that has fenced this one off. The check also reports it, and restarts an instance that serves.
+    async fn explain(&self, result: Result<(), StoreError>, context: &Context) -> Result<(), BoxError> {
+        if result == Err(StoreError::Fenced) {
+            context.fence().check(self.0.stored_token().await?.as_deref())?;
+        }
+        Ok(result?)
+    }
+}
+
+fn row<T: EntityState>(entity: &Entity<T>, versions: &Versions<T>) -> Result<Row, String> {
+    let state = json::encode_checked(&entity.state)?;
+    let reminders = SavedReminders { reminders: entity.reminders().to_vec() }.encode_to_vec();
+    match state.len() + reminders.len() {
+        0..=MAX_ROW => Ok(Row { version: versions.current().into(), state, reminders }),
+        size => Err(format!("the entity has {size} bytes, and may have {MAX_ROW}; divide it among more keys")),
+    }
+}
+
+impl<T: EntityState> Entities<T> {
+    /// Shows an outage of the node's store, and restarts the shard if that store has gone back. Never returns.
+    pub(super) async fn follow_store(&self) {
+        let Some(NodeRows(rows)) = self.node_rows() else { return pending().await };
+        let supervisor = self.context.tasks.supervisor();
+        let shard = self.context.module();
+        let mut conditions = rows.node.condition();
+        loop {
+            let condition = conditions.borrow_and_update().clone();
+            if rows.era() != Some(condition.era) {
+                self.context.tasks.renew("its store was restored or replaced");
+            }
+            match &condition.outage {
+                Some(error) => {
+                    let text = format!("the store at {} is away: {error}", rows.node.database.place);
+                    supervisor.problem_begins(Problem::StoreAway, shard, &text);
+                }
+                None => supervisor.problem_ends(Problem::StoreAway, shard),
+            }
+            // `rows` keeps the channel open.
+            let _ = conditions.changed().await;
+        }
+    }
+}

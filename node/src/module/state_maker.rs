@@ -1,0 +1,49 @@
+//! Defines [`StateMaker`]: what a module's registration knows of its state.
+
+use std::{any::TypeId, sync::Arc};
+
+use super::snapshot::{ErasedState, Snapshot};
+
+/// The parameters of a factory that are a state.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum StateParameter {
+    State,
+    Entities,
+    OwnStore,
+    DurableMap,
+    Durable,
+}
+
+impl StateParameter {
+    /// Returns whether a durable module keeps this state in the node's store.
+    pub(super) fn may_use_store(self) -> bool {
+        self == Self::Entities || self.needs_store()
+    }
+
+    pub(super) fn needs_store(self) -> bool {
+        matches!(self, Self::DurableMap | Self::Durable)
+    }
+}
+
+/// Makes the empty state of each new instance of a module. Cheap to clone.
+#[derive(Clone)]
+pub(crate) struct StateMaker {
+    pub(super) parameter: StateParameter,
+    /// The type of each entity's state, if the state has entities.
+    pub(super) entity_type: Option<TypeId>,
+    pub(super) make: Arc<dyn Fn() -> ErasedState + Send + Sync>,
+}
+
+impl StateMaker {
+    pub(crate) fn of<T: Snapshot>() -> Self {
+        let make = Arc::new(|| ErasedState::of(Arc::new(T::default()), None));
+        Self { parameter: StateParameter::State, entity_type: None, make }
+    }
+
+    /// Runs the module's own code, which may panic.
+    pub(crate) fn make(&self) -> ErasedState {
+        (self.make)()
+    }
+}
+
+debug_fields!(StateMaker { parameter });

@@ -1,0 +1,36 @@
+//! Keeps the durable state of a node's modules in SQLite or in PostgreSQL.
+//!
+//! ```text
+//! shard ─┬─ raise ─▶ queue ─▶ the fences of many shards ──────────────┐
+//!        ├─ save ──▶ queue ─▶ a batch: number, fences, rows, answers ─┼─▶ engine
+//!        └─ load ──▶ queue ─▶ many keys, and the last batch's number ─┘
+//! ```
+//!
+//! Each queue sends what has gathered during its last request, across shards and modules. It has no timer.
+//!
+//! **Invariant:** a batch is one transaction. It changes a shard only while that shard's fence names this node, and only if
+//! the store has each batch that it has confirmed, and no later one (INV-12).
+
+pub(crate) mod batch;
+pub(crate) mod checkpoints;
+mod committer;
+pub(crate) mod condition;
+pub(crate) mod database;
+pub(crate) mod dialect;
+pub(crate) mod engine;
+pub(crate) mod figures;
+pub(crate) mod location;
+mod mark;
+pub(crate) mod node_store;
+#[cfg(feature = "postgres")]
+mod postgres;
+mod queue;
+pub(crate) mod scans;
+pub(crate) mod shard_store;
+#[cfg(feature = "simulation")]
+pub(crate) mod simulated;
+#[cfg(feature = "sqlite")]
+mod sqlite;
+#[cfg(test)]
+#[cfg(feature = "sqlite")]
+mod tests;

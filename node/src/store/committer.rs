@@ -1,0 +1,132 @@
+//! Makes one attempt to commit a group of writes, and finds out why a store refuses a batch.
+
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+use tokio::{sync::watch, time::Instant};
+
+use super::{
+    batch::{Batch, Mark, Position, Tenure, Write},
+    condition::Condition,
+    database::Database,
+    engine::StoreError,
+    queue::Results,
+};
+use crate::machine::ClusterClock;
+
+/// The node as a writer of its store. Only one attempt may run at a time.
+#[derive(Debug)]
+pub(super) struct Committer {
+    database: Arc<Database>,
+    condition: watch::Sender<Condition>,
+    clock: ClusterClock,
+    /// The name of the node's row in the store.
+    pub(super) writer: String,
+    numbers: Mutex<Numbers>,
+}
+
+#[derive(Debug)]
+struct Numbers {
+    /// The position of the last attempt.
+    sent: Position,
+    /// The last batch that the store has confirmed, to this process or to an earlier one.
+    confirmed: Option<Mark>,
+    /// Whether the node has compared the store with `confirmed`, and no batch was out of its order since.
+    is_enrolled: bool,
+}
+
+impl Committer {
+    pub(super) fn new(
+        database: Arc<Database>,
+        condition: watch::Sender<Condition>,
+        clock: ClusterClock,
+        first: Mark,
+        confirmed: Option<Mark>,
+    ) -> Self {
+        let numbers = Mutex::new(Numbers { sent: first.position, confirmed, is_enrolled: false });
+        Self { database, condition, clock, writer: first.writer, numbers }
+    }
+
+    /// Returns the last batch that the store has confirmed, unless the node has yet to find out which store it has.
+    pub(super) fn confirmed(&self) -> Option<Mark> {
+        let numbers = self.numbers.lock();
+        numbers.confirmed.clone().filter(|_| numbers.is_enrolled)
+    }
+
+    /// Checks that an instance has raised its fence in the store as it is now.
+    pub(super) fn check(&self, tenure: &Tenure) -> Result<(), StoreError> {
+        let is_current = tenure.era == self.condition.borrow().era;
+        is_current.then_some(()).ok_or_else(|| StoreError::Refused("it was restored or replaced".to_owned()))
+    }
+
+    pub(super) async fn attempt(&self, writes: Vec<Write>) -> Results<()> {
+        let confirmed = match self.confirmed() {
+            Some(confirmed) => confirmed,
+            // No write is to blame for a failure here.
+            None => self.enroll().await.map_err(|error| StoreError::Away(error.to_string()))?,
+        };
+        let position = self.next_position();
+        let mut batch = Batch {
+            writer: self.writer.clone(),
+            least: confirmed.position,
+            position,
+            now_ms: self.clock.now().0.cast_signed(),
+            ..Batch::default()
+        };
+        let mut place = |Write { tenure, change }: &Write| {
+            tenure.as_ref().map(|tenure| self.check(tenure).map(|()| batch.add(tenure, change.as_ref()))).transpose()
+        };
+        let places: Vec<Result<Option<usize>, StoreError>> = writes.iter().map(&mut place).collect();
+        let changes = batch.changes.len();
+        let began = Instant::now();
+        let Some(held) = self.database.bounded(self.database.engine.commit(Arc::new(batch))).await? else {
+            self.distrust();
+            return Err(StoreError::Away("it lacks the node's last batch".to_owned()));
+        };
+        self.database.figures.commits.count(began.elapsed());
+        self.database.figures.count_batch(changes);
+        self.numbers.lock().confirmed = Some(Mark { position, ..confirmed });
+        let passed =
+            |place: Option<usize>| place.is_none_or(|place| held[place]).then_some(()).ok_or(StoreError::Fenced);
+        Ok(places.into_iter().map(|place| passed(place?)).collect())
+    }
+
+    /// Notes that the store is not as the node has left it. The next attempt finds out what it is.
+    pub(super) fn distrust(&self) {
+        self.numbers.lock().is_enrolled = false;
+    }
+
+    fn next_position(&self) -> Position {
+        let mut numbers = self.numbers.lock();
+        numbers.sent.batch += 1;
+        numbers.sent
+    }
+
+    /// Finds out which store this is, and whether it has lost a batch. Returns the node's last batch there.
+    async fn enroll(&self) -> Result<Mark, StoreError> {
+        let store = self.database.identify().await?;
+        self.condition.send_modify(|condition| condition.identified(&store));
+        let stored = Mark { store, writer: self.writer.clone(), position: self.stored_position().await? };
+        let mut numbers = self.numbers.lock();
+        if stored.position > numbers.sent {
+            let text =
+                format!("a newer process writes as {}; is it on a copy of this node's data directory?", self.writer);
+            return Err(StoreError::Refused(text));
+        }
+        if numbers.confirmed.replace(stored.clone()).is_some_and(|confirmed| confirmed.is_lost_in(&stored)) {
+            self.condition.send_modify(Condition::went_back);
+        }
+        numbers.is_enrolled = true;
+        Ok(stored)
+    }
+
+    async fn stored_position(&self) -> Result<Position, StoreError> {
+        const READ: &str = "SELECT generation, batch FROM outpost_writers WHERE writer = $1";
+        const ADD: &str = "INSERT INTO outpost_writers VALUES ($1, 0, 0) ON CONFLICT DO NOTHING";
+        let writer = || vec![self.writer.as_str().into()];
+        match self.database.query(READ, writer()).await?.pop() {
+            Some(mut row) => Ok(Position { generation: row.number(), batch: row.number() }),
+            None => self.database.update(ADD, writer()).await.map(|_| Position::default()),
+        }
+    }
+}

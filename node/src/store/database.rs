@@ -1,0 +1,111 @@
+//! Bounds and counts each request to an engine, and creates the tables.
+
+use std::{sync::Arc, time::Duration};
+
+use parking_lot::Mutex;
+use tokio::time::{sleep, timeout};
+
+use super::{
+    dialect::Dialect,
+    engine::{Columns, Engine, StoreError, Value},
+    figures::StoreFigures,
+    location::Location,
+};
+
+/// The version of the tables.
+const FORMAT: i64 = 1;
+
+/// The faults that a test puts between a node and its store.
+#[derive(Debug, Clone, Copy, Default)]
+#[non_exhaustive]
+pub struct StoreFaults {
+    /// The time by which each request is late.
+    pub delay: Duration,
+    /// Whether each request fails before it reaches the store.
+    pub is_down: bool,
+}
+
+/// The database of a node.
+#[derive(Debug)]
+pub(crate) struct Database {
+    pub(super) engine: Arc<dyn Engine>,
+    /// The place, for people.
+    pub(crate) place: String,
+    /// The time limit of each request.
+    pub(super) timeout: Duration,
+    faults: Arc<Mutex<StoreFaults>>,
+    pub(crate) figures: StoreFigures,
+}
+
+impl Database {
+    pub(crate) fn new(
+        Location { engine, place }: Location,
+        timeout: Duration,
+        faults: Arc<Mutex<StoreFaults>>,
+    ) -> Self {
+        Self { engine, place, timeout, faults, figures: StoreFigures::default() }
+    }
+
+    pub(crate) fn dialect(&self) -> Dialect {
+        self.engine.dialect()
+    }
+
+    /// Waits for the engine's answer, within the time limit.
+    pub(super) async fn bounded<T>(
+        &self,
+        request: impl Future<Output = Result<T, StoreError>>,
+    ) -> Result<T, StoreError> {
+        let StoreFaults { delay, is_down } = *self.faults.lock();
+        let disturbed = async {
+            if !delay.is_zero() {
+                sleep(delay).await;
+            }
+            if is_down { Err(StoreError::Away("the test has taken it down".to_owned())) } else { request.await }
+        };
+        let late = |_| Err(StoreError::Away(format!("no answer within {:?} (`store.timeout`)", self.timeout)));
+        timeout(self.timeout, disturbed).await.unwrap_or_else(late).inspect_err(|error| self.figures.count_error(error))
+    }
+
+    pub(super) async fn query(&self, statement: &'static str, values: Vec<Value>) -> Result<Vec<Columns>, StoreError> {
+        self.bounded(self.engine.query(statement, values)).await
+    }
+
+    pub(super) async fn update(&self, statement: &'static str, values: Vec<Value>) -> Result<u64, StoreError> {
+        self.bounded(self.engine.update(statement, values)).await
+    }
+
+    /// Returns the id of the store. Creates the tables in a database that has none, and so makes a new store.
+    pub(super) async fn identify(&self) -> Result<String, StoreError> {
+        const READ: &str = "SELECT id, format FROM outpost_store";
+        let mut rows = match self.bounded(async { Ok(self.engine.query(READ, Vec::new()).await) }).await? {
+            Err(StoreError::Refused(_)) => Vec::new(),
+            read => read?,
+        };
+        if rows.is_empty() {
+            self.create().await?;
+            rows = self.query(READ, Vec::new()).await?;
+        }
+        let mut row = rows.pop().ok_or_else(|| StoreError::Away("`outpost_store` has no row".to_owned()))?;
+        let id = row.text();
+        match row.number() {
+            FORMAT => Ok(id),
+            other => Err(StoreError::Refused(format!(
+                "its tables have format {other}, and this version of Outpost knows format {FORMAT}"
+            ))),
+        }
+    }
+
+    async fn create(&self) -> Result<(), StoreError> {
+        let dialect = self.dialect();
+        let id = format!("{:032x}", rand::random::<u128>());
+        // At a stricter level, a node would not see the row of the node that it has waited for.
+        let isolation =
+            if dialect == Dialect::Postgres { "SET TRANSACTION ISOLATION LEVEL READ COMMITTED;" } else { "" };
+        let statements = format!(
+            "{isolation} {}; {} INSERT INTO outpost_store SELECT '{id}', {FORMAT} WHERE NOT EXISTS (SELECT 1 FROM outpost_store)",
+            dialect.table(),
+            dialect.schema()
+        );
+        self.bounded(self.engine.script(statements)).await
+    }
+}

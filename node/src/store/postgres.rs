@@ -1,0 +1,194 @@
+//! Runs the store on PostgreSQL, on four connections at most.
+//!
+//! Each request is one message of the client, without a named statement or an open transaction. So it works behind
+//! PgBouncer in transaction mode, and a node that freezes holds no lock.
+
+mod server;
+mod session;
+
+use std::{borrow::Cow, sync::Arc};
+
+use outpost_proto::shard::AsKey as _;
+use tokio_postgres::types::{ToSql, Type};
+
+use super::{
+    batch::{Answer, Batch, Change, Position, Row},
+    dialect::Dialect,
+    engine::{Columns, Engine, Found, Loaded, Lookup, StoreError, Value},
+};
+pub(super) use server::Server;
+use session::Lane;
+
+type Parameter<'a> = (&'a (dyn ToSql + Sync), Type);
+
+#[derive(Debug)]
+pub(super) struct Postgres {
+    server: Server,
+    commits: Lane,
+    loads: Lane,
+    scripts: Lane,
+    others: Lane,
+}
+
+impl Postgres {
+    pub(super) fn new(server: Server) -> Self {
+        Self {
+            server,
+            commits: Lane::default(),
+            loads: Lane::default(),
+            scripts: Lane::default(),
+            others: Lane::default(),
+        }
+    }
+}
+
+fn parameters(values: &[Value]) -> Vec<Parameter<'_>> {
+    fn parameter(value: &Value) -> Parameter<'_> {
+        match value {
+            Value::Null => (&None::<i64>, Type::INT8),
+            Value::Number(number) => (number, Type::INT8),
+            Value::Text(text) => (text, Type::TEXT),
+            Value::Bytes(bytes) => (bytes, Type::BYTEA),
+        }
+    }
+    values.iter().map(parameter).collect()
+}
+
+fn columns(row: &tokio_postgres::Row) -> Result<Columns, tokio_postgres::Error> {
+    let value = |(index, column): (usize, &tokio_postgres::Column)| {
+        let value = match *column.type_() {
+            Type::INT8 => row.try_get::<_, Option<i64>>(index)?.map(Value::Number),
+            Type::BYTEA => row.try_get::<_, Option<&[u8]>>(index)?.map(Value::from),
+            _ => row.try_get::<_, Option<&str>>(index)?.map(|text| text.as_bytes().into()),
+        };
+        Ok(value.unwrap_or(Value::Null))
+    };
+    row.columns().iter().enumerate().map(value).collect::<Result<_, _>>().map(Columns::new)
+}
+
+#[async_trait::async_trait]
+impl Engine for Postgres {
+    fn dialect(&self) -> Dialect {
+        Dialect::Postgres
+    }
+
+    async fn script(&self, statements: String) -> Result<(), StoreError> {
+        let turn = self.scripts.turn(&self.server).await?;
+        let done = turn.client().batch_execute(&statements).await;
+        turn.end(done)
+    }
+
+    async fn query(&self, statement: &'static str, values: Vec<Value>) -> Result<Vec<Columns>, StoreError> {
+        let turn = self.others.turn(&self.server).await?;
+        let rows = turn.client().query_typed(statement, &parameters(&values)).await;
+        turn.end(rows.and_then(|rows| rows.iter().map(columns).collect()))
+    }
+
+    async fn update(&self, statement: &'static str, values: Vec<Value>) -> Result<u64, StoreError> {
+        let turn = self.others.turn(&self.server).await?;
+        let changed = turn.client().execute_typed(statement, &parameters(&values)).await;
+        turn.end(changed)
+    }
+
+    async fn commit(&self, batch: Arc<Batch>) -> Result<Option<Vec<bool>>, StoreError> {
+        let turn = self.commits.turn(&self.server).await?;
+        let client = turn.client();
+        let committed = async {
+            if turn.is_new() {
+                end_earlier_session(client, &batch).await?;
+            }
+            commit(client, &batch).await
+        };
+        let held = committed.await;
+        let held = turn.end(held)?;
+        Ok(held.map(|held| (1..).zip(&batch.tenures).map(|(place, _)| held.contains(&place)).collect()))
+    }
+
+    async fn load(&self, writer: String, lookups: Vec<Lookup>) -> Result<Loaded, StoreError> {
+        let turn = self.loads.turn(&self.server).await?;
+        let loaded = load(turn.client(), &writer, &lookups).await;
+        turn.end(loaded)
+    }
+}
+
+/// Ends a session of this node that is still inside a batch. Its connection was given up, and the server may never notice.
+async fn end_earlier_session(client: &tokio_postgres::Client, batch: &Batch) -> Result<(), tokio_postgres::Error> {
+    // A row's `xmax` is the transaction that changes it.
+    const END: &str = "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE usename = session_user \
+                       AND backend_xid = (SELECT xmax FROM outpost_writers WHERE writer = $1 AND generation <= $2)";
+    client.query_typed(END, &[(&batch.writer, Type::TEXT), (&batch.position.generation, Type::INT8)]).await.map(drop)
+}
+
+async fn commit(client: &tokio_postgres::Client, batch: &Batch) -> Result<Option<Vec<i64>>, tokio_postgres::Error> {
+    const COMMIT: &str =
+        "SELECT outpost_commit($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13, $14, $15, $16, $17, $18, $19)";
+    fn each<'a, T>(batch: &'a Batch, column: impl Fn(&'a Change) -> T) -> Vec<T> {
+        batch.changes.iter().map(|(_, change)| column(change)).collect()
+    }
+    let Batch { writer, least, position, now_ms, tenures, changes } = batch;
+    let shards: Vec<&str> = tenures.iter().map(|tenure| tenure.shard.as_str()).collect();
+    let tokens: Vec<&str> = tenures.iter().map(|tenure| &*tenure.token).collect();
+    // SQL counts from 1.
+    let places: Vec<i64> = changes.iter().map(|(place, _)| *place as i64 + 1).collect();
+    let modules: Vec<&str> = changes.iter().map(|(place, _)| tenures[*place].shard.module()).collect();
+    let states: Vec<Option<Cow<'_, str>>> = each(batch, |it| Some(String::from_utf8_lossy(&it.row.as_ref()?.state)));
+    let parameters: [Parameter<'_>; 19] = [
+        (writer, Type::TEXT),
+        (&least.generation, Type::INT8),
+        (&least.batch, Type::INT8),
+        (&position.generation, Type::INT8),
+        (&position.batch, Type::INT8),
+        (now_ms, Type::INT8),
+        (&shards, Type::TEXT_ARRAY),
+        (&tokens, Type::TEXT_ARRAY),
+        (&places, Type::INT8_ARRAY),
+        (&modules, Type::TEXT_ARRAY),
+        (&each(batch, |it| i64::from(it.key.key_hash())), Type::INT8_ARRAY),
+        (&each(batch, |it| it.key.as_bytes()), Type::BYTEA_ARRAY),
+        (&each(batch, |it| Some(it.row.as_ref()?.version)), Type::INT8_ARRAY),
+        (&states, Type::TEXT_ARRAY),
+        (&each(batch, |it| Some(&it.row.as_ref()?.reminders)), Type::BYTEA_ARRAY),
+        (&each(batch, |it| it.reminder_count), Type::INT8_ARRAY),
+        (&each(batch, |it| it.due_ms), Type::INT8_ARRAY),
+        (&each(batch, |it| Some(&it.answer.as_ref()?.call[..])), Type::BYTEA_ARRAY),
+        (&each(batch, |it| it.answer.as_ref()?.response.as_ref()), Type::BYTEA_ARRAY),
+    ];
+    // The row comes before the commit. This call also waits for the end of the answer, and so for the commit.
+    client.query_typed_one(COMMIT, &parameters).await?.try_get(0)
+}
+
+async fn load(
+    client: &tokio_postgres::Client,
+    writer: &str,
+    lookups: &[Lookup],
+) -> Result<Loaded, tokio_postgres::Error> {
+    let modules: Vec<&str> = lookups.iter().map(|it| it.tenure.shard.module()).collect();
+    let hashes: Vec<i64> = lookups.iter().map(|it| it.key.key_hash().into()).collect();
+    let keys: Vec<&[u8]> = lookups.iter().map(|it| it.key.as_bytes()).collect();
+    let calls: Vec<Option<&[u8]>> = lookups.iter().map(|it| Some(&it.call.as_ref()?[..])).collect();
+    let parameters: [Parameter<'_>; 5] = [
+        (&writer, Type::TEXT),
+        (&modules, Type::TEXT_ARRAY),
+        (&hashes, Type::INT8_ARRAY),
+        (&keys, Type::BYTEA_ARRAY),
+        (&calls, Type::BYTEA_ARRAY),
+    ];
+    let rows = client.query_typed("SELECT * FROM outpost_load($1, $2, $3, $4, $5)", &parameters).await?;
+    let mut loaded = Loaded { position: Position::default(), found: Vec::new() };
+    for (lookup, row) in lookups.iter().zip(rows) {
+        let number = |column| row.try_get::<_, Option<i64>>(column);
+        if let Some((generation, batch)) = number("generation")?.zip(number("batch")?) {
+            loaded.position = Position { generation, batch };
+        }
+        let mut found = Found::default();
+        if let Some(version) = number("version")? {
+            let state: String = row.try_get("state")?;
+            found.row = Some(Row { version, state: state.into_bytes(), reminders: row.try_get("reminders")? });
+        }
+        if let Some((call, _)) = lookup.call.zip(number("at_ms")?) {
+            found.answer = Some(Answer { call, response: row.try_get("response")? });
+        }
+        loaded.found.push(found);
+    }
+    Ok(loaded)
+}

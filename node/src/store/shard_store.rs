@@ -1,0 +1,111 @@
+//! Gives one instance of a shard its rows in the node's store.
+//!
+//! **Invariant:** after a save without a sure end, the shard loads nothing until a later batch has settled that save.
+
+use std::sync::{
+    Arc,
+    atomic::{AtomicU64, Ordering::SeqCst},
+};
+
+use arc_swap::ArcSwapOption;
+use outpost_proto::{id::ModuleName, shard::Key};
+
+use super::{
+    batch::{Answer, CallDigest, Change, Row, Tenure, Write},
+    engine::{Found, Lookup, StoreError},
+    node_store::NodeStore,
+};
+
+#[derive(Debug)]
+pub(crate) struct ShardStore {
+    pub(crate) node: Arc<NodeStore>,
+    shard: ModuleName,
+    /// `None` until the instance has raised its fence.
+    tenure: ArcSwapOption<Tenure>,
+    /// The number of saves that have had no sure end.
+    doubts: AtomicU64,
+    /// How many of those a later batch has settled.
+    settled: AtomicU64,
+}
+
+impl ShardStore {
+    pub(crate) fn new(node: Arc<NodeStore>, shard: ModuleName) -> Self {
+        Self { node, shard, tenure: ArcSwapOption::empty(), doubts: AtomicU64::new(0), settled: AtomicU64::new(0) }
+    }
+
+    /// Shuts the shard's earlier owners out. `statements` put `token` into the fence. `recorded` is the id of the cluster's
+    /// store.
+    pub(crate) async fn raise(
+        &self,
+        recorded: Option<&str>,
+        statements: String,
+        token: String,
+    ) -> Result<(), StoreError> {
+        let tenure = Arc::new(Tenure { shard: self.shard.clone(), token, era: self.node.era_of(recorded)? });
+        self.node.raises.ask(statements, 0).await?;
+        // The batch checks the token. It also has a number, so the node notices if the store loses the raise.
+        self.node.commits.ask(Write { tenure: Some(Arc::clone(&tenure)), change: None }, 0).await?;
+        self.tenure.store(Some(tenure));
+        Ok(())
+    }
+
+    /// Returns the era in which the fence was raised.
+    pub(crate) fn era(&self) -> Option<u64> {
+        self.tenure.load().as_ref().map(|tenure| tenure.era)
+    }
+
+    /// Returns the token that the shard's fence has now.
+    pub(crate) async fn stored_token(&self) -> Result<Option<String>, StoreError> {
+        const READ: &str = "SELECT owner || ' ' || epoch || ' ' || holder FROM outpost_fence WHERE shard = $1";
+        Ok(self.node.database.query(READ, vec![self.shard.as_str().into()]).await?.pop().map(|mut row| row.text()))
+    }
+
+    /// Returns the row of a key. Cancel safe.
+    pub(crate) async fn load(&self, key: &Key) -> Result<Option<Row>, StoreError> {
+        Ok(self.look_up(key, None).await?.row)
+    }
+
+    /// Returns the answer of a call, if the call has changed the entity. Cancel safe.
+    pub(crate) async fn recall(&self, key: &Key, call: CallDigest) -> Result<Option<Answer>, StoreError> {
+        Ok(self.look_up(key, Some(call)).await?.answer)
+    }
+
+    /// Commits a change. After [`StoreError::Away`], or if the future is dropped, the next load tells whether it has arrived.
+    pub(crate) async fn save(&self, change: Change) -> Result<(), StoreError> {
+        let bytes = change.size();
+        let write = Write { tenure: Some(self.tenure()?), change: Some(Arc::new(change)) };
+        let mut doubt = Doubt(Some(&self.doubts));
+        let saved = self.node.commits.ask(write, bytes).await;
+        if !matches!(saved, Err(StoreError::Away(_))) {
+            doubt.0 = None;
+        }
+        saved
+    }
+
+    async fn look_up(&self, key: &Key, call: Option<CallDigest>) -> Result<Found, StoreError> {
+        let tenure = self.tenure()?;
+        let doubts = self.doubts.load(SeqCst);
+        if doubts > self.settled.load(SeqCst) {
+            self.node.commits.ask(Write::default(), 0).await?;
+            self.settled.fetch_max(doubts, SeqCst);
+        }
+        self.node.loads.ask(Lookup { tenure, key: key.clone(), call }, 0).await
+    }
+
+    fn tenure(&self) -> Result<Arc<Tenure>, StoreError> {
+        let too_early =
+            || StoreError::Refused("the instance does not serve yet; wait for `Context::on_activate`".to_owned());
+        self.tenure.load_full().ok_or_else(too_early)
+    }
+}
+
+/// Counts a save without a sure end when it is dropped.
+struct Doubt<'a>(Option<&'a AtomicU64>);
+
+impl Drop for Doubt<'_> {
+    fn drop(&mut self) {
+        if let Some(doubts) = self.0 {
+            doubts.fetch_add(1, SeqCst);
+        }
+    }
+}

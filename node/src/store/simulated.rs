@@ -1,0 +1,105 @@
+//! Gives all nodes of a simulation one store: SQLite in memory, behind a network that delays and loses. For this project's
+//! own tests only.
+
+use std::{
+    cell::{Cell, RefCell},
+    sync::Arc,
+};
+
+use outpost_proto::shard::Key;
+use tokio::time::sleep;
+
+use super::{
+    batch::Batch,
+    dialect::Dialect,
+    engine::{Columns, Engine, Loaded, Lookup, StoreError, Value},
+    sqlite::Sqlite,
+};
+use crate::machine::simulated::machine;
+
+/// The URL of the store that all nodes of a simulation share.
+pub const STORE: &str = "simulated:";
+
+thread_local! {
+    static DATABASE: Arc<Sqlite> = Arc::new(Sqlite::new(None));
+    static IS_DISTURBED: Cell<bool> = const { Cell::new(false) };
+    /// The batches that are still on their way, although their nodes have given them up.
+    static LATE: RefCell<Vec<Arc<Batch>>> = RefCell::default();
+}
+
+/// Lets the store lose requests and answers, and take batches late, or ends that.
+pub fn disturb_store(is_disturbed: bool) {
+    IS_DISTURBED.set(is_disturbed);
+}
+
+/// Returns the state in JSON and the encoded reminders of an entity. No node may run meanwhile.
+#[must_use]
+pub fn stored_entity(module: &str, key: &Key) -> Option<(Vec<u8>, Vec<u8>)> {
+    const READ: &str = "SELECT state, reminders FROM outpost_entities WHERE module = ?1 AND key = ?2";
+    let read = |row: &rusqlite::Row<'_>| Ok((row.get::<_, String>(0)?.into_bytes(), row.get(1)?));
+    DATABASE.with(|database| database.peek(|sql| sql.query_one(READ, (module, key.as_bytes()), read).ok()))?
+}
+
+pub(super) fn engine() -> Arc<dyn Engine> {
+    Arc::new(Distant(DATABASE.with(Arc::clone)))
+}
+
+#[derive(Debug)]
+struct Distant(Arc<Sqlite>);
+
+fn strikes() -> bool {
+    IS_DISTURBED.get() && rand::random_ratio(1, 12)
+}
+
+fn broken() -> StoreError {
+    StoreError::Away("the connection broke".to_owned())
+}
+
+impl Distant {
+    async fn send<T>(&self, request: impl Future<Output = Result<T, StoreError>>) -> Result<T, StoreError> {
+        sleep(machine().disk()).await;
+        let arrived: Vec<Arc<Batch>> =
+            LATE.with_borrow_mut(|late| late.extract_if(.., |_| rand::random_ratio(1, 4)).collect());
+        for batch in arrived {
+            // Nobody waits for the answer.
+            let _ = self.0.commit(batch).await;
+        }
+        if strikes() {
+            return Err(broken());
+        }
+        let answer = request.await;
+        if strikes() { Err(broken()) } else { answer }
+    }
+}
+
+#[async_trait::async_trait]
+impl Engine for Distant {
+    fn dialect(&self) -> Dialect {
+        self.0.dialect()
+    }
+
+    async fn script(&self, statements: String) -> Result<(), StoreError> {
+        self.send(self.0.script(statements)).await
+    }
+
+    async fn query(&self, statement: &'static str, values: Vec<Value>) -> Result<Vec<Columns>, StoreError> {
+        self.send(self.0.query(statement, values)).await
+    }
+
+    async fn update(&self, statement: &'static str, values: Vec<Value>) -> Result<u64, StoreError> {
+        self.send(self.0.update(statement, values)).await
+    }
+
+    async fn commit(&self, batch: Arc<Batch>) -> Result<Option<Vec<bool>>, StoreError> {
+        if !strikes() {
+            return self.send(self.0.commit(batch)).await;
+        }
+        LATE.with_borrow_mut(|late| late.push(batch));
+        // The connection breaks, or stays silent until the node gives it up.
+        if rand::random() { Err(broken()) } else { std::future::pending().await }
+    }
+
+    async fn load(&self, writer: String, lookups: Vec<Lookup>) -> Result<Loaded, StoreError> {
+        self.send(self.0.load(writer, lookups)).await
+    }
+}

@@ -1,0 +1,270 @@
+//! Runs the store on SQLite, with a write-ahead log that is synced at each commit.
+//!
+//! One connection makes all writes of the node, so that they wait for each other in turn. Loads and scans have one each.
+
+use std::{
+    fs::{DirBuilder, OpenOptions},
+    io,
+    os::unix::fs::{DirBuilderExt as _, MetadataExt as _, OpenOptionsExt as _},
+    path::{Path, PathBuf},
+    sync::Arc,
+    time::Duration,
+};
+
+use outpost_proto::shard::AsKey as _;
+use rusqlite::{
+    Connection, ErrorCode, OptionalExtension as _, ToSql, Transaction, TransactionBehavior, params, params_from_iter,
+    types::{ToSqlOutput, ValueRef},
+};
+use tokio::sync::Mutex;
+
+use super::{
+    batch::{Answer, Batch, Change, Position, Row},
+    dialect::Dialect,
+    engine::{Columns, Engine, Found, Loaded, Lookup, StoreError, Value},
+};
+use crate::machine::disk;
+
+/// The pause between two tries for the file's lock. SQLite's own pauses grow, so a busy process would starve the others.
+const BUSY_PAUSE: Duration = Duration::from_micros(100);
+/// The most tries for the lock. They take about two seconds.
+const BUSY_TRIES: i32 = 12_000;
+
+type Lane = Arc<Mutex<Option<OpenFile>>>;
+
+#[derive(Debug)]
+pub(super) struct Sqlite {
+    /// `None` is a database in memory.
+    file: Option<PathBuf>,
+    writes: Lane,
+    loads: Lane,
+    scans: Lane,
+}
+
+#[derive(Debug)]
+struct OpenFile {
+    connection: Connection,
+    /// The inode that the path had when the connection was opened.
+    inode: Option<u64>,
+}
+
+impl Sqlite {
+    pub(super) fn new(file: Option<PathBuf>) -> Self {
+        let writes = Lane::default();
+        // Each connection would have a memory of its own.
+        let lane = || if file.is_some() { Lane::default() } else { Arc::clone(&writes) };
+        Self { loads: lane(), scans: lane(), writes, file }
+    }
+
+    /// Lets the simulation look at the tables.
+    #[cfg(feature = "simulation")]
+    pub(super) fn peek<T>(&self, look: impl FnOnce(&Connection) -> T) -> Option<T> {
+        Some(look(&self.writes.try_lock().ok()?.as_ref()?.connection))
+    }
+
+    /// Runs work in a transaction, on a thread that may block. The first error ends the transaction.
+    async fn transact<T: Send + 'static>(
+        &self,
+        lane: &Lane,
+        behavior: TransactionBehavior,
+        work: impl FnOnce(&Transaction<'_>) -> rusqlite::Result<T> + Send + 'static,
+    ) -> Result<T, StoreError> {
+        let mut lane = Arc::clone(lane).lock_owned().await;
+        let file = self.file.clone();
+        let run = move || {
+            let open = match &mut *lane {
+                Some(open) => open,
+                closed => closed.insert(OpenFile::open(file.as_deref())?),
+            };
+            let done = open.connection.transaction_with_behavior(behavior).and_then(|transaction| {
+                let done = work(&transaction)?;
+                transaction.commit().map(|()| done)
+            });
+            // SQLite goes on with a file that was deleted or replaced, and nobody would ever read its commits.
+            if open.inode != file.as_deref().and_then(inode) {
+                *lane = None;
+                return Err(StoreError::Away("its file was deleted or replaced".to_owned()));
+            }
+            done.map_err(error)
+        };
+        disk::blocking(run).await.map_err(|error| StoreError::Away(error.to_string()))?
+    }
+}
+
+impl OpenFile {
+    fn open(file: Option<&Path>) -> Result<Self, StoreError> {
+        let Some(file) = file else {
+            return Ok(Self { connection: Connection::open_in_memory().map_err(error)?, inode: None });
+        };
+        create(file).map_err(|error| StoreError::Away(format!("can't create its file: {error}")))?;
+        let inode = inode(file);
+        let mut connection = Connection::open(file).map_err(error)?;
+        connection.busy_handler(Some(wait_for_lock)).map_err(error)?;
+        // This change does not wait for the lock by itself.
+        let mut tries = 0..BUSY_TRIES;
+        while let Err(failed) = connection.execute_batch("PRAGMA journal_mode = WAL") {
+            if !is_busy(&failed) || !tries.next().is_some_and(wait_for_lock) {
+                return Err(error(failed));
+            }
+        }
+        let settings = "PRAGMA synchronous = FULL; PRAGMA fullfsync = ON; PRAGMA journal_size_limit = 67108864; \
+                        PRAGMA wal_autocheckpoint = 4000";
+        connection.execute_batch(settings).map_err(error)?;
+        Ok(Self { connection, inode })
+    }
+}
+
+/// Creates a file that only the node's user can read, unless it exists.
+fn create(file: &Path) -> io::Result<()> {
+    DirBuilder::new().recursive(true).mode(0o700).create(file.parent().unwrap_or(file))?;
+    // An existing file must not be opened here: closing it would release the locks that SQLite holds on it.
+    match OpenOptions::new().write(true).create_new(true).mode(0o600).open(file) {
+        Err(error) if error.kind() != io::ErrorKind::AlreadyExists => Err(error),
+        _ => Ok(()),
+    }
+}
+
+fn inode(file: &Path) -> Option<u64> {
+    file.metadata().ok().map(|metadata| metadata.ino())
+}
+
+fn wait_for_lock(tries: i32) -> bool {
+    std::thread::sleep(BUSY_PAUSE);
+    tries < BUSY_TRIES
+}
+
+fn is_busy(error: &rusqlite::Error) -> bool {
+    error.sqlite_error_code() == Some(ErrorCode::DatabaseBusy)
+}
+
+fn error(error: rusqlite::Error) -> StoreError {
+    match error.sqlite_error_code() {
+        Some(ErrorCode::DatabaseBusy) => StoreError::Away(format!(
+            "{error}: another process holds SQLite's lock; if that process is frozen, kill it"
+        )),
+        None | Some(ErrorCode::Unknown | ErrorCode::DiskFull | ErrorCode::ConstraintViolation | ErrorCode::TooBig) => {
+            StoreError::Refused(error.to_string())
+        }
+        Some(_) => StoreError::Away(error.to_string()),
+    }
+}
+
+/// Gives a statement SQLite's names for its parameters. SQLite would number `$2` and `$1` in the order of their places.
+fn numbered(statement: &str) -> String {
+    statement.replace('$', "?")
+}
+
+impl ToSql for Value {
+    fn to_sql(&self) -> rusqlite::Result<ToSqlOutput<'_>> {
+        Ok(ToSqlOutput::Borrowed(match self {
+            Self::Null => ValueRef::Null,
+            Self::Number(number) => ValueRef::Integer(*number),
+            Self::Text(text) => ValueRef::Text(text.as_bytes()),
+            Self::Bytes(bytes) => ValueRef::Blob(bytes),
+        }))
+    }
+}
+
+fn columns(row: &rusqlite::Row<'_>) -> rusqlite::Result<Columns> {
+    let value = |index| {
+        row.get_ref(index).map(|value| match value {
+            ValueRef::Integer(number) => Value::Number(number),
+            ValueRef::Text(bytes) | ValueRef::Blob(bytes) => bytes.into(),
+            ValueRef::Null | ValueRef::Real(_) => Value::Null,
+        })
+    };
+    (0..row.as_ref().column_count()).map(value).collect::<Result<_, _>>().map(Columns::new)
+}
+
+#[async_trait::async_trait]
+impl Engine for Sqlite {
+    fn dialect(&self) -> Dialect {
+        Dialect::Sqlite
+    }
+
+    async fn script(&self, statements: String) -> Result<(), StoreError> {
+        self.transact(&self.writes, TransactionBehavior::Immediate, move |sql| sql.execute_batch(&statements)).await
+    }
+
+    async fn query(&self, statement: &'static str, values: Vec<Value>) -> Result<Vec<Columns>, StoreError> {
+        let query = move |sql: &Transaction<'_>| {
+            sql.prepare_cached(&numbered(statement))?.query_map(params_from_iter(values), columns)?.collect()
+        };
+        self.transact(&self.scans, TransactionBehavior::Deferred, query).await
+    }
+
+    async fn update(&self, statement: &'static str, values: Vec<Value>) -> Result<u64, StoreError> {
+        let update =
+            move |sql: &Transaction<'_>| sql.prepare_cached(&numbered(statement))?.execute(params_from_iter(values));
+        Ok(self.transact(&self.writes, TransactionBehavior::Immediate, update).await? as u64)
+    }
+
+    async fn commit(&self, batch: Arc<Batch>) -> Result<Option<Vec<bool>>, StoreError> {
+        self.transact(&self.writes, TransactionBehavior::Immediate, move |sql| commit(sql, &batch)).await
+    }
+
+    async fn load(&self, writer: String, lookups: Vec<Lookup>) -> Result<Loaded, StoreError> {
+        let load = move |sql: &Transaction<'_>| {
+            let mut own = sql.prepare_cached("SELECT generation, batch FROM outpost_writers WHERE writer = ?1")?;
+            let position = own.query_one([writer], |row| Ok(Position { generation: row.get(0)?, batch: row.get(1)? }));
+            let found = lookups.iter().map(|lookup| look_up(sql, lookup)).collect::<Result<_, _>>()?;
+            Ok(Loaded { position: position.optional()?.unwrap_or_default(), found })
+        };
+        self.transact(&self.loads, TransactionBehavior::Deferred, load).await
+    }
+}
+
+fn commit(sql: &Connection, batch: &Batch) -> rusqlite::Result<Option<Vec<bool>>> {
+    const COUNT: &str = "UPDATE outpost_writers SET generation = ?4, batch = ?5 \
+                         WHERE writer = ?1 AND (generation, batch) >= (?2, ?3) AND (generation, batch) < (?4, ?5)";
+    const FENCE: &str = "SELECT 1 FROM outpost_fence WHERE shard = ?1 AND owner || ' ' || epoch || ' ' || holder = ?2";
+    let Batch { writer, least, position, now_ms, tenures, changes } = batch;
+    let positions = params![writer, least.generation, least.batch, position.generation, position.batch];
+    if sql.prepare_cached(COUNT)?.execute(positions)? == 0 {
+        return Ok(None);
+    }
+    let mut fence = sql.prepare_cached(FENCE)?;
+    let held = tenures.iter().map(|tenure| fence.exists([tenure.shard.as_str(), &tenure.token]));
+    let held: Vec<bool> = held.collect::<Result<_, _>>()?;
+    for (place, change) in changes.iter().filter(|(place, _)| held[*place]) {
+        write(sql, tenures[*place].shard.module(), change, *now_ms)?;
+    }
+    Ok(Some(held))
+}
+
+fn write(sql: &Connection, module: &str, change: &Change, now_ms: i64) -> rusqlite::Result<()> {
+    const WRITE: &str = "INSERT INTO outpost_entities VALUES (?1, ?2, ?3, ?4, ?5, ?6, ?7, ?8, ?9) ON CONFLICT DO UPDATE SET \
+                         version = ?4, state = ?5, changed_ms = ?6, reminders = ?7, reminder_count = ?8, due_ms = ?9";
+    const DELETE: &str = "DELETE FROM outpost_entities WHERE module = ?1 AND hash = ?2 AND key = ?3";
+    const ANSWER: &str = "INSERT INTO outpost_answers VALUES (?1, ?2, ?3, ?4, ?5) ON CONFLICT DO NOTHING";
+    let Change { key, row, reminder_count, due_ms, answer } = change;
+    let hash = key.key_hash();
+    let key = key.as_bytes();
+    match row {
+        Some(Row { version, state, reminders }) => {
+            let state = ToSqlOutput::Borrowed(ValueRef::Text(state));
+            let values = params![module, hash, key, version, state, now_ms, reminders, reminder_count, due_ms];
+            sql.prepare_cached(WRITE)?.execute(values)?
+        }
+        None => sql.prepare_cached(DELETE)?.execute(params![module, hash, key])?,
+    };
+    if let Some(Answer { call, response }) = answer {
+        sql.prepare_cached(ANSWER)?.execute(params![module, key, call, now_ms, response])?;
+    }
+    Ok(())
+}
+
+fn look_up(sql: &Connection, Lookup { tenure, key, call }: &Lookup) -> rusqlite::Result<Found> {
+    const ENTITY: &str =
+        "SELECT version, state, reminders FROM outpost_entities WHERE module = ?1 AND hash = ?2 AND key = ?3";
+    const ANSWER: &str = "SELECT response FROM outpost_answers WHERE module = ?1 AND key = ?2 AND call = ?3";
+    let module = tenure.shard.module();
+    let Some(call) = *call else {
+        let row = sql.prepare_cached(ENTITY)?.query_one(params![module, key.key_hash(), key.as_bytes()], columns);
+        let row =
+            row.optional()?.map(|mut row| Row { version: row.number(), state: row.bytes(), reminders: row.bytes() });
+        return Ok(Found { row, answer: None });
+    };
+    let response = sql.prepare_cached(ANSWER)?.query_one(params![module, key.as_bytes(), call], |row| row.get(0));
+    Ok(Found { row: None, answer: response.optional()?.map(|response| Answer { call, response }) })
+}

@@ -1,0 +1,69 @@
+//! Records which store has the cluster's durable state, and which store each node reaches.
+
+use outpost_proto::id::{Incarnation, NodeId};
+use serde::{Deserialize, Serialize};
+
+use super::{Node, Rejection, State, event_draft::EventDraft};
+
+/// A store that a node has reached.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct KnownStore {
+    /// The random id that the store got with its tables.
+    pub id: String,
+    /// The place of the store, for people.
+    pub place: String,
+}
+
+/// The store that a node reaches, or the reason why it reaches none.
+pub type StoreReach = Result<KnownStore, String>;
+
+impl State {
+    /// Returns why a node may host no module whose state is in the store.
+    pub(crate) fn store_problem(&self, node: &Node) -> Option<String> {
+        match (node.store.as_ref()?, &self.store) {
+            (Err(problem), _) => Some(problem.clone()),
+            (Ok(own), Some(recorded)) if own.id != recorded.id => Some(format!(
+                "it reaches store {id} at {}, and the cluster's data is in store {} at {}; give all nodes the same \
+                 `store.url`, or go on with the data of this store: `outpost adopt --store {id}`",
+                own.place,
+                recorded.id,
+                recorded.place,
+                id = own.id,
+            )),
+            (Ok(_), _) => None,
+        }
+    }
+
+    /// Makes the first store that any node reaches the cluster's.
+    pub(super) fn learn_store(&mut self, node: &NodeId) {
+        if self.store.is_none() {
+            self.store = self.reached_by(node);
+        }
+    }
+
+    pub(super) fn reach_store(&mut self, by: &Incarnation, store: &StoreReach) -> Result<EventDraft, Rejection> {
+        let node = &by.node;
+        let record = self.nodes.get_mut(node).filter(|record| record.generation == by.generation);
+        record.ok_or_else(|| Rejection::NoNode(node.clone()))?.store = Some(store.clone());
+        self.learn_store(node);
+        let text = match store {
+            Ok(KnownStore { id, place }) => format!("{node} reaches store {id} at {place}"),
+            Err(problem) => format!("{node}: {problem}"),
+        };
+        Ok(EventDraft::new("store-reached", text).on(node))
+    }
+
+    pub(super) fn adopt_store(&mut self, id: &str) -> Result<EventDraft, Rejection> {
+        let mut reached = self.nodes.keys().filter_map(|node| self.reached_by(node));
+        let store = reached.find(|store| store.id == id).ok_or_else(|| Rejection::NoStore(id.to_owned()))?;
+        let text = format!("the cluster goes on with the data of store {id} at {}", store.place);
+        self.store = Some(store);
+        Ok(EventDraft::new("store-adopted", text))
+    }
+
+    fn reached_by(&self, node: &NodeId) -> Option<KnownStore> {
+        let KnownStore { id, place } = self.nodes.get(node).filter(|record| !record.left)?.store.clone()?.ok()?;
+        // Two machines may have different files of the same name.
+        Some(KnownStore { id, place: format!("{place} (from {node})") })
+    }
+}

@@ -1,0 +1,332 @@
+//! Durable modules in the node's store. Each test here runs on both engines.
+
+mod histories;
+mod servers;
+mod values;
+
+use outpost::{Entities, Versions};
+use outpost_proto::admin::v1::{
+    AdoptStoreRequest, EntitiesRequest, ExplainRequest, PutEntitiesRequest, RemindersRequest, StoredEntity,
+};
+use outpost_tests::{postgres::Postgres, scrape::scrape};
+use tempfile::TempDir;
+
+use super::*;
+
+const PLAIN: Tune = Tune::Plain(|it| it);
+const DURABLE: Register = |it| it.durable().sharded(Shards::new(4));
+
+/// The database of one test.
+enum Engine {
+    Sqlite(TempDir),
+    Postgres(Postgres),
+}
+
+impl Engine {
+    fn sqlite() -> Self {
+        Self::Sqlite(tempfile::tempdir().unwrap())
+    }
+
+    fn url(&self) -> String {
+        match self {
+            Self::Sqlite(folder) => format!("sqlite:{}/store.db", folder.path().display()),
+            Self::Postgres(server) => server.url(),
+        }
+    }
+
+    fn nodes(&self, count: usize) -> Setup {
+        nodes(count).set("store.url", &self.url()).set("cluster.lease", "2s").set("metrics.listen", "127.0.0.1:0")
+    }
+
+    /// Runs statements as one transaction. Returns the rows of a single query, with `|` between their columns.
+    async fn sql(&self, statements: &str) -> Vec<String> {
+        let folder = match self {
+            Self::Sqlite(folder) => folder,
+            Self::Postgres(server) => return server.sql(statements).await,
+        };
+        let sql = rusqlite::Connection::open(folder.path().join("store.db")).unwrap();
+        if !statements.starts_with("SELECT") {
+            sql.execute_batch(&format!("BEGIN IMMEDIATE; {statements}; COMMIT")).unwrap();
+            return Vec::new();
+        }
+        let text = |value| match value {
+            rusqlite::types::Value::Text(text) => text,
+            rusqlite::types::Value::Integer(number) => number.to_string(),
+            other => format!("{other:?}"),
+        };
+        let columns = |row: &rusqlite::Row<'_>| {
+            Ok((0..row.as_ref().column_count()).map(|index| text(row.get_unwrap(index))).collect::<Vec<_>>().join("|"))
+        };
+        sql.prepare(statements).unwrap().query_map((), columns).unwrap().map(Result::unwrap).collect()
+    }
+
+    /// Copies the tables.
+    async fn back_up(&self) {
+        self.sql(&Self::TABLES.map(|table| format!("CREATE TABLE old_{table} AS SELECT * FROM {table}")).join("; "))
+            .await;
+    }
+
+    async fn restore(&self) {
+        let restore = |table| format!("DELETE FROM {table}; INSERT INTO {table} SELECT * FROM old_{table}");
+        self.sql(&Self::TABLES.map(restore).join("; ")).await;
+    }
+
+    const TABLES: [&str; 3] = ["outpost_writers", "outpost_fence", "outpost_entities"];
+}
+
+/// Defines each test twice.
+macro_rules! on_both_engines {
+    ($($name:ident),* $(,)?) => {
+        mod sqlite {
+            $(#[tokio::test]
+            async fn $name() {
+                super::$name(super::Engine::sqlite()).await;
+            })*
+        }
+
+        mod postgres {
+            $(#[tokio::test]
+            async fn $name() {
+                let Some(server) = outpost_tests::postgres::Postgres::start().await else { return };
+                super::$name(super::Engine::Postgres(server)).await;
+            })*
+        }
+    };
+}
+use on_both_engines;
+
+on_both_engines!(
+    crash_loses_no_change_and_no_answer,
+    changes_share_batches_and_a_refused_one_fails_alone,
+    restore_is_noticed_by_a_node_that_runs_and_by_one_that_starts,
+    sleeping_reminders_wait_in_the_store_and_fire_once,
+    older_program_refuses_a_newer_state_and_a_newer_one_upgrades_an_older,
+    export_of_the_default_store_is_imported_after_an_adoption,
+);
+
+async fn eventually(counters: &CounterHandle, step: Step) -> i64 {
+    until("an answer", async || counters.add(step.clone()).await.map_err(|it| it.to_string())).await.get_ref().value
+}
+
+async fn page(cluster: &TestCluster) -> Vec<StoredEntity> {
+    let request = EntitiesRequest { module: "counter".to_owned(), limit: 1000, ..EntitiesRequest::default() };
+    cluster.any_admin().entities(request).await.unwrap().into_inner().entities
+}
+
+/// INV-12.
+async fn crash_loses_no_change_and_no_answer(engine: Engine) {
+    let (mut cluster, counters, _) = start(engine.nodes(2), PLAIN, DURABLE).await;
+    cluster.move_module("counter", "n2").await;
+    let once = async |step, id: &str| counters.add_once(with_id(step, id)).await.unwrap().get_ref().value;
+    for number in 0..100 {
+        assert_eq!(once(add("ada", 1), &format!("call-{number}")).await, number);
+    }
+    once(add("bob", 5), "first").await;
+    once(Step { deletes: true, ..add("bob", 0) }, "deletion").await;
+    cluster.kill("n2");
+    cluster.host_of("counter").await;
+    assert_eq!(once(add("ada", 1), "call-3").await, 3, "the first answer");
+    once(add("bob", 5), "first").await;
+    assert_eq!([value(&counters, "ada").await, value(&counters, "bob").await], [100, 0]);
+    split(&cluster, "counter/0", 2).await.unwrap();
+    assert_eq!(page(&cluster).await.len(), 1);
+}
+
+async fn changes_share_batches_and_a_refused_one_fails_alone(engine: Engine) {
+    let (cluster, counters, _) = start(engine.nodes(1), PLAIN, DURABLE).await;
+    let refusal = match engine {
+        Engine::Sqlite(_) => {
+            "CREATE TRIGGER unlucky BEFORE INSERT ON outpost_entities WHEN NEW.state = '13' BEGIN SELECT RAISE(ABORT, 'unlucky'); END"
+        }
+        Engine::Postgres(_) => "ALTER TABLE outpost_entities ADD CONSTRAINT unlucky CHECK (state <> '13')",
+    };
+    engine.sql(refusal).await;
+    let added = join_all((0..64).map(|amount| counters.add(add(&format!("key-{amount}"), amount)))).await;
+    let failed: Vec<_> =
+        (0..).zip(&added).filter_map(|(amount, it)| Some((amount, told(it.as_ref().err()?)))).collect();
+    assert_eq!(failed, [(13, "unknown not-saved".to_owned())]);
+    shown(&cluster, "unlucky").await;
+    assert_eq!([value(&counters, "key-13").await, value(&counters, "key-14").await], [0, 14]);
+    let metrics = scrape(cluster.node("n1")).await;
+    assert_eq!(metrics.get("outpost_store_batch_size_sum", &[]), Some(63.0));
+    assert!(metrics.get("outpost_store_batch_size_count", &[]) < Some(32.0));
+}
+
+/// INV-11.
+async fn restore_is_noticed_by_a_node_that_runs_and_by_one_that_starts(engine: Engine) {
+    let (mut cluster, counters, _) = start(engine.nodes(1), PLAIN, DURABLE).await;
+    let loss_after = async |cluster: &TestCluster, at_ms: u64| {
+        let loss =
+            |view: &_| module(view, "counter")?.lost.clone().filter(|it| it.at_ms > at_ms).ok_or_else(String::new);
+        let loss = cluster.wait_until("the loss", loss).await;
+        assert!(loss.text.contains("has lost commits that it had confirmed"), "{loss:?}");
+        loss.at_ms
+    };
+    counters.add(add("ada", 1)).await.unwrap();
+    engine.back_up().await;
+    counters.add(add("ada", 10)).await.unwrap();
+    engine.restore().await;
+    let first = loss_after(&cluster, 0).await;
+    let follows = async || if value(&counters, "ada").await == 1 { Ok(()) } else { Err("it is ahead".to_owned()) };
+    until("memory to follow the store", follows).await;
+    eventually(&counters, add("ada", 100)).await;
+
+    cluster.stop("n1").await;
+    engine.restore().await;
+    cluster.restart("n1").await;
+    loss_after(&cluster, first).await;
+    assert_eq!(eventually(&cluster.handle("n1"), add("ada", 0)).await, 1);
+}
+
+async fn sleeping_reminders_wait_in_the_store_and_fire_once(engine: Engine) {
+    // More are overdue than several pages have.
+    const SOON: usize = 200;
+    let (mut cluster, counters, rig) = start(engine.nodes(1), PLAIN, Module::durable).await;
+    let remind = |key: String, after_ms| {
+        let later = Later { step: Some(Box::new(add(&key, 1))), after_ms, every_ms: 0 };
+        counters.add(Step { later: Some(Box::new(later)), ..add(&key, 0) })
+    };
+    let reminders =
+        (0..SOON).map(|number| remind(format!("soon-{number}"), 3_600_000)).chain([remind("late".into(), 1 << 30)]);
+    assert!(join_all(reminders).await.iter().all(Result::is_ok));
+    cluster.kill("n1");
+    cluster.restart("n1").await;
+    let list = async |cluster: &TestCluster| {
+        let request = RemindersRequest { module: "counter".to_owned(), limit: 3, ..RemindersRequest::default() };
+        cluster.any_admin().reminders(request).await.unwrap().into_inner()
+    };
+    assert_eq!(list(&cluster).await.total, SOON as u64 + 1);
+
+    cluster.kill("n1");
+    let shared = Arc::clone(&rig);
+    let an_hour_later = move || {
+        let mut app = app(counter(&shared, PLAIN).durable());
+        outpost::testing::set_clock_error(&mut app, Arc::new(3_600_000.into()));
+        app
+    };
+    let _node = until("the data directory", async || {
+        an_hour_later().start(&cluster.sources("n1")).await.map_err(|it| it.to_string())
+    })
+    .await;
+    let fired = "SELECT count(*), sum(reminder_count) FROM outpost_entities WHERE state = '1'";
+    let all_fired =
+        async || Some(engine.sql(fired).await).filter(|it| it[0] == format!("{SOON}|0")).ok_or_else(String::new);
+    until("each reminder to fire", all_fired).await;
+    assert_eq!(rig.firings.load(SeqCst), SOON);
+}
+
+async fn older_program_refuses_a_newer_state_and_a_newer_one_upgrades_an_older(engine: Engine) {
+    let is_new = Arc::new(std::sync::atomic::AtomicBool::new(false));
+    let version = Arc::clone(&is_new);
+    let program = move || {
+        let counter = counter(&Arc::default(), PLAIN).durable();
+        app(if version.load(SeqCst) {
+            counter.versions(Versions::since(1).then(|euros: i64| euros * 100))
+        } else {
+            counter
+        })
+    };
+    let mut cluster = engine.nodes(1).start(program).await;
+    let mut restart = async |new| {
+        is_new.store(new, SeqCst);
+        cluster.stop("n1").await;
+        cluster.restart("n1").await;
+        cluster.handle::<CounterHandle>("n1")
+    };
+    let old = restart(false).await;
+    join_all(["ada", "bob"].map(|key| old.add(add(key, 5)))).await;
+    assert_eq!(restart(true).await.add(add("ada", 1)).await.unwrap().get_ref().value, 500);
+    let old = restart(false).await;
+    assert_eq!(told(&old.add(add("ada", 1)).await.unwrap_err()), "not-executed not-loaded");
+    assert_eq!(value(&old, "bob").await, 5);
+    shown(&cluster, "its state has version 2, and this program knows only up to 1").await;
+    assert_eq!(engine.sql("SELECT version, state FROM outpost_entities ORDER BY version").await, ["1|5", "2|501"]);
+}
+
+async fn export_of_the_default_store_is_imported_after_an_adoption(engine: Engine) {
+    let (mut cluster, counters, _) = start(nodes(1).set_on("n2", "store.url", &engine.url()), PLAIN, DURABLE).await;
+    let later = Later { step: Some(Box::new(add("ada", 1))), after_ms: 3_600_000, every_ms: 0 };
+    counters.add(Step { later: Some(Box::new(later)), ..add("ada", 7) }).await.unwrap();
+    let exported = page(&cluster).await;
+
+    cluster.add("n2").await;
+    let explain = ExplainRequest { module: "counter".to_owned() };
+    let verdict = cluster.any_admin().explain(explain).await.unwrap().into_inner().nodes.pop().unwrap();
+    let refusal = cluster.begin_move("counter/0", "n2").await.unwrap_err();
+    assert!(!verdict.eligible && refusal.message().contains(&verdict.reason), "{verdict:?} {refusal}");
+    let id = verdict.reason.split("`outpost adopt --store ").nth(1).unwrap().trim_end_matches('`').to_owned();
+    cluster.any_admin().adopt_store(AdoptStoreRequest { id, by: String::new() }).await.unwrap();
+    at_rest(&cluster, "counter", |it| it.shards_on("n2").count() == 4).await;
+    cluster.stop("n1").await;
+
+    let counters = cluster.handle("n2");
+    assert_eq!(value(&counters, "ada").await, 0);
+    let import = PutEntitiesRequest { module: "counter".to_owned(), entities: exported.clone(), ..Default::default() };
+    assert_eq!(cluster.any_admin().put_entities(import).await.unwrap().get_ref().written, 1);
+    assert_eq!(value(&counters, "ada").await, 7);
+    assert_eq!(page(&cluster).await[0].reminders, exported[0].reminders);
+}
+
+#[tokio::test]
+async fn store_that_is_away_fails_calls_clearly_and_comes_back_by_itself() {
+    let (cluster, counters, _) = start(nodes(1).set("store.timeout", "500ms"), PLAIN, DURABLE).await;
+    counters.add(add("ada", 1)).await.unwrap();
+    counters.add(add("bob", 1)).await.unwrap();
+    cluster.store().fail();
+    assert_eq!(told(&counters.add(add("ada", 10)).await.unwrap_err()), "unknown not-saved");
+    assert_eq!(told(&counters.add(add("bob", 10)).await.unwrap_err()), "not-executed not-loaded");
+    assert_eq!(told(&counters.get(add("new", 0)).await.unwrap_err()), "not-executed not-loaded");
+    assert_eq!(value(&counters, "bob").await, 1, "what is in memory is committed");
+    shown(&cluster, "is away: the test has taken it down").await;
+    cluster.store().heal();
+    healthy(&cluster).await;
+    assert_eq!(eventually(&counters, add("ada", 0)).await, 1);
+}
+
+/// INV-12.
+#[tokio::test]
+async fn no_read_shows_a_change_before_its_commit() {
+    let engine = Engine::sqlite();
+    let (cluster, counters, rig) = start(engine.nodes(1), PLAIN, DURABLE).await;
+    counters.add(add("ada", 1)).await.unwrap();
+    cluster.store().slow(Duration::from_millis(200));
+    let read = async {
+        rig.calls.reached(1).await;
+        let seen = value(&counters, "ada").await;
+        assert_eq!(engine.sql("SELECT state FROM outpost_entities").await, [seen.to_string()]);
+    };
+    let (added, ()) = tokio::join!(counters.add(waiting(add("ada", 1))), read);
+    added.unwrap();
+}
+
+#[tokio::test]
+async fn deleted_file_is_no_empty_store() {
+    let engine = Engine::sqlite();
+    let (cluster, counters, _) = start(engine.nodes(1).set("cluster.call_wait", "200ms"), PLAIN, DURABLE).await;
+    counters.add(add("ada", 1)).await.unwrap();
+    let Engine::Sqlite(folder) = &engine else { return };
+    std::fs::remove_dir_all(folder).unwrap();
+    counters.add(add("ada", 1)).await.unwrap_err();
+    counters.get(add("ada", 0)).await.unwrap_err();
+    let remedy = |view: &_| {
+        let problems = module(view, "counter")?.problems.join("\n");
+        if problems.contains("outpost adopt --store") { Ok(()) } else { Err(problems) }
+    };
+    cluster.wait_until("the remedy", remedy).await;
+}
+
+#[tokio::test]
+async fn registration_that_does_not_fit_its_state_fails_the_start() {
+    let server = || std::future::ready(Ok::<_, outpost::BoxError>(outpost::testing::Nothing));
+    let entities = || Module::new("counter", move |_: Entities<i64>| server());
+    let value = || Module::new("counter", move |_: outpost::Durable<i64>| server());
+    for (module, part) in [
+        (entities().durable(), "so is `node.data_dir`"),
+        (entities().versions(Versions::<u8>::since(1)), "they end with `u8`"),
+        (value().state(StateClass::Ephemeral), "so the module is durable"),
+        (value().sharded(Shards::new(2)), "take a `DurableMap`"),
+    ] {
+        let error = app(module).start(&outpost::Sources::on_free_ports()).await.unwrap_err().to_string();
+        assert!(error.contains(part), "{error}");
+    }
+}

@@ -1,0 +1,243 @@
+//! INV-12 in real processes: clients repeat each call under its id until it is answered, while nodes and the database fail.
+//!
+//! Each call adds 1 to its key, or reads the key. So the answers of a key fix the only order that could be linearizable.
+
+use std::sync::{Mutex, atomic::AtomicUsize};
+
+use outpost_tests::{
+    keyed::v1::counter_client::CounterClient,
+    processes::{Fleet, START},
+};
+use tokio::{
+    io::{AsyncReadExt as _, AsyncWriteExt as _},
+    net::{TcpListener, TcpStream},
+    time::{sleep, timeout},
+};
+use tokio_util::sync::CancellationToken;
+
+use super::*;
+
+const KEYS: usize = 12;
+const CLIENTS: usize = 16;
+
+/// A call that was answered in the end.
+#[derive(Debug, Clone, Copy)]
+struct Answered {
+    key: usize,
+    adds: bool,
+    /// The number before the call.
+    value: i64,
+    sent: Instant,
+    answered: Instant,
+}
+
+/// The calls of all clients.
+#[derive(Debug, Default)]
+struct History {
+    calls: Mutex<Vec<Answered>>,
+    repeats: AtomicUsize,
+}
+
+impl History {
+    async fn client(&self, name: usize, nodes: &[tonic::transport::Channel], done: &CancellationToken) {
+        for number in (0..).take_while(|_| !done.is_cancelled()) {
+            let key = rand::random_range(0..KEYS);
+            self.call(nodes, key, rand::random_ratio(3, 4), &format!("{name}-{number}")).await;
+        }
+    }
+
+    async fn call(&self, nodes: &[tonic::transport::Channel], key: usize, adds: bool, id: &str) {
+        let sent = Instant::now();
+        let value = loop {
+            let mut node = CounterClient::new(nodes[rand::random_range(0..nodes.len())].clone());
+            let request = with_id(add(&key.to_string(), 1), id);
+            let call = async { if adds { node.add_once(request).await } else { node.get(request).await } };
+            match timeout(Duration::from_secs(2), call).await {
+                Ok(Ok(count)) => break count.get_ref().value,
+                failed => assert!(sent.elapsed() < 2 * START, "{id} of key {key}: {failed:?}"),
+            }
+            self.repeats.fetch_add(1, SeqCst);
+            sleep(Duration::from_millis(20)).await;
+        };
+        self.calls.lock().unwrap().push(Answered { key, adds, value, sent, answered: Instant::now() });
+    }
+
+    /// Waits until each key has taken some more changes.
+    async fn goes_on(&self) {
+        let before = self.calls.lock().unwrap().len();
+        let has_changed =
+            |key| self.calls.lock().unwrap()[before..].iter().filter(|it| it.key == key && it.adds).count() > 5;
+        until("changes of each key", async || (0..KEYS).all(has_changed).then_some(()).ok_or_else(String::new)).await;
+    }
+
+    fn check(&self) {
+        for key in 0..KEYS {
+            let mut calls: Vec<Answered> =
+                self.calls.lock().unwrap().iter().filter(|it| it.key == key).copied().collect();
+            calls.sort_by_key(|call| (call.value, call.adds, call.sent));
+            let mut value = 0;
+            let mut last_sent = calls[0].sent;
+            for call in calls {
+                assert_eq!(call.value, value, "key {key} has lost or doubled a change: {call:?}");
+                assert!(call.answered >= last_sent, "key {key} has gone back in time: {call:?}");
+                value += i64::from(call.adds);
+                last_sent = last_sent.max(call.sent);
+            }
+        }
+    }
+}
+
+/// Runs clients against three nodes while `faults` runs, and checks their history.
+#[expect(clippy::print_stdout, reason = "the figures are for people")]
+async fn check_under(url: &str, faults: impl AsyncFnOnce(&mut Fleet, &History)) {
+    let settings = [&format!("store.url={url}"), "cluster.lease=2s", "store.timeout=1s"];
+    let mut fleet = Fleet::of(env!("CARGO_BIN_EXE_node"), 3, &settings);
+    for index in 0..3 {
+        fleet.node_mut(index).wrapper = ["env", "TEST_APP=counter"].map(str::to_owned).into();
+    }
+    fleet.start_all().await;
+    let nodes: Vec<_> = fleet.nodes().iter().map(|node| node.channel()).collect();
+    let history = History::default();
+    let done = CancellationToken::new();
+    tokio::join!(join_all((0..CLIENTS).map(|name| history.client(name, &nodes, &done))), async {
+        history.goes_on().await;
+        faults(&mut fleet, &history).await;
+        history.goes_on().await;
+        done.cancel();
+    });
+    // The last reads come from the store.
+    for index in 0..3 {
+        fleet.kill(index).await;
+    }
+    fleet.start_all().await;
+    join_all((0..KEYS).map(|key| history.call(&nodes, key, false, "last"))).await;
+    history.check();
+    let view = fleet.settled(0, 3, START).await;
+    assert_eq!(view.modules[0].lost, None);
+    println!("{} calls, {} repeats", history.calls.lock().unwrap().len(), history.repeats.load(SeqCst));
+}
+
+async fn kill_and_split(fleet: &mut Fleet, history: &History) {
+    for index in 0..3 {
+        fleet.kill(index).await;
+        history.goes_on().await;
+        fleet.start(index);
+        fleet.settled(index, 3, START).await;
+        let split = SplitRequest { module: format!("counter/{index}"), ..SplitRequest::default() };
+        until("a split", async || fleet.admin(index).split(split.clone()).await.map_err(|it| it.to_string())).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
+async fn sqlite_holds_through_kills_and_splits() {
+    let engine = Engine::sqlite();
+    check_under(&engine.url(), kill_and_split).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
+async fn postgres_holds_through_kills_splits_frozen_owners_and_its_own_crash() {
+    let Some(mut server) = Postgres::start().await else { return };
+    check_under(&server.url(), async |fleet, history| {
+        kill_and_split(fleet, history).await;
+        for index in 0..3 {
+            fleet.freeze(index);
+            history.goes_on().await;
+            fleet.thaw(index);
+            fleet.settled(index, 3, START).await;
+            server.crash();
+            server.resume().await;
+            history.goes_on().await;
+        }
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
+async fn postgres_holds_through_the_promotion_of_a_synchronous_standby() {
+    let Some(mut primary) = Postgres::start().await else { return };
+    let standby = primary.standby().await;
+    primary.sql("ALTER SYSTEM SET synchronous_standby_names = 'standby'").await;
+    primary.sql("SELECT pg_reload_conf()").await;
+    let is_synchronous = "SELECT 1 FROM pg_stat_replication WHERE sync_state = 'sync'";
+    until("a synchronous standby", async || primary.sql(is_synchronous).await.pop().ok_or_else(String::new)).await;
+    let url = format!("postgres://shop@127.0.0.1:{},127.0.0.1:{}/shop", primary.port, standby.port);
+    check_under(&url, async |_, _| {
+        primary.crash();
+        standby.sql("SELECT pg_promote()").await;
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
+async fn postgres_holds_through_a_thousand_connections_cut_around_the_commit() {
+    let Some(server) = Postgres::with("fsync = off\nmax_connections = 200").await else { return };
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let url = Postgres::url_at(listener.local_addr().unwrap().port());
+    let cuts_left = Arc::new(watch::Sender::new(0_usize));
+    let accept = async {
+        let mut relays = JoinSet::new();
+        while let Ok((node, _)) = listener.accept().await {
+            relays.spawn(relay(node, server.port, Arc::clone(&cuts_left)));
+        }
+    };
+    let check = check_under(&url, async |_, _| {
+        cuts_left.send_replace(1000);
+        cuts_left.subscribe().wait_for(|left| *left == 0).await.unwrap();
+    });
+    tokio::select! {
+        () = accept => panic!("the relay has ended"),
+        () = check => {}
+    }
+}
+
+/// Passes one connection on, until it cuts that connection at a commit.
+async fn relay(mut node: TcpStream, port: u16, cuts_left: Arc<watch::Sender<usize>>) -> std::io::Result<()> {
+    /// The size of the message that ends a statement, and lets the server commit.
+    const SYNC: usize = 5;
+    let mut server = TcpStream::connect(("127.0.0.1", port)).await?;
+    node.set_nodelay(true)?;
+    server.set_nodelay(true)?;
+    let mut request = vec![0; 1 << 16];
+    let mut response = vec![0; 1 << 16];
+    let commit = loop {
+        tokio::select! {
+            size = node.read(&mut request) => {
+                let bytes = Some(&request[..size?]).filter(|bytes| !bytes.is_empty()).ok_or(std::io::ErrorKind::BrokenPipe)?;
+                let is_chosen = bytes.windows(21).any(|it| it == b"SELECT outpost_commit") && rand::random_ratio(1, 3);
+                if is_chosen && cuts_left.send_if_modified(|left| left.checked_sub(1).map(|less| *left = less).is_some()) {
+                    break bytes;
+                }
+                server.write_all(bytes).await?;
+            }
+            size = server.read(&mut response) => {
+                let size = Some(size?).filter(|size| *size > 0).ok_or(std::io::ErrorKind::BrokenPipe)?;
+                node.write_all(&response[..size]).await?;
+            }
+        }
+    };
+    match rand::random_range(0..4) {
+        // The request is lost.
+        0 => return Ok(()),
+        // The answer is lost.
+        1 => {
+            server.write_all(commit).await?;
+            return server.readable().await;
+        }
+        // The request comes late, after the node has made others.
+        2 => {
+            drop(node);
+            sleep(Duration::from_millis(rand::random_range(0..100))).await;
+            server.write_all(commit).await?;
+            return server.readable().await;
+        }
+        // The server has run the batch, holds its locks, and never hears of the node again.
+        _ => server.write_all(&commit[..commit.len() - SYNC]).await?,
+    }
+    sleep(Duration::from_millis(5)).await;
+    drop(node);
+    timeout(Duration::from_secs(5), server.read_to_end(&mut response)).await?.map(drop)
+}

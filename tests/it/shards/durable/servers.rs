@@ -1,0 +1,103 @@
+//! The ways to a PostgreSQL server: TLS, a password, a pooler, and standbys.
+
+use outpost_tests::authority::Authority;
+
+use super::*;
+
+async fn many_changes(counters: &CounterHandle) {
+    for round in 0..3 {
+        let keys: Vec<String> = (0..50).map(|key| key.to_string()).collect();
+        let added =
+            join_all(keys.iter().map(|key| counters.add_once(with_id(add(key, 1), &format!("{key}-{round}"))))).await;
+        assert!(added.into_iter().all(|before| before.unwrap().get_ref().value == round));
+    }
+}
+
+#[tokio::test]
+async fn node_checks_the_certificate_and_waits_for_the_right_password() {
+    let Some(mut server) = Postgres::start().await else { return };
+    let authority = Authority::new();
+    let files = authority.server_files();
+    server.write("server.crt", &std::fs::read(&files.certificate).unwrap());
+    server.write("server.key", &std::fs::read(&files.key).unwrap());
+    server.write("pg_hba.conf", b"host all admin 127.0.0.1/32 trust\nhostssl all shop 127.0.0.1/32 scram-sha-256\n");
+    server.sql("ALTER ROLE shop PASSWORD 'sesame'").await;
+    server.configure("ssl = on");
+    server.crash();
+    server.resume().await;
+
+    let url = format!("postgres://shop@localhost:{}/shop", server.port);
+    let password = authority.write("password", "wrong\n");
+    let setup = nodes(2)
+        .set("store.password_file", password.to_str().unwrap())
+        .set_on("n1", "store.url", &format!("{url}?sslmode=require"))
+        .set_on(
+            "n2",
+            "store.url",
+            &format!("{url}?sslrootcert={}", authority.write("root.pem", authority.pem()).display()),
+        );
+    let cluster = setup.start(|| app(DURABLE(counter(&Arc::default(), PLAIN)))).await;
+    let explained =
+        cluster.any_admin().explain(ExplainRequest { module: "counter".to_owned() }).await.unwrap().into_inner();
+    assert!(explained.nodes[0].reason.contains("`sslrootcert=FILE`"), "{explained:?}");
+    assert!(explained.nodes[1].reason.contains("password authentication failed"), "{explained:?}");
+    authority.write("password", "sesame\n");
+    at_rest(&cluster, "counter", |it| it.shards_on("n2").count() == 4).await;
+    many_changes(&cluster.handle("n1")).await;
+    let sessions = server.sql("SELECT pid FROM pg_stat_activity JOIN pg_stat_ssl USING (pid) WHERE ssl").await;
+    assert!((2..=4).contains(&sessions.len()), "{sessions:?}");
+}
+
+#[tokio::test]
+async fn nodes_work_behind_pgbouncer_at_the_strictest_isolation() {
+    let Some(server) = Postgres::with("fsync = off\ndefault_transaction_isolation = serializable").await else {
+        return;
+    };
+    let Some((_bouncer, port)) = server.bouncer().await else { return };
+    let (cluster, counters, _) = start(nodes(2).set("store.url", &Postgres::url_at(port)), PLAIN, DURABLE).await;
+    tokio::join!(many_changes(&counters), cluster.move_module("counter/1", "n2"));
+}
+
+#[tokio::test]
+#[ignore = "slow"]
+async fn commit_without_its_synchronous_standby_is_not_acknowledged() {
+    let Some(server) = Postgres::start().await else { return };
+    let (_cluster, counters, _) =
+        start(nodes(1).set("store.url", &server.url()).set("store.timeout", "2s"), PLAIN, DURABLE).await;
+    counters.add(add("ada", 1)).await.unwrap();
+    server.sql("ALTER SYSTEM SET synchronous_standby_names = 'standby'").await;
+    server.sql("SELECT pg_reload_conf()").await;
+    // A commit waits for a standby once the checkpointer has read the setting.
+    server.sql("CHECKPOINT").await;
+    let cancel_each_wait = async {
+        loop {
+            server.sql("SELECT pg_cancel_backend(pid) FROM pg_stat_activity WHERE wait_event = 'SyncRep'").await;
+        }
+    };
+    tokio::select! {
+        added = counters.add(add("ada", 1)) => assert_eq!(told(&added.unwrap_err()), "unknown not-saved"),
+        () = cancel_each_wait => {}
+    }
+    assert_eq!(told(&counters.get(add("ada", 0)).await.unwrap_err()), "not-executed not-loaded");
+}
+
+/// INV-11.
+#[tokio::test]
+#[ignore = "slow"]
+async fn failover_that_loses_commits_is_reported() {
+    let Some(mut primary) = Postgres::start().await else { return };
+    let mut standby = primary.standby().await;
+    let url = format!("postgres://shop@127.0.0.1:{},127.0.0.1:{}/shop", standby.port, primary.port);
+    let (cluster, counters, _) = start(nodes(1).set("store.url", &url), PLAIN, DURABLE).await;
+    counters.add(add("ada", 1)).await.unwrap();
+    let written = primary.sql("SELECT pg_current_wal_lsn()").await.remove(0);
+    let has_it = format!("SELECT 1 WHERE pg_last_wal_replay_lsn() >= '{written}'");
+    until("the standby to catch up", async || standby.sql(&has_it).await.pop().ok_or_else(String::new)).await;
+    standby.crash();
+    counters.add(add("ada", 10)).await.unwrap();
+    primary.crash();
+    standby.resume().await;
+    standby.sql("SELECT pg_promote()").await;
+    cluster.wait_until("the loss", |view| module(view, "counter")?.lost.clone().ok_or_else(String::new)).await;
+    assert_eq!(eventually(&counters, add("ada", 0)).await, 1);
+}
