@@ -149,6 +149,17 @@ service:
   externalTrafficPolicy: ""
   trafficDistribution: ""
 
+# The database of durable modules and of checkpoints. Without one, each pod has a file of its own on its volume, and only one
+# pod can host the durable modules.
+store:
+  # A Secret whose key has the URL: postgres://USER:PASSWORD@HOST/DATABASE. Pods read it when they start.
+  secretName: ""
+  key: url
+  # A Secret whose key has the authority of the server's certificate. Add sslrootcert=/etc/outpost/store/ca.crt to the URL.
+  authorities:
+    secretName: ""
+    key: ca.crt
+
 persistence:
   # claim: a volume for each pod, kept when the pod goes; emptyDir: lost with the pod; none: no `node.data_dir`, for a
   # single node that remembers nothing.

@@ -3,3 +3,4 @@ image: {repository: registry.example.org/shop, tag: 1.0.0}
 tool: {image: {repository: registry.example.org/outpost, tag: 1.0.0}}
 trust: {secret: {name: shop-trust}}
 ingress: {tls: {secretName: shop-tls}}
+store: {secretName: shop-store, authorities: {secretName: shop-db-ca}}

@@ -168,6 +168,7 @@
   (list "callers.tokens.audiences" "set callers.tokens.audiences of the chart")
   (list "callers.tokens.algorithms" "set callers.tokens.algorithms of the chart")
   (list "callers.tokens.scopes_claim" "set callers.tokens.scopesClaim")
+  (list "store.url" "it may have a password; set store.secretName")
   (list "admin.enabled" "the chart needs it")
   (list "admin.listen" "see trust.mode")
   (list "admin.operators" "set operators")

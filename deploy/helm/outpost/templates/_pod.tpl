@@ -202,6 +202,13 @@ spec:
           value: /etc/outpost/revocations/revocations.pem
         {{- end }}
         {{- end }}
+        {{- if $values.store.secretName }}
+        - name: OUTPOST_STORE__URL
+          valueFrom:
+            secretKeyRef:
+              name: {{ $values.store.secretName | quote }}
+              key: {{ $values.store.key | quote }}
+        {{- end }}
         {{- with $values.extraEnv }}
         {{- toYaml . | nindent 8 }}
         {{- end }}
@@ -276,6 +283,11 @@ spec:
           mountPath: /etc/outpost/revocations
           readOnly: true
         {{- end }}
+        {{- end }}
+        {{- if $values.store.authorities.secretName }}
+        - name: store-authorities
+          mountPath: /etc/outpost/store
+          readOnly: true
         {{- end }}
         {{- if $values.operators }}
         - name: operators
@@ -352,6 +364,17 @@ spec:
     - name: operators
       configMap:
         name: {{ $full }}-operators
+    {{- end }}
+    {{- with $values.store.authorities }}
+    {{- if .secretName }}
+    - name: store-authorities
+      secret:
+        secretName: {{ .secretName | quote }}
+        defaultMode: 0440
+        items:
+          - key: {{ .key | quote }}
+            path: ca.crt
+    {{- end }}
     {{- end }}
     {{- with $values.ingress.tls.secretName }}
     - name: ingress-tls
