@@ -36,6 +36,7 @@ mod served;
 mod shop;
 mod spread;
 mod state;
+mod store;
 mod streams;
 mod traces;
 
@@ -46,7 +47,7 @@ use plan::Plan;
 use report::Report;
 
 /// The parts of the benchmark, in the order in which they run.
-const PARTS: [(&str, &str); 22] = [
+const PARTS: [(&str, &str); 23] = [
     ("remote", "a call from a handle on one node to a module on another, without TLS and by it"),
     ("budget", "the same call, of a module with a budget and of one without"),
     ("mixed", "small calls while large ones are under way between the same two nodes"),
@@ -57,6 +58,7 @@ const PARTS: [(&str, &str); 22] = [
     ("isolation", "calls beside a module that computes, and a node under twice the load that it can bear"),
     ("entities", "the memory and the local calls of entities, beside actor libraries"),
     ("shards", "shards are called on another node, move, spread, and lose their node"),
+    ("store", "durable entities on SQLite and on PostgreSQL, beside a transaction for each write"),
     ("traces", "calls without traces, and with some or all of them sampled"),
     ("json", "JSON over HTTP to a local module, beside axum with serde"),
     ("hostile", "the memory of a node under hostile clients, and the times of an honest one"),
@@ -119,6 +121,7 @@ fn main() {
                     Some(("isolation", setup)) => isolation::serve(setup),
                     Some(("idle", what)) => entities::idle(what),
                     Some(("shards", setup)) => entities::serve(setup),
+                    Some(("store", setup)) => store::serve(setup),
                     Some(("traces", setup)) => traces::serve(setup),
                     Some(("json", server)) => json::serve(server),
                     Some(("external", _)) => external::serve(),
@@ -185,6 +188,7 @@ fn run(part: &str, sizes: &[usize], plan: &Plan, report: &mut Report) {
         "isolation" => isolation::run(plan, report),
         "entities" => entities::run(plan, report),
         "shards" => entities::run_shards(plan, report),
+        "store" => store::run(plan, report),
         "traces" => traces::run(plan, report),
         "json" => json::run(plan, report),
         "hostile" => hostile::run(plan, report),

@@ -8,22 +8,24 @@
 //! ```
 //!
 //! The microservices use the same services as the modules, but without a node. Their handles use stock tonic channels
-//! instead of calling modules.
+//! instead of calling modules. In each form, the store of orders and charges is in memory, so that no disk decides.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
     net::SocketAddr,
+    path::Path,
     time::Duration,
 };
 
-use outpost::{Config, Context, Handle, ModuleName, Sources, State};
+use outpost::{
+    App, Config, Context, DurableMap, EntityState, Handle, ModuleName, Node, Sources, State, testing::Nothing,
+};
 use outpost_proto::admin::v1::{Cluster, ClusterModule, admin_client::AdminClient};
 use outpost_tests::measure::{Loaded, Process, connect, cpu_of, drive_at, runtime};
-use shop::{
-    orders::OrdersConfig,
-    v1::{Address, Card, CartAddRequest, PlaceOrderRequest, cart_client::CartClient, checkout_client::CheckoutClient},
+use shop::v1::{
+    Address, Card, CartAddRequest, PlaceOrderRequest, cart_client::CartClient, checkout_client::CheckoutClient,
 };
-use tokio::time::sleep;
+use tokio::{sync::mpsc, time::sleep};
 use tonic::{
     body::Body,
     server::NamedService,
@@ -42,29 +44,28 @@ use crate::{
 const BUYERS: usize = 32;
 /// The orders a second at equal load. All forms of the shop can sustain this rate.
 const EQUAL_LOAD: f64 = 200.0;
-/// The time between two statuses of an order. The shop forgets delivered orders, so it refuses none.
-const ORDER_STEP_MS: u64 = 50;
+const IN_MEMORY: &str = "sqlite::memory:";
 /// The time that a new cluster gets to spread its modules.
 const SPREADING: Duration = Duration::from_secs(10);
 
 /// Runs the shop or one of its services, and prints the addresses.
 ///
-/// `what` is `node NAME SEED`, where the first node has the seed `-`; or `service NAME`, followed by `NAME=ADDRESS` for
+/// `what` is `node NAME SEED STORE`, where the first node has the seed `-`; or `service NAME`, followed by `NAME=ADDRESS` for
 /// each service that it calls.
 pub(crate) fn serve(what: &str) {
     let words: Vec<String> = what.split(' ').map(ToOwned::to_owned).collect();
     runtime(2).block_on(async move {
         match words.iter().map(String::as_str).collect::<Vec<_>>().as_slice() {
-            ["node", name, seed] => node(name, seed).await,
+            ["node", name, seed, store] => node(name, seed, store).await,
             ["service", name, others @ ..] => service(name, others).await,
             _ => panic!("`{what}` is nothing to serve"),
         }
     });
 }
 
-async fn node(name: &str, seed: &str) {
+async fn node(name: &str, seed: &str, store: &str) {
     let mut sources = Sources::on_free_ports().set("node.name", name).set("log.filter", "warn");
-    sources = sources.set("modules.orders.step_ms", &ORDER_STEP_MS.to_string());
+    sources = sources.set("store.url", store);
     if seed != "-" {
         sources = sources.set("cluster.seeds", &format!("[\"{seed}\"]"));
     }
@@ -85,15 +86,12 @@ async fn service(name: &str, others: &[&str]) {
             listen(shop::shipping::new(context(), config, state).await.expect("it is built")).await;
         }
         "payment" => {
-            let config = Config::new(Default::default());
-            let state = State::new(Default::default());
-            listen(shop::payment::new(context(), config, state).await.expect("it is built")).await;
+            let (_node, charges) = durable_map().await;
+            listen(shop::payment::new(Config::new(Default::default()), charges).await.expect("it is built")).await;
         }
         "orders" => {
-            let config = OrdersConfig { step_ms: ORDER_STEP_MS, ..OrdersConfig::default() };
-            let config = Config::new(config);
-            let state = State::new(Default::default());
-            listen(shop::orders::new(context(), config, state).await.expect("it is built")).await;
+            let (_node, book) = durable_map().await;
+            listen(shop::orders::new(Config::new(Default::default()), book).await.expect("it is built")).await;
         }
         "cart" => {
             let config = Config::new(Default::default());
@@ -115,6 +113,19 @@ async fn service(name: &str, others: &[&str]) {
         }
         _ => panic!("`{name}` is no service of an order"),
     }
+}
+
+/// Returns a map for a microservice, and the node that keeps it. No call passes that node.
+async fn durable_map<T: EntityState>() -> (Node, DurableMap<T>) {
+    let (give, mut take) = mpsc::channel(1);
+    let factory = move |map: DurableMap<T>| {
+        let given = give.try_send(map).map(|()| Nothing).map_err(|_| "the factory has run twice");
+        std::future::ready(given)
+    };
+    let sources = Sources::on_free_ports().set("store.url", IN_MEMORY);
+    let node = App::new("store", "1").module("store", factory).start(&sources).await.expect("it starts");
+    all_served(node.admin_address().expect("it is on"), 1).await;
+    (node, take.recv().await.expect("the factory has run"))
 }
 
 /// Serves a service as tonic's own examples do.
@@ -176,17 +187,18 @@ impl Shop {
     }
 
     async fn one_process() -> Self {
-        let (process, addresses) = Process::serving("node one -", None);
+        let (process, addresses) = Process::serving(&format!("node one - {IN_MEMORY}"), None);
         all_served(addresses[2], 1).await;
         Self::new("one process", vec![process], &[(addresses[0], addresses[0])]).await
     }
 
-    async fn three_nodes() -> Self {
-        let (first, addresses) = Process::serving("node node-1 -", None);
+    async fn three_nodes(folder: &Path) -> Self {
+        let store = format!("sqlite:{}/store.db", folder.display());
+        let (first, addresses) = Process::serving(&format!("node node-1 - {store}"), None);
         let mut processes = vec![first];
         let mut ingresses = vec![addresses[0]];
         for name in ["node-2", "node-3"] {
-            let (process, its) = Process::serving(&format!("node {name} {}", addresses[1]), None);
+            let (process, its) = Process::serving(&format!("node {name} {} {store}", addresses[1]), None);
             processes.push(process);
             ingresses.push(its[0]);
         }
@@ -270,9 +282,11 @@ async fn all_served(admin: SocketAddr, nodes: usize) {
 }
 
 pub(crate) fn run(plan: &Plan, report: &mut Report) {
+    let folder = tempfile::tempdir_in("/dev/shm").expect("a folder in memory");
     report.part("shop", "the shop three ways");
     runtime(1).block_on(async {
-        let mut shops = [Shop::microservices().await, Shop::one_process().await, Shop::three_nodes().await];
+        let mut shops =
+            [Shop::microservices().await, Shop::one_process().await, Shop::three_nodes(folder.path()).await];
         for shop in &mut shops {
             shop.sample(f64::INFINITY, Duration::from_secs(1)).await;
         }

@@ -2,6 +2,7 @@
 
 use std::{
     collections::HashMap,
+    future::ready,
     sync::{
         Mutex,
         atomic::{AtomicUsize, Ordering::Relaxed},
@@ -9,7 +10,7 @@ use std::{
     time::Duration,
 };
 
-use outpost::{App, BoxError, Entities, Entity, HashRange, Key, Module, Shards, StateClass, Store, StoredEntity};
+use outpost::{App, BoxError, Entities, Entity, HashRange, Key, Module, OwnStore, Shards, Store, StoredEntity};
 use serde::{Deserialize, Serialize};
 use tonic::{Request, Response, Status};
 
@@ -51,12 +52,14 @@ pub(super) async fn add(scores: &ScoreHandle, number: usize) -> u64 {
 
 /// Returns the program. With the time of a load, the entities are durable.
 pub(super) fn app(load: Option<Duration>) -> App {
-    let score = Module::new("score", move |scores: Entities<Score>| async move {
-        let scores = if let Some(load) = load { scores.store(Delay(load)) } else { scores };
-        Ok::<_, BoxError>(ScoreServer::new(scores.memory(4 << 30).serve(Scores)))
-    });
+    let serve =
+        |scores: Entities<Score>| ready(Ok::<_, BoxError>(ScoreServer::new(scores.memory(4 << 30).serve(Scores))));
+    let score = match load {
+        Some(load) => Module::new("score", move |scores: OwnStore<Score>| serve(scores.with(Delay(load)))).durable(),
+        None => Module::new("score", serve),
+    };
     App::new("scores", "1")
-        .add(if load.is_some() { score.state(StateClass::Durable) } else { score }.sharded(Shards::default()))
+        .add(score.sharded(Shards::default()))
         .add(Module::new("plain", async || Ok::<_, BoxError>(PlainServer::new(Map::default()))).stateless())
 }
 

@@ -1,0 +1,191 @@
+//! Measures the example `wallets` on both engines, with synchronous commits: writes, take-overs, and sleeping reminders.
+
+mod peers;
+
+use std::{path::Path, time::Duration};
+
+use futures_util::future::join_all;
+use outpost::Sources;
+use outpost_proto::admin::v1::{
+    Cluster, ClusterModule, EntitiesRequest, PutEntitiesRequest, StoredEntity, admin_client::AdminClient,
+};
+use outpost_testkit::{nodes, view::module};
+use outpost_tests::{
+    measure::{Loaded, Process, connect, drive, runtime},
+    postgres::Postgres,
+    scrape::scrape,
+};
+use tokio::time::{Instant, sleep};
+use wallets::v1::{DepositRequest, HoldRequest, WalletHandle, wallet_client::WalletClient};
+
+use crate::{
+    plan::Plan,
+    report::{Cell, Report, hundredths, tenths, whole},
+    rounds::{middle, progress, ratio},
+    served,
+};
+use peers::Peer;
+
+const CALLERS: usize = 256;
+const KEYS: usize = 20_000;
+const SLEEPERS: usize = 1_000_000;
+
+/// A database, and a fresh store in it for each use.
+enum Engine<'a> {
+    Sqlite(&'a Path),
+    Postgres(&'a Postgres),
+}
+
+impl Engine<'_> {
+    fn name(&self) -> &'static str {
+        if matches!(self, Self::Sqlite(_)) { "SQLite" } else { "PostgreSQL" }
+    }
+
+    async fn new_store(&self) -> String {
+        match self {
+            Self::Sqlite(folder) => format!("sqlite:{}/{}.db", folder.display(), rand::random::<u32>()),
+            Self::Postgres(server) => {
+                server.sql("DROP SCHEMA public CASCADE; CREATE SCHEMA public AUTHORIZATION shop").await;
+                server.url()
+            }
+        }
+    }
+}
+
+pub(crate) fn run(plan: &Plan, report: &mut Report) {
+    report.part("store", "durable entities");
+    let folder = tempfile::tempdir().expect("a folder");
+    runtime(2).block_on(async {
+        let server = Postgres::with("").await.expect("PostgreSQL is installed");
+        let engines = [Engine::Sqlite(folder.path()), Engine::Postgres(&server)];
+        for engine in &engines {
+            writes(engine, plan, report).await;
+        }
+        let mut rows = Vec::new();
+        for engine in &engines {
+            let (start, take_over) = activations(engine).await;
+            let (imported, restarted) = sleepers(engine, folder.path()).await;
+            rows.push(vec![engine.name().into(), whole(start), whole(take_over), whole(imported), whole(restarted)]);
+        }
+        let columns = [
+            "engine",
+            "ms from a node's start until 256 shards serve",
+            "ms from the first new owner until all serve",
+            "imported a second",
+            "MiB of the node after a restart",
+        ];
+        report.table("Activations, and a million sleeping entities with a reminder each", &columns, rows);
+    });
+}
+
+async fn deposits(wallets: &WalletHandle, callers: usize, keys: usize, time: Duration) -> Loaded {
+    let wallets = wallets.clone();
+    let deposit = move |_| {
+        let wallets = wallets.clone();
+        let request = DepositRequest { owner: rand::random_range(0..keys).to_string(), cents: 1 };
+        async move { drop(wallets.deposit(request).await.expect("a deposit")) }
+    };
+    drive(callers, time, deposit).await
+}
+
+async fn writes(engine: &Engine<'_>, plan: &Plan, report: &mut Report) {
+    let url = engine.new_store().await;
+    let cluster = nodes(1).set("store.url", &url).set("metrics.listen", "127.0.0.1:0").start(wallets::app).await;
+    let wallets: WalletHandle = cluster.handle("n1");
+    for first in (0..KEYS).step_by(1000) {
+        join_all((first..first + 1000).map(|key| wallets.deposit(DepositRequest { owner: key.to_string(), cents: 1 })))
+            .await;
+    }
+    let peer = match engine {
+        Engine::Sqlite(folder) => Peer::sqlite(folder),
+        Engine::Postgres(server) => Peer::postgres(server).await,
+    };
+    let batches = async || {
+        let metrics = scrape(cluster.node("n1")).await;
+        ["sum", "count"].map(|part| metrics.sum(&format!("outpost_store_batch_size_{part}"), &[]))
+    };
+    let mut rounds = [const { Vec::new() }; 5];
+    let mut sizes = Vec::new();
+    for round in 0..plan.rounds {
+        progress("store", round, plan.rounds);
+        rounds[0].push(peer.fenced_transactions(CALLERS, plan.time).await);
+        let before = batches().await;
+        rounds[1].push(deposits(&wallets, CALLERS, KEYS, plan.time * 2).await);
+        let after = batches().await;
+        sizes.push((after[0] - before[0]) / (after[1] - before[1]));
+        rounds[2].push(peer.plain_commits(plan.time).await);
+        rounds[3].push(deposits(&wallets, 1, KEYS, plan.time).await);
+        rounds[4].push(deposits(&wallets, 64, 1, plan.time).await);
+    }
+    let names = [
+        "256 callers, a fenced transaction each, no node",
+        "256 callers, 20,000 keys",
+        "one commit of one row, no node",
+        "one caller",
+        "64 callers, one key",
+    ];
+    let row = |(name, own): (&str, &Vec<Loaded>)| -> Vec<Cell> {
+        let times = tenths(ratio(own, &rounds[0], |it| it.rate));
+        let ms = |part: fn(&Loaded) -> f64| hundredths(middle(own, part) / 1000.0);
+        vec![name.into(), whole(middle(own, |it| it.rate)), times, ms(|it| it.p50), ms(|it| it.p99)]
+    };
+    let columns = ["work", "writes a second", "times the first row", "p50 ms", "p99 ms"];
+    report.table(engine.name(), &columns, names.into_iter().zip(&rounds).map(row).collect());
+    report.say(&format!("With 256 callers, a batch has {:.0} changes.", middle(&sizes, |size| *size)));
+    if let Engine::Postgres(server) = engine {
+        let sessions = server.sql("SELECT pid FROM pg_stat_activity WHERE application_name = 'outpost'").await;
+        report.say(&format!("The node has {} connections.", sessions.len()));
+    }
+}
+
+/// Returns the milliseconds until all shards serve: after a start of their node, and after the end of its lease.
+async fn activations(engine: &Engine<'_>) -> (f64, f64) {
+    fn when(fact: impl Fn(&ClusterModule) -> bool) -> impl Fn(&Cluster) -> Result<Instant, String> {
+        move |view| fact(module(view, "wallets")?).then(Instant::now).ok_or_else(String::new)
+    }
+    let serves_on = |node| when(move |it| it.state == "serving" && it.shards_on(node).count() == 256);
+    let mut cluster = nodes(1).set("store.url", &engine.new_store().await).start(wallets::app).await;
+    cluster.wait_until("the shards", serves_on("n1")).await;
+    cluster.stop("n1").await;
+    let began = Instant::now();
+    cluster.restart("n1").await;
+    let start = cluster.wait_until("the shards", serves_on("n1")).await - began;
+
+    cluster.add("n2").await;
+    cluster.move_module("wallets", "n2").await;
+    cluster.kill("n2");
+    let first = cluster.wait_until("a new owner", when(|it| it.shards_on("n1").count() > 0)).await;
+    let take_over = cluster.wait_until("the shards", serves_on("n1")).await - first;
+    (start.as_secs_f64() * 1000.0, take_over.as_secs_f64() * 1000.0)
+}
+
+/// Runs a node of the wallets. `setup` is the URL of its store, and its data directory.
+pub(crate) fn serve(setup: &str) {
+    let (url, data_dir) = setup.split_once(' ').expect("two words");
+    let sources = Sources::on_free_ports().set("store.url", url).set("node.data_dir", data_dir);
+    runtime(2).block_on(async { served::announce(wallets::app().start(&sources).await.expect("it starts")).await });
+}
+
+/// Imports entities whose reminders are due tomorrow. Returns their rate, and the MiB of a node that starts with them.
+async fn sleepers(engine: &Engine<'_>, folder: &Path) -> (f64, f64) {
+    let setup = format!("store {} {}", engine.new_store().await, folder.join(engine.name()).display());
+    let (node, addresses) = Process::serving(&setup, None);
+    let hold = HoldRequest { owner: "ada".to_owned(), hold: "mug".to_owned(), cents: 0, seconds: 86_400 };
+    WalletClient::new(connect(addresses[0]).await).hold(hold).await.expect("a hold");
+    let mut admin = AdminClient::new(connect(addresses[2]).await);
+    let module = "wallets".to_owned();
+    let page = admin.entities(EntitiesRequest { module: module.clone(), limit: 1, ..EntitiesRequest::default() }).await;
+    let model = page.expect("a page").into_inner().entities.remove(0);
+    let began = Instant::now();
+    for first in (0..SLEEPERS).step_by(1000) {
+        let entities = (first..first + 1000).map(|key| StoredEntity { key: key.to_string().into(), ..model.clone() });
+        let request = PutEntitiesRequest { module: module.clone(), entities: entities.collect(), ..Default::default() };
+        admin.put_entities(request).await.expect("an import");
+    }
+    let rate = SLEEPERS as f64 / began.elapsed().as_secs_f64();
+    drop(node);
+    let (node, _) = Process::serving(&setup, None);
+    // By then each shard has asked the store for its reminders.
+    sleep(Duration::from_secs(5)).await;
+    (rate, node.resident_kib() as f64 / 1024.0)
+}
