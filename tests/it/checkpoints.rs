@@ -109,7 +109,8 @@ async fn report_of_a_loss_follows_from_what_was_read() {
     assert_eq!(shown(&cluster, |it| it.state == "serving").await.lost, None);
 
     cluster.stop("n1").await;
-    fs::remove_dir_all(cluster.folder().join("n1/checkpoints")).unwrap();
+    let store = rusqlite::Connection::open(cluster.folder().join("n1/store.db")).unwrap();
+    store.execute("DELETE FROM outpost_checkpoints", ()).unwrap();
     cluster.restart("n1").await;
     assert_eq!(call(&cluster, "n1", "").await, "0");
     let lost = shown(&cluster, |it| it.state == "serving").await.lost.unwrap().text;

@@ -152,9 +152,7 @@ async fn crash_loses_no_acknowledged_ledger_entry() {
 async fn a_hold_is_released_after_a_crash_unless_it_was_captured() {
     use wallets::v1::{Balance, DepositRequest, GetRequest, HoldId, HoldRequest, WalletHandle};
 
-    let folder = TempDir::new().unwrap();
-    let setup = nodes(1).set("modules.wallets.database", folder.path().join("wallets.db").to_str().unwrap());
-    let mut cluster = setup.start(wallets::app).await;
+    let mut cluster = nodes(1).start(wallets::app).await;
     let owner = || "ada".to_owned();
     let wallets: WalletHandle = cluster.handle("n1");
     wallets.deposit(DepositRequest { owner: owner(), cents: 500 }).await.unwrap();

@@ -8,6 +8,10 @@ use outpost_tests::{
     Obedient, app,
     authority::{Authority, Kind, wall},
     cluster::{self, TestCluster, nodes},
+    keyed::{
+        self, Tune,
+        v1::{CounterHandle, Step},
+    },
     ports, relay,
     scrape::{Scrape, get, scrape, until},
     store::{self, Whole, v1::FillRequest},
@@ -68,6 +72,7 @@ async fn exposed_metrics_match_their_documentation() {
         };
         App::new("store", "1.0.0")
             .add(store::store::<Whole>(node).state(StateClass::Checkpointed { every: Duration::from_secs(60) }))
+            .add(keyed::counter(&Arc::default(), Tune::Plain(|it| it)).durable())
             .add(Module::new("kinds", stalls).stateless())
             .add(Module::new("relay", relay).stateless())
             .add(Module::external::<outpost_tests::v1::EverywhereHandle>("outside"))
@@ -75,6 +80,7 @@ async fn exposed_metrics_match_their_documentation() {
     let cluster = cluster::secured_nodes(2, &authority)
         .set("external.outside.address", "http://127.0.0.1:1")
         .set("metrics.listen", "127.0.0.1:0")
+        .set("store.url", "sqlite:{folder}/store.db")
         .set("supervision.stall", "50ms")
         .set_on("n1", "ingress.tls.certificate", files.certificate.to_str().unwrap())
         .set_on("n1", "ingress.tls.key", files.key.to_str().unwrap())
@@ -89,6 +95,9 @@ async fn exposed_metrics_match_their_documentation() {
     client.unary(ask(Deed::Fail)).await.unwrap_err();
     cluster.handle::<KindsHandle>("n1").unary(ask(Deed::Fail)).await.unwrap_err();
 
+    put(&cluster, "counter", "n1").await;
+    cluster.handle::<CounterHandle>("n1").add(Step { key: "ada".to_owned(), ..Step::default() }).await.unwrap();
+    until(cluster.node("n1"), "outpost_module_store_seconds_total", &[], |_| true).await;
     cluster.apply("[module.relay]\nkind = 'pool'").await;
     until(cluster.node("n1"), "outpost_pool_demand", &[], |_| true).await;
     let target = cluster.host_of("store").await;
@@ -108,7 +117,7 @@ async fn exposed_metrics_match_their_documentation() {
 
     // Nothing that a caller has said, and nothing that has no bound.
     for page in [&n1, &n2] {
-        assert_eq!(page.labels("module"), ["kinds", "outside", "relay", "store"].into());
+        assert_eq!(page.labels("module"), ["counter", "kinds", "outside", "relay", "store"].into());
         assert!(page.labels("peer").is_subset(&["n1", "n2"].into()));
     }
     let soon = |page: &Scrape, whose: &str| {

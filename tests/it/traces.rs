@@ -38,6 +38,7 @@ pub(crate) fn traced<T>(message: T, flags: &str) -> Request<T> {
 
 pub(crate) fn exporting(count: usize, collector: &Collector, sampler: &str) -> Setup {
     nodes(count)
+        .set("store.url", "sqlite:{folder}/store.db")
         .set("OTEL_EXPORTER_OTLP_ENDPOINT", &format!("http://{}", collector.address))
         .set("OTEL_TRACES_SAMPLER", sampler)
 }

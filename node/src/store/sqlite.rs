@@ -30,15 +30,16 @@ const BUSY_PAUSE: Duration = Duration::from_micros(100);
 /// The most tries for the lock. They take about two seconds.
 const BUSY_TRIES: i32 = 12_000;
 
-type Lane = Arc<Mutex<Option<OpenFile>>>;
+/// A connection that is opened when it is needed, and that one thread uses at a time.
+type FileLane = Arc<Mutex<Option<OpenFile>>>;
 
 #[derive(Debug)]
 pub(super) struct Sqlite {
     /// `None` is a database in memory.
     file: Option<PathBuf>,
-    writes: Lane,
-    loads: Lane,
-    scans: Lane,
+    writes: FileLane,
+    loads: FileLane,
+    scans: FileLane,
 }
 
 #[derive(Debug)]
@@ -50,9 +51,9 @@ struct OpenFile {
 
 impl Sqlite {
     pub(super) fn new(file: Option<PathBuf>) -> Self {
-        let writes = Lane::default();
+        let writes = FileLane::default();
         // Each connection would have a memory of its own.
-        let lane = || if file.is_some() { Lane::default() } else { Arc::clone(&writes) };
+        let lane = || if file.is_some() { FileLane::default() } else { Arc::clone(&writes) };
         Self { loads: lane(), scans: lane(), writes, file }
     }
 
@@ -65,7 +66,7 @@ impl Sqlite {
     /// Runs work in a transaction, on a thread that may block. The first error ends the transaction.
     async fn transact<T: Send + 'static>(
         &self,
-        lane: &Lane,
+        lane: &FileLane,
         behavior: TransactionBehavior,
         work: impl FnOnce(&Transaction<'_>) -> rusqlite::Result<T> + Send + 'static,
     ) -> Result<T, StoreError> {

@@ -9,7 +9,7 @@ const MEMORY: [(&str, &str); 4] = [
     ("metrics.listen", "127.0.0.1:0"),
 ];
 /// A message of which four fit into the memory, with room left for a fifth that is smaller.
-const LARGE: usize = 190 << 10;
+const LARGE: usize = 182 << 10;
 const PROTO: (&str, &str) = ("content-type", "application/proto");
 const WEB: (&str, &str) = ("content-type", "application/grpc-web");
 const STREAM: (&str, &str) = ("content-type", "application/connect+json");
