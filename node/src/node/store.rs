@@ -13,7 +13,7 @@ use crate::{
     migration::Shelf,
     module::StartError,
     server::Facts,
-    store::{condition::Condition, database::Database, location::Location, node_store::NodeStore},
+    store::{condition::Condition, database::Database, engine::StoreError, location::Location, node_store::NodeStore},
 };
 
 const NO_STORE: &str = "it has no store; give all nodes the same `store.url`";
@@ -94,6 +94,10 @@ fn reach(store: &NodeStore, condition: &Condition) -> StoreReach {
 /// Serves the store, and reports to the cluster whenever it is another one or has lost changes. Never returns.
 pub(super) async fn run(store: Arc<NodeStore>, log: Log, me: Incarnation, facts: Arc<Facts>) {
     let cluster = log.cluster().borrow().clone();
+    let recorded = log.state().borrow().store.as_ref().map(|store| store.id.clone());
+    if let Err(StoreError::Refused(problem)) = store.era_of(recorded.as_deref()) {
+        tracing::error!("the node hosts no durable module: {problem}");
+    }
     tokio::join!(
         store.run(&cluster, &me, log.clock().clone()),
         announce_id(&store, &log, &me),

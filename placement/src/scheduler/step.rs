@@ -183,7 +183,14 @@ impl Step<'_, '_> {
             self.survey.facts.runs(keeper) && matches!(obstacle, None | Some(Obstacle::Draining | Obstacle::Avoided(_)))
         };
         let Some(to) = self.keeper().filter(may_host).or_else(|| self.target()) else {
-            return self.unplaced(self.with_objections(format!("{} had it, and serves no more", owner.node)));
+            let node = &owner.node;
+            let mut reasons = self.with_objections(format!("{node} had it, and serves no more"));
+            // A module without a home keeps its node as its target, so the list leaves that node out.
+            let is_back = self.survey.facts.incarnation(node).is_some_and(|now| now != *owner);
+            if is_back && self.targets.has(self.module, node) {
+                reasons.extend(self.objection(node).map(|because| format!("{node}: {because}")));
+            }
+            return self.unplaced(reasons);
         };
         let why = if to.node == owner.node { "has started again" } else { "serves no more" };
         self.change(AssignmentChange::Assign(to), format!("{} {why}", owner.node));

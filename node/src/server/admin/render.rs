@@ -275,10 +275,16 @@ fn node<'a>(
     }
 }
 
+/// Returns whether a member is a later process of the node that owns a module. It does not have the module yet.
+fn has_replaced_owner(member: &Member, node: &NodeId, assignment: &Assignment) -> bool {
+    let Hosting::Exclusive { owner, .. } = &assignment.hosting else { return false };
+    owner.node == *node && member.generation > owner.generation
+}
+
 fn hosts(module: &ModuleName, assignment: &Assignment, members: &Members) -> Vec<proto::ModuleHost> {
     let is_exclusive = matches!(assignment.hosting, Hosting::Exclusive { .. });
     let hosts = assignment.hosts().into_iter().map(|node| {
-        let member = members.get(node);
+        let member = members.get(node).filter(|member| !has_replaced_owner(member, node, assignment));
         let hosted = member.filter(|member| member.alive).and_then(|member| member.hosting.get(module));
         let down = member.and_then(|member| member.troubles.get(module)).filter(|trouble| trouble.down);
         let state = match hosted.map(|hosted| hosted.state) {
@@ -368,9 +374,10 @@ fn module_state(
     members: &Members,
 ) -> &'static str {
     let Some(assignment) = assignment else { return "unplaced" };
+    let runs = |node| members.get(node).is_some_and(|it| it.alive && !has_replaced_owner(it, node, assignment));
     match &assignment.hosting {
         Hosting::Exclusive { .. } if assignment.movement().is_some() => "moving",
-        Hosting::Exclusive { owner, .. } if members.get(&owner.node).is_none_or(|member| !member.alive) => "degraded",
+        Hosting::Exclusive { owner, .. } if !runs(&owner.node) => "degraded",
         _ if hosts.iter().any(|host| host.state == "restarting") => "degraded",
         Hosting::Exclusive { .. } if assignment.is_settled() => "serving",
         Hosting::Exclusive { .. } => "starting",
