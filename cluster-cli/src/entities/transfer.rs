@@ -82,7 +82,7 @@ pub(super) async fn import(args: &ImportArgs, out: &mut Output) -> Result<(), Cl
         let page = page?;
         checked.add(page.len());
         let refused = |error| CliError::Failed(printable(&format!("nothing was imported: {error}")));
-        entities.write(request(page, true)).await.map_err(refused)?;
+        patiently(async || entities.write(request(page.clone(), true)).await).await.map_err(refused)?;
     }
     let mut sent = Progress::new("imported", Some(checked.count));
     let mut written = 0;

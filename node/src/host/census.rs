@@ -57,8 +57,19 @@ pub(crate) enum Unpark {
 #[derive(Debug)]
 pub(crate) struct Order {
     pub(crate) action: Action,
-    /// Gets the number of changed reminders or entities, or an error for people.
-    pub(crate) done: tokio::sync::oneshot::Sender<Result<u64, String>>,
+    /// Gets the number of changed reminders or entities.
+    pub(crate) done: tokio::sync::oneshot::Sender<Result<u64, OrderError>>,
+}
+
+/// The reason why an order was not carried out. The texts are for people.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum OrderError {
+    /// The module can't read an entity of the order.
+    #[error("{0}")]
+    Unreadable(String),
+    /// The same order may work later.
+    #[error("{0}")]
+    Failed(String),
 }
 
 #[derive(Debug)]

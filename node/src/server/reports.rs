@@ -33,7 +33,7 @@ use super::view::{Facts, View};
 use crate::{
     context::error::CallError,
     host::{
-        census::{Action, Order, Selection, Unpark},
+        census::{Action, Order, OrderError, Selection, Unpark},
         shard::Shard,
     },
     machine::clock,
@@ -321,22 +321,25 @@ async fn own_unpark(facts: &Facts, request: &UnparkRequest) -> UnparkResponse {
     for answer in join_all(orders).await {
         match answer {
             Ok(count) => own.count += count,
-            Err(problem) => own.problems.push(problem),
+            Err(problem) => own.problems.push(problem.to_string()),
         }
     }
     own
 }
 
 /// Leaves an order for a shard, if it serves here. The result is the shard's count.
-fn give_order(shard: &Shard, action: Action) -> Option<impl Future<Output = Result<u64, String>> + use<>> {
+fn give_order(shard: &Shard, action: Action) -> Option<impl Future<Output = Result<u64, OrderError>> + use<>> {
     let census = shard.usage().census.clone()?;
     let (done, answer) = oneshot::channel();
     census.order(Order { action, done });
     let name = shard.name.clone();
     Some(async move {
         let answer = timeout(ORDER_TIMEOUT, answer).await.ok().and_then(Result::ok);
-        let answer = answer.unwrap_or_else(|| Err("it is not done yet, or moves".to_owned()));
-        answer.map_err(|error| format!("{name}: {error}"))
+        match answer {
+            None => Err(OrderError::Failed(format!("{name}: it is not done yet, or moves"))),
+            Some(Err(OrderError::Failed(error))) => Err(OrderError::Failed(format!("{name}: {error}"))),
+            Some(answer) => answer,
+        }
     })
 }
 
@@ -352,6 +355,7 @@ pub(super) async fn put(facts: &Facts, view: &View, request: &PutEntitiesRequest
         all.handled += answer.handled;
         all.written += answer.written;
         all.problems.extend(answer.problems);
+        all.refusals.extend(answer.refusals);
     }
     all.problems.extend(unanswered);
     all
@@ -377,7 +381,8 @@ async fn own_put(facts: &Facts, request: &PutEntitiesRequest) -> NodePutResponse
                 own.handled += count;
                 own.written += written;
             }
-            Err(problem) => own.problems.push(problem),
+            Err(OrderError::Unreadable(refusal)) => own.refusals.push(refusal),
+            Err(OrderError::Failed(problem)) => own.problems.push(problem),
         }
     }
     own

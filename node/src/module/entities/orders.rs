@@ -10,10 +10,12 @@ use tokio::time::timeout;
 use super::{
     Entities, Entity, EntityState, answers::Answers, node_rows::NodeRows, reminder::SavedReminders, versions::Encoded,
 };
-use crate::host::census::{Action, Order};
+use crate::host::census::{Action, Order, OrderError};
 
 /// The most entities of one order that are written at a time.
 const PUT_AT_ONCE: usize = 64;
+/// The reason why a part of an order has not come to its end.
+const CUT: &str = "the shard moves or restarts, or the module has panicked";
 
 impl<T: EntityState> Entities<T> {
     /// Carries out one order after the other. Never returns.
@@ -21,17 +23,10 @@ impl<T: EntityState> Entities<T> {
         loop {
             let Order { action, done } = self.table.orders.next().await;
             let result = match action {
-                Action::Unpark(selection, action) => self.unpark(&selection, action).await,
-                Action::Check(entities) => {
-                    let this = Arc::clone(self);
-                    let check =
-                        async move { entities.into_iter().try_for_each(|it| this.entity_of(it).map(drop)).map(|()| 0) };
-                    self.finish_order(check.boxed()).await
-                }
+                Action::Unpark(selection, action) => self.unpark(&selection, action).await.map_err(OrderError::Failed),
+                Action::Check(entities) => self.check_all(entities).await.map(|()| 0),
                 Action::Put { entities, overwrite } => {
-                    let put = |stored| self.finish_order(Arc::clone(self).put(stored, overwrite).boxed());
-                    let counts = stream::iter(entities).map(put).buffer_unordered(PUT_AT_ONCE).boxed();
-                    counts.try_collect::<Vec<u64>>().await.map(|counts| counts.into_iter().sum())
+                    self.put_all(entities, overwrite).await.map_err(OrderError::Failed)
                 }
             };
             // The operator may have gone.
@@ -44,8 +39,20 @@ impl<T: EntityState> Entities<T> {
         &self,
         part: BoxFuture<'static, Result<u64, String>>,
     ) -> BoxFuture<'_, Result<u64, String>> {
-        let cut = || Err("the shard moves or restarts, or the module has panicked".to_owned());
-        self.finish("an order", part).map(move |ended| ended.unwrap_or_else(cut)).boxed()
+        self.finish("an order", part).map(|ended| ended.unwrap_or_else(|| Err(CUT.to_owned()))).boxed()
+    }
+
+    async fn check_all(self: &Arc<Self>, entities: Vec<StoredEntity>) -> Result<(), OrderError> {
+        let this = Arc::clone(self);
+        let check = async move { entities.into_iter().try_for_each(|it| this.entity_of(it).map(drop)) };
+        let checked = self.finish("an order", check.boxed()).await;
+        checked.ok_or_else(|| OrderError::Failed(CUT.to_owned()))?.map_err(OrderError::Unreadable)
+    }
+
+    async fn put_all(self: &Arc<Self>, entities: Vec<StoredEntity>, overwrite: bool) -> Result<u64, String> {
+        let put = |stored| self.finish_order(Arc::clone(self).put(stored, overwrite).boxed());
+        let counts = stream::iter(entities).map(put).buffer_unordered(PUT_AT_ONCE).boxed();
+        Ok(counts.try_collect::<Vec<u64>>().await?.into_iter().sum())
     }
 
     /// Writes or deletes one entity, between two of its calls. Returns 1, or 0 if the entity stays as it is.

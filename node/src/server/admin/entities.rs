@@ -101,6 +101,9 @@ impl Operators {
             self.audit_put(asker, module, request).await?;
         }
         let done = reports::put(&self.facts, &self.view, request).await;
+        if let Some(refusal) = done.refusals.into_iter().next() {
+            return Err(AdminError::BadEntity(refusal));
+        }
         if done.handled < request.entities.len() as u64 {
             let problem = done.problems.into_iter().next().unwrap_or_else(|| "a shard is not served now".to_owned());
             return Err(AdminError::Store(problem));

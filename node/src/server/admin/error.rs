@@ -63,6 +63,8 @@ pub(crate) enum AdminError {
     #[error("a key has {0} bytes; it must have 1 to 1024")]
     BadKey(usize),
     #[error("{0}")]
+    BadEntity(String),
+    #[error("{0}")]
     Store(String),
     #[error("{0}")]
     Propose(#[from] ProposeError),
@@ -88,6 +90,7 @@ impl From<AdminError> for Status {
             | AdminError::NoCluster(_)
             | AdminError::NoReason
             | AdminError::BadKey(_)
+            | AdminError::BadEntity(_)
             | AdminError::BadVoters(_)
             | AdminError::Faults(_) => Code::InvalidArgument,
             AdminError::PlacementChanged { .. } | AdminError::ModuleChanged { .. } => Code::Aborted,
