@@ -743,7 +743,7 @@ impl Configuration {
                 Some(read.value)
             }
             Err(fault) => {
-                errors.push(layers.fault("", fault));
+                errors.push(layers.fault("", fault.without_url()));
                 None
             }
         };
@@ -859,6 +859,12 @@ impl Fault {
             _ => self.problem,
         };
         Self { value: None, problem, ..self }
+    }
+
+    /// Removes the value that was found if it is the URL of a database, which may have a password.
+    fn without_url(self) -> Self {
+        let is_url = self.value.as_ref().is_some_and(|value| value.to_string().contains("postgres"));
+        if is_url { self.without_values() } else { self }
     }
 }
 

@@ -40,12 +40,19 @@ impl Server {
     pub(in crate::store) fn new(settings: &StoreSettings) -> Result<Self, String> {
         let url = settings.url.expose();
         let (start, query) = url.split_once('?').unwrap_or((url, ""));
+        // The rest of such a password would be taken for a host or an option, which errors show.
+        if start.matches('@').count() > 1 || query.contains('@') {
+            return Err("write `@` and `?` in a name or a password as `%40` and `%3F`".to_owned());
+        }
         // The driver knows neither `sslrootcert` nor most values of `sslmode`.
         let (own, others): (Vec<&str>, Vec<&str>) =
             query.split('&').partition(|pair| pair.starts_with("sslmode=") || pair.starts_with("sslrootcert="));
         let own = |start: &str| own.iter().find_map(|pair| pair.strip_prefix(start));
         let mut config: Config =
-            format!("{start}?{}", others.join("&")).parse().map_err(|error| with_causes(&error))?;
+            format!("{start}?{}", others.join("&")).parse().map_err(|error| parse_problem(&error))?;
+        if config.get_dbname().is_some_and(|name| name.contains('=')) {
+            return Err("its options must begin with `?`".to_owned());
+        }
         if config.get_hosts().is_empty() || config.get_user().is_none() {
             return Err("it must name a user and a host; write `postgres://USER@HOST/DATABASE`".to_owned());
         }
@@ -118,6 +125,16 @@ impl Server {
     }
 }
 
+/// Leaves out the name of an unknown option. It may be the end of a password with `&`.
+fn parse_problem(error: &tokio_postgres::Error) -> String {
+    match with_causes(error) {
+        text if text.contains("unknown option") => {
+            "it has an unknown option; check their names, and write `&` in a value as `%26`".to_owned()
+        }
+        text => text,
+    }
+}
+
 fn is_local(host: &Host) -> bool {
     match host {
         Host::Tcp(name) => name == "localhost" || name.parse().is_ok_and(|address: IpAddr| address.is_loopback()),
@@ -152,7 +169,15 @@ mod tests {
     fn password_is_never_shown() {
         let good = server("postgres://shop:sesame@a,b:6432/shop").unwrap();
         assert_eq!(good.place(), "postgres://a:5432,b:6432/shop");
-        let bad = server("postgres://shop:sesame@a:port/shop").unwrap_err();
-        assert!(!format!("{good:?} {bad}").contains("sesame"));
+        assert!(!format!("{good:?}").contains("sesame"));
+        for url in [
+            "postgres://shop:sesame@a:port/shop",
+            "postgres://shop:open@sesame@a/shop",
+            "postgres://shop:open?sesame=x@a/shop",
+            "postgres://shop@a/shop&password=sesame",
+            "postgres://shop@a/shop?password=open&sesame=x",
+        ] {
+            assert!(!server(url).unwrap_err().contains("sesame"), "{url}");
+        }
     }
 }
