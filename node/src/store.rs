@@ -18,6 +18,7 @@ pub(crate) mod condition;
 pub(crate) mod database;
 pub(crate) mod dialect;
 pub(crate) mod engine;
+mod expiry;
 pub(crate) mod figures;
 pub(crate) mod location;
 mod mark;

@@ -122,8 +122,8 @@ impl<T: Snapshot> Parameter for State<T> {
 #[diagnostic::on_unimplemented(
     message = "this is not a factory of a module",
     note = "a factory is `async fn(..) -> Result<S, E>`: each parameter a handle, `Config<T>`, `State<T>`, \
-            `Entities<T>`, `Durable<T>` or `Context` (12 at the most), `S` a tonic server or \
-            `outpost::services(a).and(b)`, and `E: Into<outpost::BoxError>`"
+            `Entities<T>`, `Durable<T>`, `DurableMap<T>`, `OwnStore<T>` or `Context` (12 at the most), `S` a tonic server or \
+            `outpost::services(a).and(b)`, and `E: Into<outpost::BoxError>`; a stored `T` needs `Default` and serde's traits"
 )]
 pub trait Factory<P>: Send + Sync + 'static {
     /// The services that the factory builds.

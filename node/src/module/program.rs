@@ -153,9 +153,10 @@ pub enum ProgramError {
          replicas"
     )]
     StateOnSeveral(ModuleName),
-    /// A module's factory has several `State` parameters.
+    /// A module's factory has several parameters for state.
     #[error(
-        "the factory of module `{0}` has several `State` parameters, and a module has one state; put them into one type"
+        "the factory of module `{0}` has several parameters for state (`State`, `Entities`, `Durable` and so on), and a \
+         module has one state; put them into one type, or into two modules"
     )]
     SeveralStates(ModuleName),
     /// A module declares checkpoints, but its factory has no `State` parameter.

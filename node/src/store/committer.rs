@@ -109,8 +109,11 @@ impl Committer {
         let stored = Mark { store, writer: self.writer.clone(), position: self.stored_position().await? };
         let mut numbers = self.numbers.lock();
         if stored.position > numbers.sent {
-            let text =
-                format!("a newer process writes as {}; is it on a copy of this node's data directory?", self.writer);
+            let text = format!(
+                "a newer process writes as {}; if it runs on a copy of this node's data directory, stop it, and \
+                 restart this node",
+                self.writer
+            );
             return Err(StoreError::Refused(text));
         }
         if numbers.confirmed.replace(stored.clone()).is_some_and(|confirmed| confirmed.is_lost_in(&stored)) {

@@ -15,6 +15,9 @@ pub(crate) enum StoreError {
     /// The request has changed nothing, and would fail again.
     #[error("{0}")]
     Refused(String),
+    /// The request has changed nothing, since another session has locked one of its rows. A later attempt may work.
+    #[error("{0}")]
+    Locked(String),
     /// The request may have had its effect, or may still have it. Another attempt may work.
     #[error("{0}")]
     Away(String),

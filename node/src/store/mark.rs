@@ -2,12 +2,18 @@
 //!
 //! An old mark, or none, only hides a loss. So the file is not synced, and a failure to write it is no problem.
 
-use std::path::{Path, PathBuf};
+use std::{
+    fs::OpenOptions,
+    io::Write as _,
+    path::{Path, PathBuf},
+};
 
 use super::batch::Mark;
 use crate::machine::disk;
 
 const FILE: &str = "store-mark.json";
+/// Each mark fills one sector, and replaces the last one in its place. That needs no room on a disk that is full.
+const LENGTH: usize = 512;
 
 pub(super) async fn read(data_dir: &Path) -> Option<Mark> {
     let file = data_dir.join(FILE);
@@ -16,9 +22,9 @@ pub(super) async fn read(data_dir: &Path) -> Option<Mark> {
 
 pub(super) async fn write(data_dir: PathBuf, mark: Mark) {
     let write = move || {
-        let new = data_dir.join(format!("{FILE}.new"));
-        std::fs::write(&new, serde_json::to_vec(&mark)?)?;
-        std::fs::rename(new, data_dir.join(FILE))
+        let text = format!("{:LENGTH$}", serde_json::to_string(&mark)?);
+        let mut file = OpenOptions::new().write(true).create(true).truncate(false).open(data_dir.join(FILE))?;
+        file.write_all(text.as_bytes())
     };
     if let Ok(Err(error)) = disk::blocking(write).await {
         tracing::debug!(%error, "can't note the store's last batch in the data directory");

@@ -17,15 +17,13 @@ use super::{
     condition::Condition,
     database::Database,
     engine::{Found, Lookup, StoreError},
-    mark,
+    expiry, mark,
     queue::{Queue, Results},
 };
 use crate::{config::Settings, machine::ClusterClock};
 
 /// The time between two looks at a store. An outage is told once it has lasted as long.
 const WATCH_INTERVAL: Duration = Duration::from_secs(1);
-/// The time between two deletions of old answers.
-const EXPIRY_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The store that all durable modules of a node share.
 #[derive(Debug)]
@@ -108,7 +106,7 @@ impl NodeStore {
             self.raises.serve(|raises| self.raise(raises)),
             self.probe_for_ever(committer),
             self.report_for_ever(),
-            self.expire_answers(&clock),
+            expiry::run(&self.database, cluster, self.keep_answers, &clock),
         );
     }
 
@@ -175,18 +173,6 @@ impl NodeStore {
             if std::mem::replace(&mut marked, self.confirmed()) != marked {
                 self.write_mark().await;
             }
-        }
-    }
-
-    /// Deletes the answers that are older than `store.keep_answers`, by a clock that most nodes agree with.
-    async fn expire_answers(&self, clock: &ClusterClock) {
-        const DELETE: &str = "DELETE FROM outpost_answers WHERE (module, key, call) IN \
-                              (SELECT module, key, call FROM outpost_answers WHERE at_ms < $1 ORDER BY at_ms LIMIT 1000)";
-        loop {
-            sleep(EXPIRY_INTERVAL).await;
-            let now = clock.until_trusted().await;
-            let before_ms = now.0.saturating_sub(self.keep_answers.as_millis() as u64).cast_signed();
-            while self.database.update(DELETE, vec![before_ms.into()]).await.is_ok_and(|deleted| deleted == 1000) {}
         }
     }
 }

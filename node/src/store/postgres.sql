@@ -82,6 +82,9 @@ BEGIN
         FOR UPDATE OF fence
     );
 
+    -- The node's other changes wait behind this batch. So it gives up at once, and the node sends the locked row alone.
+    PERFORM set_config('lock_timeout', '5ms', true);
+
     INSERT INTO outpost_entities (module, hash, key, version, state, changed_ms, reminders, reminder_count, due_ms)
     SELECT module, hash, key, version, state, _now_ms, reminders, reminder_count, due_ms
     FROM unnest(_places, _modules, _hashes, _keys, _versions, _states, _reminders, _reminder_counts, _dues_ms)
@@ -111,11 +114,12 @@ END
 $$;
 
 -- Returns a row for each key: its entity, or the answer of a call if one is named. Each row has the writer's last batch.
+-- A policy that would hide a row raises an error instead.
 CREATE OR REPLACE FUNCTION outpost_load(_writer text, _modules text[], _hashes bigint[], _keys bytea[], _calls bytea[])
 RETURNS TABLE (generation bigint, batch bigint, version bigint, state text, reminders bytea, at_ms bigint, response bytea)
 LANGUAGE plpgsql STABLE
 SET plan_cache_mode = force_generic_plan SET enable_seqscan = off SET enable_hashjoin = off SET enable_mergejoin = off
-SET jit = off SET lock_timeout = '5s'
+SET jit = off SET lock_timeout = '5s' SET row_security = off
 AS $$
 BEGIN
     RETURN QUERY

@@ -29,7 +29,7 @@ pub(super) struct Queue<Q, A> {
     waiting: Mutex<VecDeque<Job<Q, A>>>,
     added: Notify,
     outage: Mutex<Option<Outage>>,
-    /// The length of an outage from which a request has only one attempt.
+    /// The length of an outage from which a request has only one attempt, and the longest wait for a lock.
     patience: Duration,
 }
 
@@ -56,6 +56,17 @@ impl<Q: Clone, A> Queue<Q, A> {
 
     /// Waits for the answer to a request of about this many bytes. If the future is dropped, no new attempt has the request.
     pub(super) async fn ask(&self, request: Q, bytes: usize) -> Result<A, StoreError> {
+        let began = Instant::now();
+        loop {
+            match self.ask_once(request.clone(), bytes).await {
+                // The request waits outside the queue, so the others pass it.
+                Err(StoreError::Locked(_)) if began.elapsed() < self.patience => sleep(pause(began.elapsed())).await,
+                result => return result,
+            }
+        }
+    }
+
+    async fn ask_once(&self, request: Q, bytes: usize) -> Result<A, StoreError> {
         let (answer, answered) = oneshot::channel();
         self.waiting.lock().push_back(Job { request, bytes, is_in_doubt: false, answer });
         self.added.notify_one();
@@ -96,7 +107,7 @@ impl<Q: Clone, A> Queue<Q, A> {
                     }
                     if length < self.patience {
                         parts.push(group);
-                        sleep(MAX_PAUSE.min(length / 2)).await;
+                        sleep(pause(length)).await;
                     } else {
                         fail(group, &StoreError::Away(error));
                     }
@@ -141,12 +152,19 @@ impl<Q, A> Job<Q, A> {
     fn end(self, result: Result<A, StoreError>) {
         let result = match result {
             // An earlier attempt may have had the effect that this one lacks.
-            Err(StoreError::Refused(error)) if self.is_in_doubt => Err(StoreError::Away(error)),
+            Err(StoreError::Refused(error) | StoreError::Locked(error)) if self.is_in_doubt => {
+                Err(StoreError::Away(error))
+            }
             result => result,
         };
         // The caller may have gone.
         let _ = self.answer.send(result);
     }
+}
+
+/// Returns the pause before the next attempt of a request that has failed for this long.
+fn pause(length: Duration) -> Duration {
+    MAX_PAUSE.min(length / 2)
 }
 
 fn fail<Q, A>(group: Vec<Job<Q, A>>, error: &StoreError) {

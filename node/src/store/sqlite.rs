@@ -47,6 +47,8 @@ struct OpenFile {
     connection: Connection,
     /// The inode that the path had when the connection was opened.
     inode: Option<u64>,
+    /// The path of the write-ahead log, and its inode at that time.
+    log: Option<(PathBuf, u64)>,
 }
 
 impl Sqlite {
@@ -77,16 +79,13 @@ impl Sqlite {
                 Some(open) => open,
                 closed => closed.insert(OpenFile::open(file.as_deref())?),
             };
-            let done = open.connection.transaction_with_behavior(behavior).and_then(|transaction| {
-                let done = work(&transaction)?;
-                transaction.commit().map(|()| done)
-            });
+            let done = open.transact(behavior, work);
             // SQLite goes on with a file that was deleted or replaced, and nobody would ever read its commits.
             if open.inode != file.as_deref().and_then(inode) {
                 *lane = None;
                 return Err(StoreError::Away("its file was deleted or replaced".to_owned()));
             }
-            done.map_err(error)
+            done
         };
         disk::blocking(run).await.map_err(|error| StoreError::Away(error.to_string()))?
     }
@@ -95,7 +94,7 @@ impl Sqlite {
 impl OpenFile {
     fn open(file: Option<&Path>) -> Result<Self, StoreError> {
         let Some(file) = file else {
-            return Ok(Self { connection: Connection::open_in_memory().map_err(error)?, inode: None });
+            return Ok(Self { connection: Connection::open_in_memory().map_err(error)?, inode: None, log: None });
         };
         create(file).map_err(|error| StoreError::Away(format!("can't create its file: {error}")))?;
         let inode = inode(file);
@@ -111,7 +110,36 @@ impl OpenFile {
         let settings = "PRAGMA synchronous = FULL; PRAGMA fullfsync = ON; PRAGMA journal_size_limit = 67108864; \
                         PRAGMA wal_autocheckpoint = 4000";
         connection.execute_batch(settings).map_err(error)?;
-        Ok(Self { connection, inode })
+        // The first read creates the log. It stays while any connection is open.
+        connection.query_one("PRAGMA schema_version", (), |_| Ok(())).map_err(error)?;
+        // SQLite has followed the links in the path.
+        let log = connection.path().map(|path| PathBuf::from(format!("{path}-wal")));
+        let log = log.and_then(|log| self::inode(&log).map(|inode| (log, inode)));
+        Ok(Self { connection, inode, log })
+    }
+
+    fn transact<T>(
+        &mut self,
+        behavior: TransactionBehavior,
+        work: impl FnOnce(&Transaction<'_>) -> rusqlite::Result<T>,
+    ) -> Result<T, StoreError> {
+        self.check_log()?;
+        let transaction = self.connection.transaction_with_behavior(behavior).map_err(error)?;
+        let done = work(&transaction).map_err(error)?;
+        transaction.commit().map_err(error)?;
+        self.check_log().map(|()| done)
+    }
+
+    /// Notices a log that was deleted, whose commits a crash would lose. The connection stays open all the same: it has
+    /// the only way to those commits, and the last connection that closes moves them into the file.
+    fn check_log(&self) -> Result<(), StoreError> {
+        match &self.log {
+            Some((log, known)) if inode(log) != Some(*known) => Err(StoreError::Away(format!(
+                "its log {} was deleted or replaced; stop all nodes, and do not kill them; then start them again",
+                log.display()
+            ))),
+            _ => Ok(()),
+        }
     }
 }
 
@@ -139,14 +167,20 @@ fn is_busy(error: &rusqlite::Error) -> bool {
 }
 
 fn error(error: rusqlite::Error) -> StoreError {
+    // A damaged page fails only the requests that need it.
+    const REFUSALS: [ErrorCode; 5] = [
+        ErrorCode::Unknown,
+        ErrorCode::DiskFull,
+        ErrorCode::ConstraintViolation,
+        ErrorCode::TooBig,
+        ErrorCode::DatabaseCorrupt,
+    ];
     match error.sqlite_error_code() {
         Some(ErrorCode::DatabaseBusy) => StoreError::Away(format!(
             "{error}: another process holds SQLite's lock; if that process is frozen, kill it"
         )),
-        None | Some(ErrorCode::Unknown | ErrorCode::DiskFull | ErrorCode::ConstraintViolation | ErrorCode::TooBig) => {
-            StoreError::Refused(error.to_string())
-        }
-        Some(_) => StoreError::Away(error.to_string()),
+        Some(code) if !REFUSALS.contains(&code) => StoreError::Away(error.to_string()),
+        _ => StoreError::Refused(error.to_string()),
     }
 }
 

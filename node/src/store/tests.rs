@@ -14,6 +14,7 @@ use super::{
     database::Database,
     dialect::Dialect,
     engine::{Columns, Engine, Loaded, Lookup, StoreError, Value},
+    expiry,
     location::Location,
     node_store::NodeStore,
     shard_store::ShardStore,
@@ -124,6 +125,19 @@ async fn former_owner_writes_nothing_in_a_batch_that_it_shares_with_its_successo
         assert_eq!(present.load(&Key::new("ada")).await.unwrap(), row("present"));
     })
     .await;
+}
+
+#[tokio::test]
+async fn cluster_expires_only_its_own_old_answers() {
+    let database = database(Arc::new(Sqlite::new(None)));
+    database.identify().await.unwrap();
+    let rows = "INSERT INTO outpost_fence VALUES ('cart', 'cart', 'blue', 1, 'n1'), ('bank', 'bank', 'green', 1, 'n1'); \
+                INSERT INTO outpost_answers VALUES \
+                ('cart', x'00', x'01', 5, NULL), ('cart', x'00', x'02', 20, NULL), ('bank', x'00', x'03', 6, NULL)";
+    database.engine.script(rows.to_owned()).await.unwrap();
+    expiry::delete(&database, "blue", 10).await;
+    let left = database.query("SELECT at_ms FROM outpost_answers ORDER BY at_ms", Vec::new()).await.unwrap();
+    assert_eq!(left.into_iter().map(|mut row| row.number()).collect::<Vec<_>>(), [6, 20]);
 }
 
 #[tokio::test]

@@ -262,6 +262,9 @@ async fn export_of_the_default_store_is_imported_after_an_adoption(engine: Engin
     let counters = cluster.handle("n2");
     assert_eq!(value(&counters, "ada").await, 0);
     let import = PutEntitiesRequest { module: "counter".to_owned(), entities: exported.clone(), ..Default::default() };
+    let unreadable = vec![StoredEntity { version: 9, ..exported[0].clone() }];
+    let check = PutEntitiesRequest { entities: unreadable, check_only: true, ..import.clone() };
+    assert_eq!(cluster.any_admin().put_entities(check).await.unwrap_err().code(), Code::InvalidArgument);
     assert_eq!(cluster.any_admin().put_entities(import).await.unwrap().get_ref().written, 1);
     assert_eq!(value(&counters, "ada").await, 7);
     assert_eq!(page(&cluster).await[0].reminders, exported[0].reminders);
@@ -313,6 +316,44 @@ async fn deleted_file_is_no_empty_store() {
         if problems.contains("outpost adopt --store") { Ok(()) } else { Err(problems) }
     };
     cluster.wait_until("the remedy", remedy).await;
+}
+
+/// INV-12.
+#[tokio::test]
+async fn nothing_is_acknowledged_into_a_deleted_log_and_a_stop_rescues_it() {
+    let engine = Engine::sqlite();
+    let (mut cluster, counters, _) = start(engine.nodes(1).set("store.timeout", "300ms"), PLAIN, DURABLE).await;
+    counters.add(add("ada", 1)).await.unwrap();
+    let Engine::Sqlite(folder) = &engine else { return };
+    std::fs::remove_file(folder.path().join("store.db-wal")).unwrap();
+    counters.add(add("ada", 10)).await.unwrap_err();
+    shown(&cluster, "store.db-wal was deleted or replaced; stop all nodes").await;
+    cluster.stop("n1").await;
+    cluster.restart("n1").await;
+    assert_eq!(eventually(&cluster.handle("n1"), add("ada", 0)).await, 1);
+}
+
+#[tokio::test]
+async fn lone_node_that_starts_on_another_store_does_not_look_healthy() {
+    let engine = Engine::sqlite();
+    let (mut cluster, _, _) = start(engine.nodes(1), PLAIN, Module::durable).await;
+    cluster.stop("n1").await;
+    engine.sql("UPDATE outpost_store SET id = 'other'").await;
+    cluster.restart("n1").await;
+    let remedy = |view: &_| {
+        let counter = module(view, "counter")?;
+        let is_told = counter.state != "serving" && counter.problems.join("\n").contains("outpost adopt --store other");
+        if is_told { Ok(()) } else { Err(format!("{counter:?}")) }
+    };
+    cluster.wait_until("the remedy", remedy).await;
+}
+
+#[tokio::test]
+async fn factory_that_uses_a_durable_value_is_told_where_to_do_that() {
+    let new = |limit: outpost::Durable<i64>| async move { limit.read(|_| outpost::testing::Nothing).await };
+    let sources = outpost::Sources::on_free_ports().set("store.url", "sqlite::memory:");
+    let error = app(Module::new("counter", new)).start(&sources).await.unwrap_err().to_string();
+    assert!(error.contains("use it in `Context::on_activate`"), "{error}");
 }
 
 #[tokio::test]

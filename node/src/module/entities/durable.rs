@@ -16,6 +16,8 @@ use crate::{
 
 /// The key of a [`Durable`] in the store.
 const ONLY_KEY: &str = "value";
+const TOO_EARLY: &str = "a durable value can't be used before its instance serves, since another node may still own it; \
+                         use it in `Context::on_activate`, and not in the factory";
 
 /// One value that survives a crash. A parameter of a module's factory, which makes the module durable. Cheap to clone.
 ///
@@ -94,7 +96,7 @@ impl<T: EntityState> DurableMap<T> {
     ///
     /// # Errors
     /// UNAVAILABLE if the store fails. INVALID_ARGUMENT unless the key has 1 to 1,024 bytes, and belongs to this shard.
-    /// ABORTED if changes hold the key for five seconds.
+    /// ABORTED if changes hold the key for five seconds. FAILED_PRECONDITION before the instance serves.
     pub async fn read<R>(&self, key: &(impl AsKey + ?Sized), look: impl FnOnce(&T) -> R) -> Result<R, Status> {
         let cell = self.cell(Key::new(key)).await?;
         if let Some(entity) = cell.entity.try_read().ok().filter(|entity| entity.is_loaded) {
@@ -152,13 +154,16 @@ impl<T: EntityState> DurableMap<T> {
         Ok(self.0.write_through(&cell, &mut entity).boxed().await?)
     }
 
-    fn cell(&self, key: Key) -> impl Future<Output = Result<Arc<Cell<T>>, CallError>> + Send {
+    fn cell(&self, key: Key) -> impl Future<Output = Result<Arc<Cell<T>>, Status>> + Send {
         async move {
+            if self.0.node_rows().is_some_and(|rows| rows.0.era().is_none()) {
+                return Err(Status::failed_precondition(TOO_EARLY));
+            }
             key_field::check("key", key.as_bytes())?;
             if !self.0.context.range().contains(&key) {
-                return Err(key_field::fault("key", "belongs to another shard than the call"));
+                return Err(key_field::fault("key", "belongs to another shard than the call").into());
             }
-            self.0.open_cell(key).await
+            Ok(self.0.open_cell(key).await?)
         }
         .boxed()
     }

@@ -66,11 +66,11 @@ impl StoreHealth {
     pub(super) fn failed(&self, key: &Key, access: Access, error: &str) {
         let text = access.describe(key, error);
         let mut failures = self.failures.lock();
-        if failures.get(key).is_none_or(|known| known.text != text) {
-            tracing::error!(module = %self.context.module(), "{text}");
-        }
-        if failures.len() >= MAX_KEYS && !failures.contains_key(key) {
-            failures.pop_last();
+        match failures.get(key) {
+            Some(known) if known.text == text => {}
+            // More keys than are remembered would take turns, and fill the log.
+            None if failures.len() >= MAX_KEYS => drop(failures.pop_last()),
+            _ => tracing::error!(module = %self.context.module(), "{text}"),
         }
         failures.insert(key.clone(), Failure { access, text });
         self.report(&failures);

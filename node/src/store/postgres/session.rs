@@ -85,6 +85,9 @@ impl Turn<'_> {
             return Err(StoreError::Away("the server has stopped waiting for its synchronous standby".to_owned()));
         }
         let result = result.map_err(|error| match error.as_db_error() {
+            Some(lock) if *lock.code() == SqlState::LOCK_NOT_AVAILABLE => {
+                StoreError::Locked(format!("another session holds a lock: {}", describe(lock)))
+            }
             Some(refusal) if is_refusal(refusal) => StoreError::Refused(describe(refusal)),
             Some(other) => StoreError::Away(describe(other)),
             None => StoreError::Away(with_causes(&error)),
@@ -105,7 +108,8 @@ fn describe(error: &DbError) -> String {
 fn is_refusal(error: &DbError) -> bool {
     // These are the classes of data, constraints, rights and names, limits, and triggers.
     const CLASSES: [&str; 5] = ["22", "23", "42", "54", "P0"];
-    const CODES: [SqlState; 3] = [SqlState::DISK_FULL, SqlState::LOCK_NOT_AVAILABLE, SqlState::CARDINALITY_VIOLATION];
+    const CODES: [SqlState; 4] =
+        [SqlState::DISK_FULL, SqlState::CARDINALITY_VIOLATION, SqlState::DATA_CORRUPTED, SqlState::INDEX_CORRUPTED];
     let code = error.code();
     error.parsed_severity() == Some(Severity::Error)
         && (CODES.contains(code) || CLASSES.iter().any(|class| code.code().starts_with(class)))

@@ -101,3 +101,27 @@ async fn failover_that_loses_commits_is_reported() {
     cluster.wait_until("the loss", |view| module(view, "counter")?.lost.clone().ok_or_else(String::new)).await;
     assert_eq!(eventually(&counters, add("ada", 0)).await, 1);
 }
+
+#[tokio::test]
+async fn rows_that_another_session_has_locked_delay_only_their_own_calls() {
+    let Some(server) = Postgres::start().await else { return };
+    let setup = nodes(1).set("store.url", &server.url()).set("metrics.listen", "127.0.0.1:0");
+    let (cluster, counters, _) = start(setup, PLAIN, DURABLE).await;
+    let add_to_all = || join_all((0..20).map(|key| counters.add(add(&format!("locked-{key}"), 1))));
+    add_to_all().await;
+    let (mut client, connection) = tokio_postgres::connect(&server.url(), tokio_postgres::NoTls).await.unwrap();
+    let _connection = tokio_util::task::AbortOnDropHandle::new(tokio::runtime::Handle::current().spawn(connection));
+    let session = client.transaction().await.unwrap();
+    session.batch_execute("SELECT FROM outpost_entities FOR UPDATE").await.unwrap();
+    let others = async {
+        let has_met_a_lock = async || {
+            let refused = scrape(cluster.node("n1")).await.sum("outpost_store_errors_total", &[]);
+            if refused > 0.0 { Ok(()) } else { Err(String::new()) }
+        };
+        until("a batch to meet a lock", has_met_a_lock).await;
+        many_changes(&counters).await;
+        session.rollback().await.unwrap();
+    };
+    let (waited, ()) = tokio::join!(add_to_all(), others);
+    assert!(waited.into_iter().all(|before| before.unwrap().get_ref().value == 1));
+}
