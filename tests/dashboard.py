@@ -160,7 +160,7 @@ def browse(stack, shop, pictures):
     expect(page.get_by_role("row", name="shop.v1.Payment/Charge")).to_contain_text(re.compile("[0-9a-f]{32}"))
     picture("module")
     page.get_by_role("button", name="Move to node-2").press("Enter")
-    expect(dialog).to_contain_text(re.compile(r"The state moves.*checkout -> payment: \S+ fewer", re.S))
+    expect(dialog).to_contain_text(re.compile(r"The state stays in its store.*checkout -> payment: \S+ fewer", re.S))
     check(shop.run("where", "payment") == "node-3\n", "the plan changes nothing")
     page.keyboard.press("Tab")
     page.keyboard.press("Enter")
