@@ -9,7 +9,7 @@ use outpost::Sources;
 use outpost_proto::admin::v1::{
     Cluster, ClusterModule, EntitiesRequest, PutEntitiesRequest, StoredEntity, admin_client::AdminClient,
 };
-use outpost_testkit::{nodes, view::module};
+use outpost_testkit::{nodes, until, view::module};
 use outpost_tests::{
     measure::{Loaded, Process, connect, drive, runtime},
     postgres::Postgres,
@@ -180,7 +180,9 @@ async fn sleepers(engine: &Engine<'_>, folder: &Path) -> (f64, f64) {
     for first in (0..SLEEPERS).step_by(1000) {
         let entities = (first..first + 1000).map(|key| StoredEntity { key: key.to_string().into(), ..model.clone() });
         let request = PutEntitiesRequest { module: module.clone(), entities: entities.collect(), ..Default::default() };
-        admin.put_entities(request).await.expect("an import");
+        // At first, some shards do not serve yet.
+        until("an import", async || admin.clone().put_entities(request.clone()).await.map_err(|it| it.to_string()))
+            .await;
     }
     let rate = SLEEPERS as f64 / began.elapsed().as_secs_f64();
     drop(node);

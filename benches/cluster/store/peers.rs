@@ -127,7 +127,8 @@ async fn on_postgres(
             let [shard, key, money] = any_write();
             let Session { client, fence, write } = &mut *pool[caller % POOL].lock().await;
             if !is_fenced {
-                return drop(client.execute(&*write, &[&key, &money]).await.expect("a commit"));
+                client.execute(&*write, &[&key, &money]).await.expect("a commit");
+                return;
             }
             let transaction = client.transaction().await.expect("a transaction");
             transaction.query_one(&*fence, &[&shard]).await.expect("the fence");
