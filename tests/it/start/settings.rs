@@ -169,8 +169,8 @@ fn a_secret_is_never_shown() {
 
 #[test]
 fn a_secret_in_the_place_of_its_table_is_not_shown() {
-    let shown = ["modules.front-desk", "modules.front-desk.vault"].map(|key| {
-        let errors = config_errors(&flag(key, "hunter2-correct-horse"));
+    let shown = ["modules.front-desk", "modules.front-desk.vault", "store"].map(|key| {
+        let errors = config_errors(&flag(key, "postgres://shop:hunter2@db/shop"));
         format!("{errors:?} {}", StartError::Config(errors.clone()))
     });
     let shown: Vec<&String> = shown.iter().filter(|shown| shown.contains("hunter2")).collect();
