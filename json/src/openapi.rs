@@ -33,14 +33,15 @@ pub fn openapi(api: &Api, comments: &Comments, title: &str, version: &str) -> Va
         Document { schema: &api.schema, comments, paths: json!({}), components: Map::new(), ids: BTreeSet::new() };
     // Rules come first, and so get the plain names in generated clients.
     let mut shapes = BTreeMap::new();
+    let is_listed = |method: &Method| method.is_unary() && !method.is_internal;
     let is_callable =
-        |rule: &&Arc<HttpRule>| rule.method.is_unary() && !rule.template.segments.contains(&Segment::Many);
+        |rule: &&Arc<HttpRule>| is_listed(&rule.method) && !rule.template.segments.contains(&Segment::Many);
     let mut rules: Vec<_> = api.rules.iter().filter(is_callable).collect();
     rules.sort_by_key(|rule| rule.binding);
     for rule in rules {
         document.rule(rule, &mut shapes);
     }
-    let methods = || api.methods.values().filter(|method| method.is_unary());
+    let methods = || api.methods.values().filter(|method| is_listed(method));
     for method in methods() {
         document.connect(method);
     }

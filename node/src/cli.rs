@@ -1,6 +1,7 @@
 //! Runs the command line that every application gets.
 
 mod check;
+mod command;
 mod data_dir;
 mod log;
 mod openapi;
@@ -191,18 +192,7 @@ impl App {
     #[must_use]
     pub fn main(self) -> ExitCode {
         let name = self.name.clone();
-        let file = format!("Reads settings from this file; without it, from {name}.toml, if it is in this folder");
-        let command = Cli::command()
-            .name(name.clone())
-            .version(self.version.clone())
-            .mut_arg("config", |config| config.help(file))
-            .mut_subcommand("check", |check| check.after_help(check::EXAMPLES.replace("APP", &name)))
-            .after_help(EXAMPLES.replace("APP", &name));
-        let cli = match command.try_get_matches().and_then(|matches| Cli::from_arg_matches(&matches)) {
-            Ok(cli) => cli,
-            Err(error) => error.exit(),
-        };
-        match self.run_verb(cli) {
+        match self.run_command_line() {
             Ok(code) => code,
             Err(error) => {
                 let code = match &error {
@@ -215,8 +205,32 @@ impl App {
         }
     }
 
-    fn run_verb(self, cli: Cli) -> Result<ExitCode, StartError> {
-        let program = self.program()?;
+    fn run_command_line(self) -> Result<ExitCode, StartError> {
+        // `--help` works for a program whose modules do not fit, but clap can't take commands that clash.
+        let program = self.program();
+        let own = if program.is_ok() { &self.commands[..] } else { &[] };
+        let name = &self.name;
+        let file = format!("Reads settings from this file; without it, from {name}.toml, if it is in this folder");
+        let matches = Cli::command()
+            .name(name.clone())
+            .version(self.version.clone())
+            .mut_arg("config", |config| config.help(file))
+            .mut_subcommand("check", |check| check.after_help(check::EXAMPLES.replace("APP", name)))
+            .subcommands(own.iter().map(command::describe))
+            .allow_external_subcommands(program.is_err())
+            .after_help(EXAMPLES.replace("APP", name))
+            .get_matches();
+        let program = program?;
+        for command in own {
+            if let Some(matches) = matches.subcommand_matches(&command.function.name) {
+                let flags = Flags::from_arg_matches(matches).unwrap_or_else(|error| error.exit());
+                return command::run(&self, command, matches, self.load(&flags.sources(name))?);
+            }
+        }
+        self.run_verb(program, Cli::from_arg_matches(&matches).unwrap_or_else(|error| error.exit()))
+    }
+
+    fn run_verb(self, program: Program, cli: Cli) -> Result<ExitCode, StartError> {
         let sources = cli.flags.sources(&self.name);
         let wrong = |error: String| {
             report(&self.name, &error);
@@ -258,25 +272,23 @@ impl App {
     }
 
     fn run(self, program: Program, mut loaded: Configuration) -> Result<ExitCode, StartError> {
-        let name = self.name.clone();
         log::to_stderr(&loaded.settings.log, Variables(&loaded.otel).export());
         data_dir::choose(&self, &mut loaded.settings);
-        let mut runtime = tokio::runtime::Builder::new_multi_thread();
-        if loaded.settings.node.worker_threads > 0 {
-            runtime.worker_threads(loaded.settings.node.worker_threads);
-        }
-        let runtime = match runtime.enable_all().build() {
-            Ok(runtime) => runtime,
-            Err(error) => {
-                report(&name, &error);
-                return Ok(ExitCode::from(exit::FAILED));
-            }
-        };
+        let Some(runtime) = runtime(&self.name, &loaded.settings) else { return Ok(ExitCode::from(exit::FAILED)) };
         let code = runtime.block_on(run(self, program, loaded));
         // A module's blocking work can't be cancelled, and must not keep the process alive.
         runtime.shutdown_timeout(Duration::from_secs(1));
         code
     }
+}
+
+/// Starts the worker threads, or reports why they do not start.
+fn runtime(application: &str, settings: &Settings) -> Option<tokio::runtime::Runtime> {
+    let mut runtime = tokio::runtime::Builder::new_multi_thread();
+    if settings.node.worker_threads > 0 {
+        runtime.worker_threads(settings.node.worker_threads);
+    }
+    runtime.enable_all().build().inspect_err(|error| report(application, error)).ok()
 }
 
 async fn run(app: App, program: Program, loaded: Configuration) -> Result<ExitCode, StartError> {

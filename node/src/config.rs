@@ -690,6 +690,7 @@ impl ModuleConfig {
 pub(crate) struct Configuration {
     pub(crate) settings: Settings,
     pub(crate) modules: ModuleValues,
+    pub(crate) resources: ModuleValues,
     entries: Vec<Setting>,
     /// The environment variables of OpenTelemetry, without the headers, which may hold secrets.
     pub(crate) otel: BTreeMap<String, String>,
@@ -717,25 +718,23 @@ pub struct Setting {
 }
 
 impl Configuration {
-    /// Reads all sources. `modules` has the name of each module, and the reader of its configuration if it has one.
+    /// Reads all sources. Each module and each resource comes with the reader of its configuration, if it has one.
     ///
     /// # Errors
     /// All faults that were found. Their correction may reveal more.
-    pub(crate) fn load(sources: &Sources, modules: &[(&str, Option<ModuleConfig>)]) -> Result<Self, Vec<ConfigError>> {
+    pub(crate) fn load(
+        sources: &Sources,
+        modules: &[Configured<'_>],
+        resources: &[Configured<'_>],
+    ) -> Result<Self, Vec<ConfigError>> {
         let names: Vec<&str> = modules.iter().map(|(name, _)| *name).collect();
-        let (mut tree, layers) = Layers::merge(sources, &names)?;
+        let all_names: Vec<&str> = modules.iter().chain(resources).map(|(name, _)| *name).collect();
+        let (mut tree, layers) = Layers::merge(sources, &all_names)?;
         let mut errors = Vec::new();
         let mut effective = Table::new();
 
-        let module_tables = match tree.remove("modules") {
-            None => Table::new(),
-            Some(Value::Table(tables)) => tables,
-            Some(other) => {
-                let problem = format!("expected a table for each module: [modules.NAME], not {}", other.type_str());
-                errors.push(layers.value_error("modules", None, problem));
-                Table::new()
-            }
-        };
+        let module_tables = tree.remove("modules");
+        let resource_tables = tree.remove("resources");
         let settings = match read_leniently(tree, "", &layers, read::<Settings>) {
             Ok(read) => {
                 errors.extend(read.unknown.iter().map(|key| layers.unknown("", key, &read.effective)));
@@ -760,8 +759,13 @@ impl Configuration {
             }));
         }
 
-        let (read, tables) = read_modules(module_tables, modules, &layers, &mut errors);
-        effective.insert("modules".to_owned(), Value::Table(tables));
+        let mut read = |kind: &str, tables, owners| {
+            let (values, tables) = read_section(kind, tables, owners, &layers, &mut errors);
+            effective.insert(format!("{kind}s"), Value::Table(tables));
+            values
+        };
+        let modules = read("module", module_tables, modules);
+        let resources = read("resource", resource_tables, resources);
         match settings {
             Some(settings) if errors.is_empty() => {
                 let entries = flatten(&effective)
@@ -775,7 +779,7 @@ impl Configuration {
                 let otel = sources.environment.iter().filter(|(name, value)| {
                     name.starts_with("OTEL_") && !name.ends_with("_HEADERS") && !value.is_empty()
                 });
-                Ok(Self { otel: otel.cloned().collect(), settings, modules: read, entries })
+                Ok(Self { otel: otel.cloned().collect(), settings, modules, resources, entries })
             }
             _ => Err(errors),
         }
@@ -793,31 +797,46 @@ impl Configuration {
     }
 }
 
-/// The configuration of each module that has one.
+/// The configuration of each module or resource that has one.
 pub(crate) type ModuleValues = BTreeMap<String, Box<dyn Any + Send>>;
 
-fn read_modules(
-    mut tables: Table,
-    modules: &[(&str, Option<ModuleConfig>)],
+/// The name of a module or a resource, and the reader of its configuration.
+pub(crate) type Configured<'a> = (&'a str, Option<ModuleConfig>);
+
+/// Reads `[modules.NAME]` or `[resources.NAME]`. `kind` is the singular.
+fn read_section(
+    kind: &str,
+    tables: Option<Value>,
+    owners: &[Configured<'_>],
     layers: &Layers,
     errors: &mut Vec<ConfigError>,
 ) -> (ModuleValues, Table) {
+    let section = format!("{kind}s");
+    let mut tables = match tables {
+        None => Table::new(),
+        Some(Value::Table(tables)) => tables,
+        Some(other) => {
+            let problem = format!("expected a table for each {kind}: [{section}.NAME], not {}", other.type_str());
+            errors.push(layers.value_error(&section, None, problem));
+            Table::new()
+        }
+    };
     let mut values = ModuleValues::new();
     let mut effective = Table::new();
-    for (name, config) in modules {
-        let prefix = join("modules", name);
+    for (name, config) in owners {
+        let prefix = join(&section, name);
         let table = match tables.remove(*name) {
             None => Table::new(),
             Some(Value::Table(table)) => table,
             Some(other) => {
-                let problem = format!("expected a table: [modules.{name}], not {}", other.type_str());
+                let problem = format!("expected a table: [{prefix}], not {}", other.type_str());
                 errors.push(layers.value_error(&prefix, None, problem));
                 continue;
             }
         };
         let Some(config) = config else {
             if !table.is_empty() {
-                let problem = format!("module `{name}` takes no configuration; remove it");
+                let problem = format!("{kind} `{name}` takes no configuration; remove it");
                 errors.push(layers.value_error(&prefix, None, problem));
             }
             continue;
@@ -831,8 +850,8 @@ fn read_modules(
             Err(fault) => errors.push(layers.fault(&prefix, fault.without_values())),
         }
     }
-    let known: Table = modules.iter().map(|(name, _)| ((*name).to_owned(), Value::Boolean(true))).collect();
-    errors.extend(tables.keys().map(|name| layers.unknown("modules", name, &known)));
+    let known: Table = owners.iter().map(|(name, _)| ((*name).to_owned(), Value::Boolean(true))).collect();
+    errors.extend(tables.keys().map(|name| layers.unknown(&section, name, &known)));
     (values, effective)
 }
 

@@ -127,7 +127,7 @@ pub fn configuration(data: &[u8]) {
     let text = String::from_utf8_lossy(data);
     let pairs = text.lines().filter_map(|line| line.split_once('='));
     let environment = pairs.map(|(key, value)| (format!("OUTPOST_{key}"), value.to_owned())).collect();
-    let _ = Configuration::load(&Sources { environment, ..Sources::default() }, &[("cart", None)]);
+    let _ = Configuration::load(&Sources { environment, ..Sources::default() }, &[("cart", None)], &[]);
 }
 
 /// Reads files of certificates, keys, revoked certificates and operators.

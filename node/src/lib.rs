@@ -74,19 +74,24 @@ pub use config::{Secret, Sources};
 pub use context::{caller::Caller, deadline::remaining, trace::Trace};
 pub use host::retryable::retryable;
 pub use module::{
-    Budget, Config, Context, Durable, DurableMap, Entities, Entity, EntityState, Factory, KeyedService, Module,
-    OwnStore, Parameter, ProgramError, Reminder, Restart, SerdeState, ServiceSet, Services, Shards, Snapshot,
-    SnapshotError, SnapshotReader, SnapshotWriter, StartError, State, StateClass, Store, StoredEntity, Versions, fence,
-    services,
+    Arguments, Budget, Config, Context, Durable, DurableMap, Entities, Entity, EntityState, Factory, KeyedService,
+    Module, OwnStore, Parameter, ProgramError, Reminder, Resource, Restart, SerdeState, ServiceSet, Services, Shards,
+    Snapshot, SnapshotError, SnapshotReader, SnapshotWriter, StartError, State, StateClass, Store, StoredEntity,
+    Versions, fence, services,
 };
 #[doc(hidden)]
 pub use node::testing;
 pub use node::{App, Failure, NoService, Node, StopReport};
-pub use observe::interceptor::{CallInfo, Interceptor};
+pub use observe::{
+    interceptor::{CallInfo, Interceptor},
+    own_metrics::Metrics,
+};
 pub use outpost_proto::{
     id::{BadModuleName, BadNodeId, ModuleName, NodeId},
     shard::{AsKey, HashRange, Key},
 };
+/// The library of the metrics that [`Metrics`] takes.
+pub use prometheus_client;
 pub use security::{Client, Token, TrustError};
 
 /// An error of any type.
@@ -95,6 +100,7 @@ pub type BoxError = Box<dyn std::error::Error + Send + Sync>;
 /// The pages of documentation whose examples are compiled.
 #[cfg(doctest)]
 #[doc = include_str!("../../docs/state.md")]
+#[doc = include_str!("../../docs/resources.md")]
 #[doc = include_str!("../../docs/security.md")]
 #[doc = include_str!("../../docs/supervision.md")]
 #[doc = include_str!("../../docs/traces.md")]

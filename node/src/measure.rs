@@ -45,7 +45,7 @@ pub fn renamed<S: ServiceSet>(
 ) -> Module {
     let factory = move |context| std::future::ready(Ok::<_, crate::BoxError>(Renamed(service, factory(context))));
     let mut module = Module::new(name, factory);
-    module.services = vec![service];
+    module.services = vec![service.to_owned()];
     module
 }
 
@@ -57,7 +57,7 @@ impl<S: ServiceSet> ServiceSet for Renamed<S> {
     }
 
     fn into_built(self) -> Vec<BuiltService> {
-        self.1.into_built().into_iter().map(|built| BuiltService { service: self.0, ..built }).collect()
+        self.1.into_built().into_iter().map(|built| BuiltService { service: self.0.to_owned(), ..built }).collect()
     }
 }
 

@@ -22,6 +22,8 @@ pub(crate) mod factory;
 pub mod fence;
 mod json;
 pub(crate) mod program;
+mod provider;
+mod resource;
 mod sharding;
 mod snapshot;
 mod start;
@@ -49,6 +51,10 @@ pub(crate) use factory::{BuiltService, ErasedFactory, Needs, Supply};
 pub use factory::{Factory, Parameter, ServiceSet, Services, services};
 pub use program::ProgramError;
 pub(crate) use program::{Dependency, Program, Registration};
+pub use provider::Arguments;
+pub(crate) use provider::{NodeFunction, NodeSupply, build_resources};
+pub use resource::Resource;
+pub(crate) use resource::Resources;
 pub use sharding::Shards;
 pub(crate) use snapshot::{ErasedState, Hooks};
 pub use snapshot::{SerdeState, Snapshot, SnapshotError, SnapshotReader, SnapshotWriter, State};
@@ -96,8 +102,10 @@ pub(crate) const ACTIVATION: &str = "the activation";
 /// | May clients call it? | [`public`](Module::public), [`internal`](Module::internal) | `ingress.unmarked_modules` |
 pub struct Module {
     pub(crate) name: String,
-    pub(crate) services: Vec<&'static str>,
+    pub(crate) services: Vec<String>,
     pub(crate) depends_on: Vec<Dependency>,
+    /// The type of each resource that the factory takes, with its name.
+    pub(crate) resources: Vec<(TypeId, &'static str)>,
     pub(crate) descriptors: Vec<&'static [u8]>,
     pub(crate) kind: Kind,
     /// The class of the module's state, if the registration declares one.
@@ -123,6 +131,7 @@ impl Module {
     /// - [`Config`], the module's own configuration;
     /// - [`State`], the state that moves with the module, or [`Entities`], a state for each key;
     /// - [`Durable`] or [`DurableMap`], a state in the node's store;
+    /// - [`Resource`], a value that all modules of a node share;
     /// - [`Context`], for tasks, shutdown, and the epoch.
     ///
     /// The factory returns a tonic server, or several joined by [`services`].
@@ -131,9 +140,41 @@ impl Module {
     /// its factory.
     pub fn new<F, P>(name: &str, factory: F) -> Self
     where
-        F: Factory<P>,
-        P: Send + 'static,
+        F: Factory<P, Output: ServiceSet>,
     {
+        let services = F::Output::names().into_iter().map(str::to_owned).collect();
+        Self::of(name, factory, services, ServiceSet::into_built)
+    }
+
+    /// Creates a module without a service. Its factory starts [tasks](Context::supervise), and returns `Ok(())`.
+    ///
+    /// Like any module, it runs on one node unless it is replicated. Without a state, the cluster may move it at any time.
+    ///
+    /// ```
+    /// use std::time::Duration;
+    ///
+    /// use outpost::{BoxError, Context, Module};
+    /// # async fn send_digests() {}
+    ///
+    /// async fn new(ctx: Context) -> Result<(), BoxError> {
+    ///     ctx.every("digests", Duration::from_secs(60), send_digests);
+    ///     Ok(())
+    /// }
+    ///
+    /// let module = Module::worker("mailer", new);
+    /// ```
+    pub fn worker<F: Factory<P, Output = ()>, P>(name: &str, factory: F) -> Self {
+        let module = Self::of(name, factory, Vec::new(), |()| Vec::new());
+        Self { state: module.state.or(Some(StateClass::None)), ..module }
+    }
+
+    /// Creates a module with these services, into which `into_built` turns what the factory builds.
+    fn of<F: Factory<P>, P>(
+        name: &str,
+        factory: F,
+        services: Vec<String>,
+        into_built: impl FnOnce(F::Output) -> Vec<BuiltService> + Clone + Send + Sync + 'static,
+    ) -> Self {
         let mut needs = Needs::default();
         F::declare(&mut needs);
         let class = |state: &StateMaker| {
@@ -141,7 +182,8 @@ impl Module {
         };
         Self {
             name: name.to_owned(),
-            services: F::Services::names(),
+            services,
+            resources: needs.resources,
             depends_on: needs.services.into_iter().map(Dependency::Service).collect(),
             descriptors: Vec::new(),
             kind: Kind::Exclusive,
@@ -152,7 +194,7 @@ impl Module {
             exposed: Exposure::Unmarked,
             budget: outpost_placement::Budget::default(),
             sharding: None,
-            factory: factory::erase(factory, needs.config),
+            factory: factory::erase(factory, needs.config, into_built),
         }
     }
 
@@ -166,7 +208,7 @@ impl Module {
         let mut empty =
             Self::new(name, async || Err::<factory::Nothing, crate::BoxError>("the program has no code for it".into()));
         empty.answer(Question::Hosts, "Module::external".to_owned());
-        Self { services: vec![H::SERVICE], kind: Kind::External, ..empty }
+        Self { services: vec![H::SERVICE.to_owned()], kind: Kind::External, ..empty }
     }
 
     /// Declares that this module calls another module, by that module's name. A handle parameter declares this by itself.

@@ -3,6 +3,7 @@
 pub(crate) mod app;
 pub(crate) mod cluster;
 mod credentials;
+pub(crate) mod functions;
 mod listeners;
 mod load;
 pub(crate) mod modules;

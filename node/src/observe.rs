@@ -8,4 +8,5 @@ pub(crate) mod figures;
 pub(crate) mod interceptor;
 pub(crate) mod module;
 pub(crate) mod observation;
+pub(crate) mod own_metrics;
 pub(crate) mod recorder;

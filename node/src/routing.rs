@@ -57,7 +57,7 @@ pub(crate) struct Routable<'a> {
     /// The instance on this node, once its factory has ended.
     pub(crate) instance: Option<InstanceId>,
     /// The services of that instance, by name.
-    pub(crate) services: &'a [(&'static str, Local)],
+    pub(crate) services: &'a [(String, Local)],
 }
 
 /// A destination, with everything that makes one target differ from another.

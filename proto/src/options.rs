@@ -50,6 +50,8 @@ struct MethodOptions {
     idempotency_level: i32,
     #[prost(enumeration = "Delivery", optional, tag = "52117")]
     delivery: Option<i32>,
+    #[prost(bool, tag = "52123")]
+    internal: bool,
 }
 
 impl MethodOptions {
@@ -61,7 +63,7 @@ impl MethodOptions {
 }
 
 /// The delivery of a method's calls: what happens to a call whose answer was lost.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct MethodDelivery {
     /// The option's value. A stream that asks for `DEDUPE` has `ONCE`.
     pub delivery: Delivery,
@@ -69,6 +71,8 @@ pub struct MethodDelivery {
     pub unary: bool,
     /// Whether the method takes one request, whatever it gives.
     pub single_request: bool,
+    /// Whether the calls of clients are refused.
+    pub internal: bool,
 }
 
 /// Returns the delivery of each method of a service, by path: `/shop.v1.Cart/Add`. `descriptors` is an encoded
@@ -93,9 +97,10 @@ pub fn deliveries(descriptors: &[u8], service: &str) -> Result<HashMap<String, M
                 // The answers of streams can't be kept. `outpost-build` refuses this option for them, but other compilers
                 // do not.
                 let delivery = if delivery == Delivery::Dedupe && !unary { Delivery::Once } else { delivery };
+                let internal = method.options.as_ref().is_some_and(|options| options.internal);
                 found.insert(
                     format!("/{full_name}/{}", method.name),
-                    MethodDelivery { delivery, unary, single_request: !method.client_streaming },
+                    MethodDelivery { delivery, unary, single_request: !method.client_streaming, internal },
                 );
             }
         }
@@ -108,7 +113,7 @@ mod tests {
     use super::*;
 
     fn method(name: &str, delivery: Delivery, server_streaming: bool) -> Method {
-        let options = Some(MethodOptions { delivery: Some(delivery.into()), idempotency_level: 0 });
+        let options = Some(MethodOptions { delivery: Some(delivery.into()), ..MethodOptions::default() });
         Method { name: name.to_owned(), options, client_streaming: false, server_streaming }
     }
 
@@ -126,7 +131,7 @@ mod tests {
             vec![service("Cart", methods), service("Other", vec![method("Dedupe", Delivery::Dedupe, false)])];
         let set = FileSet { file: vec![File { package: "shop".to_owned(), service: services }] };
         let found = deliveries(&set.encode_to_vec(), "shop.Cart").unwrap();
-        let once = |unary| MethodDelivery { delivery: Delivery::Once, unary, single_request: true };
+        let once = |unary| MethodDelivery { delivery: Delivery::Once, unary, single_request: true, internal: false };
         let expected = [
             ("/shop.Cart/Plain".to_owned(), once(true)),
             ("/shop.Cart/Once".to_owned(), once(true)),
@@ -141,7 +146,8 @@ mod tests {
     #[test]
     fn standard_option_counts_unless_ours_says_otherwise() {
         let of = |level: IdempotencyLevel, delivery: Option<Delivery>| {
-            MethodOptions { idempotency_level: level.into(), delivery: delivery.map(i32::from) }.declared_delivery()
+            MethodOptions { idempotency_level: level.into(), delivery: delivery.map(i32::from), internal: false }
+                .declared_delivery()
         };
         assert_eq!(of(IdempotencyLevel::IdempotencyUnknown, None), Delivery::Once);
         assert_eq!(of(IdempotencyLevel::Idempotent, None), Delivery::Idempotent);

@@ -80,6 +80,17 @@ impl Setup {
         self
     }
 
+    /// Replaces the resource of a type, which `App::provide` would build, by a value that all nodes share.
+    ///
+    /// The start panics if the program provides no resource of this type.
+    pub fn provide<T: Send + Sync + 'static>(mut self, value: T) -> Self {
+        let value = Arc::new(value);
+        let provide =
+            move |app: &mut App| testing::provide(app, Arc::clone(&value)).unwrap_or_else(|error| panic!("{error}"));
+        self.edits.push(Arc::new(provide));
+        self
+    }
+
     /// Sends each call through the codec, even within a node. So a test on one node finds what would fail between two, such
     /// as a message that is too large.
     pub fn encode_all_calls(self) -> Self {

@@ -22,6 +22,7 @@ mod outliers;
 mod parity;
 mod pools;
 mod process;
+mod resources;
 mod rollouts;
 mod secrets;
 mod shards;

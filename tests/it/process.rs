@@ -462,3 +462,17 @@ async fn malformed_input_does_not_end_the_program() {
     server.client().unary(ask(Deed::Unspecified)).await.unwrap();
     assert!(!server.log().contains("panic"), "{}", server.log());
 }
+
+#[tokio::test]
+async fn own_command_gets_its_resource_and_its_arguments_and_runs_no_node() {
+    let run = async |arguments: &[&str]| {
+        let mut command = command(arguments);
+        command.env("TEST_APP", "resources").env("OUTPOST_RESOURCES__MAIN_DB__URL", "here");
+        within("the process to end", command.output()).await.unwrap()
+    };
+    assert!(out(&run(&["--help"]).await).contains("Brings the tables up to date"));
+    assert_eq!(run(&["migrate"]).await.status.code(), Some(0));
+    let failed = run(&["migrate", "users", "--set", "resources.main-db.url=there", "--", "--all"]).await;
+    assert_eq!(err(&failed), "resources: error: `migrate` has failed: there lacks users and --all\n");
+    assert_eq!(failed.status.code(), Some(1));
+}

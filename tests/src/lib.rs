@@ -23,6 +23,7 @@ pub mod ports;
 pub mod postgres;
 pub mod processes;
 pub mod proxy;
+pub mod resources;
 pub mod scrape;
 pub mod service;
 pub mod store;

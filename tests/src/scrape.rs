@@ -103,7 +103,7 @@ impl Scrape {
                     .is_some(),
                 "{name} has no help, or no sentence"
             );
-            assert!(name.starts_with("outpost_"), "{name} is not ours");
+            assert!(name.starts_with("outpost_") || name.starts_with("own_"), "{name} is neither ours nor a test's");
             assert_eq!(names.insert(format!("{name}{suffix}"), kind), None, "{name} is there twice");
             for sample in &family.samples {
                 assert!(sample.name().starts_with(name), "{} in {name}", sample.name());

@@ -18,7 +18,7 @@ pub(super) fn run(app: &App, program: &Program, settings: &Settings) -> Result<E
         app.modules.iter().filter(|module| open.contains(module.name.as_str())).flat_map(|module| &module.services)
     {
         match given_for(service, &given).or_else(|| descriptors::of(service)) {
-            Some(set) => drop(known.insert((*service).to_owned(), set)),
+            Some(set) => drop(known.insert(service.clone(), set)),
             None => warn(&format!("`{service}` is left out; give its module `.descriptors(..)`")),
         }
     }

@@ -233,7 +233,7 @@ impl Layers {
 fn key_of_variable(name: &str, modules: &[&str]) -> String {
     let mut parts: Vec<String> = name.split("__").map(str::to_ascii_lowercase).collect();
     if let [first, module, ..] = parts.as_mut_slice()
-        && ["modules", "external", "pools"].contains(&first.as_str())
+        && ["modules", "resources", "external", "pools"].contains(&first.as_str())
         && let Some(known) = modules.iter().find(|known| known.replace('-', "_") == *module)
     {
         *module = (*known).to_owned();

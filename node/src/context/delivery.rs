@@ -33,8 +33,7 @@ impl Deliveries {
     /// Returns the delivery of a method, by its path.
     #[inline]
     pub(crate) fn of(&self, path: &str) -> MethodDelivery {
-        const ONCE: MethodDelivery = MethodDelivery { delivery: Delivery::Once, unary: false, single_request: false };
-        self.0.load().as_ref().and_then(|methods| methods.get(path).copied()).unwrap_or(ONCE)
+        self.0.load().as_ref().and_then(|methods| methods.get(path).copied()).unwrap_or_default()
     }
 
     pub(crate) fn knows(&self, path: &str) -> bool {

@@ -4,11 +4,12 @@
 //! client ─ traceparent ─▶ ingress: samples ─▶ span ─ call context ─▶ handle: span ─ traceparent ─▶ another node: span
 //! ```
 //!
-//! **Invariant:** only the ingress decides whether a trace is sampled. A trace that is not sampled has no spans here, and
+//! **Invariant:** only the place where a trace begins decides whether it is sampled. A trace that is not sampled has no spans here, and
 //! is passed on as it came.
 
 mod own_spans;
 pub(crate) mod parent;
+pub(crate) mod root;
 pub(crate) mod tracer;
 
 use std::sync::Arc;

@@ -131,6 +131,7 @@ pub(crate) struct Deps {
     /// The modules that move away from this node, as their targets ask for them.
     pub(crate) offers: Arc<Offers>,
     pub(crate) checkpoints: Checkpoints,
+    pub(crate) resources: crate::module::Resources,
     pub(crate) externals: Arc<Externals>,
     pub(crate) table: Arc<Table>,
     pub(crate) waits: Arc<StartupWaits>,
@@ -618,6 +619,7 @@ impl Driver {
             throttles: Arc::clone(&runnable.throttles),
             clock: self.deps.log.clock().clone(),
             store: runnable.store.clone(),
+            resources: self.deps.resources.clone(),
         };
         Ok((runnable.index, Arc::clone(&runnable.factory), supply, running))
     }

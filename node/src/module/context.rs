@@ -25,7 +25,7 @@ use tokio::{
 use tokio_util::sync::WaitForCancellationFuture;
 
 use super::{Restart, Tasks, checkpoint_requests::CheckpointRequests, fence::Fence};
-use crate::{BoxError, call::channel::Channel, supervision::Supervisor};
+use crate::{BoxError, call::channel::Channel, context::trace::root, supervision::Supervisor};
 
 /// The failed health checks in a row that fail a module. Kubernetes' probes have the same default.
 const FAILED_CHECKS: u32 = 3;
@@ -257,18 +257,38 @@ impl Context {
     where
         F: Future<Output = ()> + Send + 'static,
     {
-        let tasks = self.tasks.clone();
+        let context = self.clone();
         let work = shared(work);
         self.supervise(name, Restart::Always, move || {
-            let tasks = tasks.clone();
+            let context = context.clone();
             let work = work.clone();
             async move {
-                while timeout(pause, tasks.draining()).await.is_err() {
-                    work().await;
+                while timeout(pause, context.draining()).await.is_err() {
+                    context.trace(name, work()).await;
                 }
                 Ok(())
             }
         });
+    }
+
+    /// Runs `work` in a span of this name. The span begins a trace, unless the current call has one. The calls and the
+    /// `tracing` spans of the work are parts of it.
+    ///
+    /// Each run of [`Context::every`] and each reminder has such a span. Use it for a piece of work in a task that never
+    /// ends. Traces are sampled as those of clients are.
+    ///
+    /// ```
+    /// # use outpost::Context;
+    /// # async fn next_job() -> Option<u32> { None }
+    /// # async fn run(job: u32) {}
+    /// # async fn work(ctx: Context) {
+    /// while let Some(job) = next_job().await {
+    ///     ctx.trace("job", run(job)).await;
+    /// }
+    /// # }
+    /// ```
+    pub async fn trace<F: Future>(&self, name: &str, work: F) -> F::Output {
+        root::in_span(self.tasks.supervisor().facts.observer.tracer.get(), &self.module, name, work).await
     }
 
     /// Spawns a task that belongs to this instance of the module, and ends with the instance.

@@ -14,8 +14,9 @@ use crate::{BoxError, config::ModuleConfig};
 impl Module {
     /// Lets each instance share these servers, which then need no state to move. The module's settings stay valid.
     pub(crate) fn fake(&mut self, servers: impl ServiceSet + Clone + Sync) {
-        self.factory =
-            factory::erase(move || future::ok::<_, BoxError>(servers.clone()), self.factory.config().copied());
+        let shared = move || future::ok::<_, BoxError>(servers.clone());
+        self.factory = factory::erase(shared, self.factory.config().copied(), ServiceSet::into_built);
+        self.resources.clear();
         self.state = Some(StateClass::None);
         self.states.clear();
         self.versioned = None;

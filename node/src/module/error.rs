@@ -44,6 +44,14 @@ pub enum StartError {
         /// The factory's error, with its causes.
         error: String,
     },
+    /// A resource could not be built.
+    #[error("resource `{name}` can't be built: {error}")]
+    Resource {
+        /// The name that [`App::provide`](crate::App::provide) has given it.
+        name: String,
+        /// The error of its function, with its causes.
+        error: String,
+    },
     /// A module's factory panicked.
     #[error("module `{module}` did not start: its factory panicked: {message}")]
     FactoryPanicked {

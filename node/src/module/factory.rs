@@ -1,13 +1,13 @@
 //! Defines factories: async functions whose parameters declare what a module needs.
 
 use std::{
-    any::Any,
+    any::{Any, TypeId, type_name},
     future::Future,
     sync::{Arc, OnceLock},
 };
 
 use bytes::Bytes;
-use futures_util::future::BoxFuture;
+use futures_util::{FutureExt as _, TryFutureExt as _, future::BoxFuture};
 use outpost_placement::StateClass;
 use parking_lot::Mutex;
 use serde::{Serialize, de::DeserializeOwned};
@@ -15,6 +15,7 @@ use tonic::{body::Body, server::NamedService};
 
 use super::{
     Config, Context, Throttles, direct_of,
+    resource::{Resource, Resources},
     snapshot::{ErasedState, Snapshot, State},
     state_maker::StateMaker,
 };
@@ -36,6 +37,8 @@ pub struct Needs {
     pub(crate) config: Option<ModuleConfig>,
     /// A constructor for each parameter that is a state.
     pub(crate) states: Vec<StateMaker>,
+    /// The type of each resource that the module takes, with its name.
+    pub(crate) resources: Vec<(TypeId, &'static str)>,
 }
 
 /// The source of the parameters for one instance of a module.
@@ -53,22 +56,26 @@ pub struct Supply {
     pub(crate) clock: ClusterClock,
     /// The node's store, if the module keeps its state there.
     pub(crate) store: Option<Arc<NodeStore>>,
+    pub(crate) resources: Resources,
 }
 
 /// A type that a factory may take as a parameter: a generated handle, [`Config`], [`State`],
 /// [`Entities`](super::Entities), [`Durable`](super::Durable), [`DurableMap`](super::DurableMap),
-/// [`OwnStore`](super::OwnStore) or [`Context`].
+/// [`OwnStore`](super::OwnStore), [`Resource`] or [`Context`].
+///
+/// `S` supplies the parameter. The functions of [`App::provide`](crate::App::provide) and
+/// [`App::command`](crate::App::command) belong to no module, and have other parameters.
 #[diagnostic::on_unimplemented(
-    message = "`{Self}` can't be a parameter of a module's factory",
-    note = "a factory takes generated handles (`CartHandle`), `outpost::Config<T>` where T: Serialize + Deserialize + \
-            Clone, `outpost::State<T>` where T: Snapshot, `outpost::Entities<T>`, `outpost::Durable<T>`, \
-            `outpost::DurableMap<T>`, `outpost::OwnStore<T>`, and `outpost::Context`"
+    message = "`{Self}` can't be a parameter here",
+    note = "a module's factory takes generated handles (`CartHandle`), `outpost::Config<T>` where T: Serialize + \
+            Deserialize + Clone, `outpost::State<T>` where T: Snapshot, `outpost::Entities<T>`, `outpost::Durable<T>`, \
+            `outpost::DurableMap<T>`, `outpost::OwnStore<T>`, `outpost::Resource<T>`, and `outpost::Context`"
 )]
-pub trait Parameter: Sized + Send {
+pub trait Parameter<S = Supply>: Sized + Send {
     #[doc(hidden)]
     fn declare(needs: &mut Needs);
     #[doc(hidden)]
-    fn take(supply: &mut Supply) -> Self;
+    fn take(supply: &mut S) -> Self;
 }
 
 impl<H: Handle> Parameter for H {
@@ -107,6 +114,16 @@ where
     }
 }
 
+impl<T: Send + Sync + 'static> Parameter for Resource<T> {
+    fn declare(needs: &mut Needs) {
+        needs.resources.push((TypeId::of::<T>(), type_name::<T>()));
+    }
+
+    fn take(supply: &mut Supply) -> Self {
+        supply.resources.get()
+    }
+}
+
 impl<T: Snapshot> Parameter for State<T> {
     fn declare(needs: &mut Needs) {
         needs.states.push(StateMaker::of::<T>());
@@ -118,33 +135,35 @@ impl<T: Snapshot> Parameter for State<T> {
     }
 }
 
-/// An async function that builds a module's services. `P` is the tuple of its parameters, which are 12 at most.
+/// An async function that builds a module's services, or a resource. `P` is the tuple of its parameters, which are 12 at
+/// most.
 #[diagnostic::on_unimplemented(
-    message = "this is not a factory of a module",
-    note = "a factory is `async fn(..) -> Result<S, E>`: each parameter a handle, `Config<T>`, `State<T>`, \
-            `Entities<T>`, `Durable<T>`, `DurableMap<T>`, `OwnStore<T>` or `Context` (12 at the most), `S` a tonic server or \
-            `outpost::services(a).and(b)`, and `E: Into<outpost::BoxError>`; a stored `T` needs `Default` and serde's traits"
+    message = "this is not a factory",
+    note = "a factory is `async fn(..) -> Result<S, E>` with `E: Into<outpost::BoxError>`, and 12 parameters at the most",
+    note = "that of a module takes handles, `Config<T>`, `State<T>`, `Entities<T>`, `Durable<T>`, `DurableMap<T>`, \
+            `OwnStore<T>`, `Resource<T>` or `Context`; a stored `T` needs `Default` and serde's traits",
+    note = "that of a resource takes `Config<T>`, `Resource<T>` or `Metrics`; a command takes `Resource<T>` or `Arguments`"
 )]
-pub trait Factory<P>: Send + Sync + 'static {
-    /// The services that the factory builds.
-    type Services: ServiceSet;
+pub trait Factory<P, S = Supply>: Send + Sync + 'static {
+    /// The value that the factory builds.
+    type Output: Send + 'static;
     #[doc(hidden)]
     fn declare(needs: &mut Needs);
     #[doc(hidden)]
-    fn build(&self, supply: Supply) -> impl Future<Output = Result<Self::Services, BoxError>> + Send + 'static;
+    fn build(&self, supply: S) -> BoxFuture<'static, Result<Self::Output, BoxError>>;
 }
 
 macro_rules! factory {
     ($($parameter:ident),*) => {
-        impl<F, Fut, S, E, $($parameter),*> Factory<($($parameter,)*)> for F
+        impl<F, Fut, S, T, E, $($parameter),*> Factory<($($parameter,)*), S> for F
         where
             F: Fn($($parameter),*) -> Fut + Send + Sync + 'static,
-            Fut: Future<Output = Result<S, E>> + Send + 'static,
-            S: ServiceSet,
+            Fut: Future<Output = Result<T, E>> + Send + 'static,
+            T: Send + 'static,
             E: Into<BoxError>,
-            $($parameter: Parameter,)*
+            $($parameter: Parameter<S>,)*
         {
-            type Services = S;
+            type Output = T;
 
             #[allow(unused_variables, reason = "there may be no parameter")]
             fn declare(needs: &mut Needs) {
@@ -152,9 +171,9 @@ macro_rules! factory {
             }
 
             #[allow(unused_mut, unused_variables, reason = "there may be no parameter")]
-            fn build(&self, mut supply: Supply) -> impl Future<Output = Result<S, BoxError>> + Send + 'static {
-                let services = self($($parameter::take(&mut supply)),*);
-                async move { services.await.map_err(Into::into) }
+            fn build(&self, mut supply: S) -> BoxFuture<'static, Result<T, BoxError>> {
+                let built = self($($parameter::take(&mut supply)),*);
+                Box::pin(async move { built.await.map_err(Into::into) })
             }
         }
     };
@@ -177,7 +196,7 @@ factory!(P1, P2, P3, P4, P5, P6, P7, P8, P9, P10, P11, P12);
 /// A service that a factory built.
 #[derive(Debug)]
 pub struct BuiltService {
-    pub(crate) service: &'static str,
+    pub(crate) service: String,
     pub(crate) local: Local,
 }
 
@@ -188,7 +207,8 @@ pub struct BuiltService {
 #[diagnostic::on_unimplemented(
     message = "`{Self}` is not a tonic server",
     note = "a factory builds a `FooServer`, one in an interceptor or in layers with a name \
-            (`tonic::service::LayerExt::named_layer`), or several: `outpost::services(a).and(b)`"
+            (`tonic::service::LayerExt::named_layer`), or several: `outpost::services(a).and(b)`",
+    note = "register a router of HTTP with `Module::web`, and a factory that returns `()` with `Module::worker`"
 )]
 pub trait ServiceSet: Send + 'static {
     #[doc(hidden)]
@@ -212,7 +232,7 @@ where
 
     fn into_built(self) -> Vec<BuiltService> {
         let direct = direct_of(&self);
-        vec![BuiltService { service: S::NAME, local: Local::new(direct, Box::new(Tonic(self))) }]
+        vec![BuiltService { service: S::NAME.to_owned(), local: Local::new(direct, Box::new(Tonic(self))) }]
     }
 }
 
@@ -264,27 +284,29 @@ pub(crate) trait ErasedFactory: Send + Sync {
     fn build(&self, supply: Supply) -> BoxFuture<'static, Result<Vec<BuiltService>, BoxError>>;
 }
 
-struct TypedFactory<F, P> {
+type Build = Box<dyn Fn(Supply) -> BoxFuture<'static, Result<Vec<BuiltService>, BoxError>> + Send + Sync>;
+
+struct BoxedFactory {
+    build: Build,
+    config: Option<ModuleConfig>,
+}
+
+/// Erases the type of a factory. `services` turns what it builds into services.
+pub(crate) fn erase<F: Factory<P>, P>(
     factory: F,
     config: Option<ModuleConfig>,
-    _parameters: std::marker::PhantomData<fn(P)>,
+    services: impl FnOnce(F::Output) -> Vec<BuiltService> + Clone + Send + Sync + 'static,
+) -> Arc<dyn ErasedFactory> {
+    let build = Box::new(move |supply| factory.build(supply).map_ok(services.clone()).boxed());
+    Arc::new(BoxedFactory { build, config })
 }
 
-pub(crate) fn erase<F, P>(factory: F, config: Option<ModuleConfig>) -> Arc<dyn ErasedFactory>
-where
-    F: Factory<P>,
-    P: 'static,
-{
-    Arc::new(TypedFactory { factory, config, _parameters: std::marker::PhantomData })
-}
-
-impl<F: Factory<P>, P: 'static> ErasedFactory for TypedFactory<F, P> {
+impl ErasedFactory for BoxedFactory {
     fn config(&self) -> Option<&ModuleConfig> {
         self.config.as_ref()
     }
 
     fn build(&self, supply: Supply) -> BoxFuture<'static, Result<Vec<BuiltService>, BoxError>> {
-        let services = self.factory.build(supply);
-        Box::pin(async move { Ok(services.await?.into_built()) })
+        (self.build)(supply)
     }
 }

@@ -27,7 +27,7 @@ pub(crate) enum Dependency {
 #[derive(Debug)]
 pub(crate) struct Registration<'a> {
     pub(crate) name: &'a str,
-    pub(crate) services: &'a [&'static str],
+    pub(crate) services: Vec<&'a str>,
     pub(crate) depends_on: &'a [Dependency],
     pub(crate) answers: &'a [Answer],
     pub(crate) kind: Kind,
@@ -183,6 +183,22 @@ pub enum ProgramError {
         /// The names of the registered modules.
         known: Vec<String>,
     },
+    /// A factory or a command takes a resource that the program does not provide.
+    #[error("{user} takes a `Resource<{resource}>`, and nothing provides one before it; add `App::provide`")]
+    NoResource {
+        /// The module, the resource or the command.
+        user: String,
+        /// The name of the type.
+        resource: &'static str,
+    },
+    /// A resource or a command can't be registered as it is.
+    #[error("{function} can't be added: {problem}")]
+    Function {
+        /// The resource or the command.
+        function: String,
+        /// The problem, and the remedy.
+        problem: String,
+    },
     /// A module depends on a module that is not registered.
     #[error("module `{module}` depends on module `{dependency}`, which is not registered; the modules are: {}",
         .known.join(", "))]
@@ -224,7 +240,7 @@ impl Program {
                 }
             };
             errors.extend(module.faults(&name));
-            for service in module.services {
+            for service in &module.services {
                 if let Some(first) = served.get(service) {
                     errors.push(ProgramError::SameService {
                         service: (*service).to_owned(),
@@ -277,7 +293,7 @@ impl Program {
 
 fn resolve(dependency: &Dependency, served: &HashMap<&str, ModuleName>, names: &[ModuleName]) -> Option<ModuleName> {
     match dependency {
-        Dependency::Service(service) => served.get(service).cloned(),
+        Dependency::Service(service) => served.get(*service).cloned(),
         Dependency::Module(name) => names.iter().find(|known| known.as_str() == name).cloned(),
     }
 }
@@ -300,7 +316,7 @@ mod tests {
     fn module<'a>(name: &'a str, services: &'a [&'static str], depends_on: &'a [Dependency]) -> Registration<'a> {
         Registration {
             name,
-            services,
+            services: services.to_vec(),
             depends_on,
             answers: &[],
             kind: Kind::Exclusive,

@@ -4,11 +4,14 @@ use std::sync::{Arc, atomic::AtomicI64};
 
 use parking_lot::Mutex;
 
-use super::Node;
+use super::{
+    Node,
+    functions::{self, Command},
+};
 use crate::{
     config::{Configuration, Setting, Sources},
     machine::Switch,
-    module::{Factory, Module, Program, Registration, StartError},
+    module::{Factory, Module, NodeFunction, NodeSupply, Program, Registration, ServiceSet, StartError},
     observe::interceptor::{Interceptor, Interceptors},
     store::database::StoreFaults,
 };
@@ -30,6 +33,8 @@ pub struct App {
     pub(crate) name: String,
     pub(crate) version: String,
     pub(crate) modules: Vec<Module>,
+    pub(crate) providers: Vec<NodeFunction>,
+    pub(crate) commands: Vec<Command>,
     pub(crate) interceptors: Interceptors,
     pub(crate) switch: Option<Arc<dyn Switch>>,
     /// The milliseconds by which a test sets the node's clock ahead.
@@ -45,6 +50,8 @@ impl App {
             name: name.to_owned(),
             version: version.to_owned(),
             modules: Vec::new(),
+            providers: Vec::new(),
+            commands: Vec::new(),
             interceptors: Vec::new(),
             switch: None,
             clock_error: Arc::default(),
@@ -56,8 +63,7 @@ impl App {
     #[must_use]
     pub fn module<F, P>(self, name: &str, factory: F) -> Self
     where
-        F: Factory<P>,
-        P: Send + 'static,
+        F: Factory<P, Output: ServiceSet>,
     {
         self.add(Module::new(name, factory))
     }
@@ -67,6 +73,66 @@ impl App {
     #[expect(clippy::should_implement_trait, reason = "`app + module` would not chain")]
     pub fn add(mut self, module: Module) -> Self {
         self.modules.push(module);
+        self
+    }
+
+    /// Adds a resource: a value that each node builds once, before any module starts. Factories take it as a
+    /// [`Resource`](crate::Resource) of its type.
+    ///
+    /// `build` is an async function. It may take a [`Config`](crate::Config), which is the table `[resources.NAME]` of the
+    /// settings, [`Metrics`](crate::Metrics), and resources that were added before. If it fails, or takes longer than
+    /// `node.start_timeout`, the node does not start.
+    ///
+    /// ```
+    /// use outpost::{App, BoxError, Config, Module, Resource, Secret};
+    /// use serde::{Deserialize, Serialize};
+    /// # struct Pool;
+    /// # impl Pool { async fn connect(_: &str) -> Result<Self, BoxError> { Ok(Self) } }
+    ///
+    /// #[derive(Clone, Serialize, Deserialize)]
+    /// struct Database {
+    ///     url: Secret,
+    /// }
+    ///
+    /// async fn connect(database: Config<Database>) -> Result<Pool, BoxError> {
+    ///     Pool::connect(database.url.expose()).await
+    /// }
+    ///
+    /// async fn reports(pool: Resource<Pool>) -> Result<(), BoxError> {
+    ///     // ...
+    /// #   Ok(())
+    /// }
+    ///
+    /// let app = App::new("shop", "1.0.0").provide("database", connect).add(Module::worker("reports", reports));
+    /// ```
+    #[must_use]
+    pub fn provide<F: Factory<P, NodeSupply, Output: Sync>, P>(mut self, name: &str, build: F) -> Self {
+        self.providers.push(NodeFunction::new(name, build));
+        self
+    }
+
+    /// Adds a subcommand to the program's command line. It runs no node, and builds only the resources that it takes.
+    ///
+    /// `run` is an async function. It may take [`Resource`](crate::Resource)s and [`Arguments`](crate::Arguments). If it
+    /// fails, the program prints the error and exits with 1.
+    ///
+    /// ```
+    /// use outpost::{App, BoxError, Resource};
+    /// # struct Pool;
+    /// # impl Pool { async fn migrate(&self) -> Result<(), BoxError> { Ok(()) } }
+    /// # async fn connect() -> Result<Pool, BoxError> { Ok(Pool) }
+    ///
+    /// async fn migrate(pool: Resource<Pool>) -> Result<(), BoxError> {
+    ///     pool.migrate().await
+    /// }
+    ///
+    /// let app = App::new("shop", "1.0.0")
+    ///     .provide("database", connect)
+    ///     .command("migrate", "Brings the tables up to date", migrate);
+    /// ```
+    #[must_use]
+    pub fn command<F: Factory<P, NodeSupply, Output = ()>, P>(mut self, name: &str, about: &str, run: F) -> Self {
+        self.commands.push(Command { about: about.to_owned(), function: NodeFunction::new(name, run) });
         self
     }
 
@@ -85,7 +151,7 @@ impl App {
             .iter()
             .map(|module| Registration {
                 name: &module.name,
-                services: &module.services,
+                services: module.services.iter().map(String::as_str).collect(),
                 depends_on: &module.depends_on,
                 answers: &module.answers,
                 kind: module.kind,
@@ -96,7 +162,11 @@ impl App {
                 misfits: module.misfits(),
             })
             .collect();
-        Program::check(&declared).map_err(StartError::Program)
+        let faults = functions::faults(self);
+        match Program::check(&declared) {
+            Ok(program) if faults.is_empty() => Ok(program),
+            checked => Err(StartError::Program([checked.err().unwrap_or_default(), faults].concat())),
+        }
     }
 
     /// Returns each setting that a node would have with these sources, as `APP config` prints it. Starts nothing.
@@ -107,11 +177,12 @@ impl App {
         Ok(self.load(sources)?.entries().to_vec())
     }
 
-    /// Reads the settings, and each module's configuration.
+    /// Reads the settings, and the configuration of each module and resource.
     pub(crate) fn load(&self, sources: &Sources) -> Result<Configuration, StartError> {
         let modules: Vec<_> =
             self.modules.iter().map(|module| (module.name.as_str(), module.factory.config().copied())).collect();
-        Configuration::load(sources, &modules).map_err(StartError::Config)
+        let resources: Vec<_> = self.providers.iter().map(|it| (it.name.as_str(), it.needs.config)).collect();
+        Configuration::load(sources, &modules, &resources).map_err(StartError::Config)
     }
 
     /// Starts a node in the current tokio runtime. [`App::main`] does so for a whole process.

@@ -120,7 +120,7 @@ fn runnables(
     let modules = app.modules.iter().zip(&program.names).zip(&facts.modules).enumerate();
     let runnable = modules.map(|(index, ((module, name), entry))| {
         let slots = module.services.iter().map(|service| {
-            Arc::new(Slot::starting((*service).to_owned(), Arc::clone(&entry.supervisor.facts), Arc::clone(waits)))
+            Arc::new(Slot::starting(service.clone(), Arc::clone(&entry.supervisor.facts), Arc::clone(waits)))
         });
         let runnable = Runnable {
             shard: Arc::clone(&entry.supervisor.facts.whole),
@@ -144,7 +144,7 @@ fn runnables(
 
 /// Returns the services of each module.
 pub(crate) fn services(app: &App, program: &Program) -> BTreeMap<ModuleName, Vec<String>> {
-    let services = app.modules.iter().map(|module| module.services.iter().map(ToString::to_string).collect());
+    let services = app.modules.iter().map(|module| module.services.clone());
     program.names.iter().cloned().zip(services).collect()
 }
 
@@ -286,7 +286,7 @@ fn facts(
     };
     let modules = app.modules.iter().zip(&program.names).map(|(module, name)| ModuleEntry {
         supervisor: supervisor(module, name),
-        services: module.services.iter().map(ToString::to_string).collect(),
+        services: module.services.clone(),
         calls: program.calls[name].iter().map(ToString::to_string).collect(),
         catalog: None,
     });

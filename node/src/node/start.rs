@@ -32,13 +32,16 @@ use super::{
 };
 use crate::{
     call::table::Table,
-    config::{Configuration, IncompatibleVersions, Settings},
+    config::{Configuration, IncompatibleVersions, ModuleValues, Settings},
     consensus::LogLoss,
     host::{dedupe::book::Bounds, local::Tonic},
     machine::{ClusterClock, Runtimes, TcpListener},
     migration::{Checkpoints, Deps, Driver, Order, Preference, Runnable, Trial},
-    module::{Limits, Program, StartError},
-    observe::export::{Export, Exporter, Variables},
+    module::{Limits, Program, Resources, StartError, build_resources},
+    observe::{
+        export::{Export, Exporter, Variables},
+        own_metrics::Metrics,
+    },
     security::{self, Acceptor, CallPolicy},
     server::{
         Facts, Front, Intake, Phase, Server, Telemetry, View,
@@ -65,7 +68,7 @@ pub(super) async fn wire(
     let export = export.transpose().map_err(StartError::Traces)?;
     let storage = Storage::new(&app, &configuration.settings)?;
     let listeners = Listeners::bind(&configuration).await?;
-    let Configuration { settings, modules: configs, .. } = configuration;
+    let Configuration { settings, modules: configs, resources: resource_configs, .. } = configuration;
     let (modules, workload) = modules::assemble(
         &app,
         &program,
@@ -81,11 +84,12 @@ pub(super) async fn wire(
     let mut startup = Startup::new(&app, &settings, runtimes, credentials, modules, storage, listeners.admin);
     let health_address = listeners.health.and_then(|listener| startup.serve_probes(listener));
     let metrics_address = listeners.metrics.and_then(|listener| startup.serve_metrics(listener));
+    let resources = startup.build_resources(resource_configs).await?;
     let cluster = startup.join(listeners.cluster).await?;
     let traces = export.map(|export| startup.export_traces(export, &cluster));
 
     startup.serve_store(&cluster);
-    let deps = startup.driver_deps(&cluster);
+    let deps = startup.driver_deps(&cluster, resources);
     let trial = Trial::new(&deps, &workload.runnables, settings.cluster.move_timeout.get());
     let stuck = startup.supervise(&cluster, workload.notices);
     let orders = startup.run_modules(&cluster, deps, workload.runnables).await?;
@@ -129,6 +133,7 @@ struct Startup<'a> {
     storage: Storage,
     intake: Intake,
     telemetry: Arc<Telemetry>,
+    own_metrics: Metrics,
     phase: watch::Sender<Phase>,
     /// The port for operators, until `admin` listens there.
     admin_port: Option<ReservedPort>,
@@ -175,6 +180,7 @@ impl<'a> Startup<'a> {
             storage,
             intake,
             telemetry: Arc::new(telemetry),
+            own_metrics: Metrics::default(),
             phase: watch::Sender::new(Phase::Joining),
             admin_port,
             admin: None,
@@ -197,8 +203,14 @@ impl<'a> Startup<'a> {
 
     fn serve_metrics(&mut self, listener: TcpListener) -> Option<SocketAddr> {
         let address = listener.local_addr().ok();
-        self.tasks.spawn(metrics::serve(listener, Arc::clone(&self.telemetry)).boxed());
+        self.tasks.spawn(metrics::serve(listener, Arc::clone(&self.telemetry), self.own_metrics.clone()).boxed());
         address
+    }
+
+    async fn build_resources(&self, configs: ModuleValues) -> Result<Resources, StartError> {
+        let limit = self.settings.node.start_timeout.get();
+        let building = build_resources(self.app.providers.iter().collect(), configs, &self.own_metrics, limit);
+        self.runtimes.workers.around(building).await
     }
 
     /// Starts the admin API, unless it runs already or is turned off.
@@ -261,7 +273,7 @@ impl<'a> Startup<'a> {
         }
     }
 
-    fn driver_deps(&self, cluster: &Cluster) -> Deps {
+    fn driver_deps(&self, cluster: &Cluster, resources: Resources) -> Deps {
         let Self { settings, modules, .. } = self;
         let max_state = settings.cluster.max_state_size.bytes();
         let shelf = self.storage.checkpoints.clone();
@@ -275,6 +287,7 @@ impl<'a> Startup<'a> {
             lease_end: Arc::clone(&cluster.lease.end),
             offers: Arc::clone(&cluster.offers),
             checkpoints,
+            resources,
             externals: Arc::clone(&modules.externals),
             table: Arc::clone(&modules.table),
             waits: Arc::clone(&modules.waits),

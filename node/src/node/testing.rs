@@ -1,6 +1,9 @@
 //! The hooks of the crate `outpost-testkit`. They are no part of the public API.
 
-use std::sync::{Arc, atomic::AtomicI64};
+use std::{
+    any::{TypeId, type_name},
+    sync::{Arc, atomic::AtomicI64},
+};
 
 use parking_lot::Mutex;
 
@@ -35,7 +38,7 @@ pub fn encode_all_calls(app: &mut App) {
 /// # Errors
 /// No module has exactly these services.
 pub fn fake<S: ServiceSet + Clone + Sync>(app: &mut App, servers: S) -> Result<(), String> {
-    let services = S::names();
+    let services: Vec<String> = S::names().into_iter().map(str::to_owned).collect();
     let module = app.modules.iter_mut().find(|module| services.iter().all(|service| module.services.contains(service)));
     let module = module.ok_or_else(|| format!("no module of the program serves {}", services.join(" and ")))?;
     if let Some(other) = module.services.iter().find(|service| !services.contains(service)) {
@@ -45,5 +48,15 @@ pub fn fake<S: ServiceSet + Clone + Sync>(app: &mut App, servers: S) -> Result<(
         ));
     }
     module.fake(servers);
+    Ok(())
+}
+
+/// Replaces the resource of a type by a value.
+///
+/// # Errors
+/// The program provides no resource of this type.
+pub fn provide<T: Send + Sync + 'static>(app: &mut App, value: Arc<T>) -> Result<(), String> {
+    let provider = app.providers.iter_mut().find(|provider| provider.output.0 == TypeId::of::<T>());
+    provider.ok_or_else(|| format!("the program provides no `{}`", type_name::<T>()))?.replace(value);
     Ok(())
 }

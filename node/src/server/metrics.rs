@@ -52,7 +52,10 @@ use crate::{
     link::{Connections, Links},
     machine::{LeaseEnd, TcpListener},
     membership::InstanceReport,
-    observe::counters::{Codes, Durations, Endings},
+    observe::{
+        counters::{Codes, Durations, Endings},
+        own_metrics::Metrics,
+    },
     security::{Acceptor, CallPolicy, Datagrams, FileFollower, GossipKeys, NodeTls, TrustSummary},
     store::node_store::NodeStore,
 };
@@ -119,34 +122,47 @@ impl Pages {
 }
 
 /// Answers requests until the future is dropped.
-pub(crate) async fn serve(listener: TcpListener, telemetry: Arc<Telemetry>) {
+pub(crate) async fn serve(listener: TcpListener, telemetry: Arc<Telemetry>, own: Metrics) {
     let mut registry = Registry::with_prefix("outpost");
     let facts = Arc::clone(&telemetry.facts);
     registry.register_collector(Box::new(telemetry));
-    let served = Arc::new((registry, Pages::default(), facts));
+    let served = Arc::new((Sources { facts, registry, own }, Pages::default()));
     let answer = move |asked| {
         let served = Arc::clone(&served);
-        async move { answer(&asked, &served.0, &served.1, &served.2).await }
+        async move { answer(&asked, &served.0, &served.1).await }
     };
     plain_http::serve(listener, "metrics.listen", REQUEST_TIMEOUT, answer).await;
 }
 
-async fn answer(asked: &Parts, registry: &Registry, pages: &Pages, facts: &Facts) -> Answer {
+/// The parts of a page.
+struct Sources {
+    facts: Arc<Facts>,
+    registry: Registry,
+    own: Metrics,
+}
+
+impl Sources {
+    fn open_metrics(&self, page: &mut String) -> fmt::Result {
+        methods::durations(page, &self.facts, true)?;
+        text::encode_registry(page, &self.own.registry())?;
+        text::encode(page, &self.registry)
+    }
+
+    fn plain(&self, page: &mut String) -> fmt::Result {
+        methods::durations(page, &self.facts, false)?;
+        prometheus_text::encode(page, &self.own.registry())?;
+        prometheus_text::encode(page, &self.registry)
+    }
+}
+
+async fn answer(asked: &Parts, sources: &Sources, pages: &Pages) -> Answer {
     match (&asked.method, asked.uri.path()) {
         (&Method::GET | &Method::HEAD, "/metrics") => {
             let accepted = asked.headers.get(header::ACCEPT).map(HeaderValue::as_bytes).unwrap_or_default();
             let page = if String::from_utf8_lossy(accepted).contains("application/openmetrics-text") {
-                pages
-                    .get(OPENMETRICS, |page| {
-                        methods::durations(page, facts, true).and_then(|()| text::encode(page, registry))
-                    })
-                    .await
+                pages.get(OPENMETRICS, |page| sources.open_metrics(page)).await
             } else {
-                pages
-                    .get(PLAIN, |page| {
-                        methods::durations(page, facts, false).and_then(|()| prometheus_text::encode(page, registry))
-                    })
-                    .await
+                pages.get(PLAIN, |page| sources.plain(page)).await
             };
             match page {
                 Ok((content_type, text)) => Answer { status: StatusCode::OK, content_type, text },

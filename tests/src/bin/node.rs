@@ -3,6 +3,7 @@
 //! - `fleet`, or nothing: two modules with one host at a time, and one module on every node;
 //! - `kinds`: only the first two of these modules;
 //! - `library`: these two, and a module with each type of field and with HTTP rules;
+//! - `resources`: resources, a command, and modules without a service;
 //! - `wallets`: the example;
 //! - `counter`: a durable number for each key, in four shards;
 //! - `whole`, `precopied`, `checkpointed`, or the address of a database: module `store` with that kind of state.
@@ -27,6 +28,7 @@ fn main() -> ExitCode {
         "" | "fleet" => return fleet().main(),
         "kinds" => return app(Obedient::default()).main(),
         "library" => return outpost_tests::library::app(Obedient::default()).main(),
+        "resources" => return outpost_tests::resources::app().main(),
         "wallets" => return wallets::app().main(),
         "counter" => counter(&Arc::default(), Tune::Plain(|it| it)).durable().sharded(Shards::new(4)),
         "whole" if std::env::var_os("TEST_SHARDED").is_some() => store::<Whole>(&process).sharded(shards(8)),

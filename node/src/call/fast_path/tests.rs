@@ -108,7 +108,9 @@ fn module() -> ModuleName {
 
 fn slot(delivery: Delivery, target: Target) -> Arc<Slot> {
     let slot = Slot::starting("test.Echo".to_owned(), ModuleFacts::plain(module()), Arc::default());
-    slot.service.deliveries.declare(PATH, MethodDelivery { delivery, unary: true, single_request: true });
+    slot.service
+        .deliveries
+        .declare(PATH, MethodDelivery { delivery, unary: true, single_request: true, internal: false });
     slot.set(target);
     Arc::new(slot)
 }

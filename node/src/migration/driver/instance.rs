@@ -33,7 +33,7 @@ use crate::{
 /// The least time that an instance's tasks have to end, even when calls have used up the limit.
 const LAST_GRACE: Duration = Duration::from_secs(5);
 
-type Services = Vec<(&'static str, Local)>;
+type Services = Vec<(String, Local)>;
 
 /// An instance of a module in this process.
 #[derive(Debug)]

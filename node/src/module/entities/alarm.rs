@@ -179,7 +179,8 @@ impl<T: EntityState> Attempt<T> {
             if needs_checkpoint {
                 timeout(entities.store_timeout, checkpoints.ask()).await.ok()?;
             }
-            Some(call(&entities.context, alarm).await.unwrap_or_else(Status::from_error))
+            let call = entities.context.trace("reminder", call(&entities.context, alarm).boxed());
+            Some(call.await.unwrap_or_else(Status::from_error))
         };
         // A method that has begun runs to its end without this call.
         let answer = tokio::select! {

@@ -12,6 +12,7 @@ use futures_util::{FutureExt as _, future::BoxFuture, stream};
 use http::{HeaderMap, HeaderName, Request, Response, header};
 use http_body::Frame;
 use http_body_util::StreamBody;
+use outpost_proto::options::MethodDelivery;
 use tokio::sync::watch;
 use tokio_util::task::TaskTracker;
 use tonic::{Status, body::Body, metadata::MetadataValue};
@@ -35,7 +36,7 @@ use crate::{
     },
     machine::StreamExecutor,
     observe::figures::Source,
-    security::{CallPolicy, Client, ClientCertificate},
+    security::{CallDenial, CallPolicy, Client, ClientCertificate},
 };
 
 /// The size from which an error's fields are sent as trailers. nginx takes no headers of more than 4,000 bytes.
@@ -125,7 +126,12 @@ impl Calls {
 
     /// Returns the client that makes a call, if it is known. Refuses the call if its headers are too large, or by the
     /// policy.
-    fn client(&self, slot: &Slot, request: &Request<Body>) -> Result<Option<Arc<Client>>, CallError> {
+    fn client(
+        &self,
+        slot: &Slot,
+        method: MethodDelivery,
+        request: &Request<Body>,
+    ) -> Result<Option<Arc<Client>>, CallError> {
         let size = headers::size(request.headers());
         if size > self.max_headers {
             return Err(CallError::HeadersTooLarge { size, most: self.max_headers });
@@ -133,6 +139,9 @@ impl Calls {
         // The node's own services are open to everybody: health, and reflection if it is enabled.
         if slot.is_built_in() {
             return Ok(None);
+        }
+        if method.internal {
+            return Err(CallDenial::Client { module: slot.module().clone(), why: "this method is internal" }.into());
         }
         Ok(self.policy.admit(
             slot.module(),
@@ -173,8 +182,9 @@ impl Calls {
     ) -> Result<AdmittedCall, Status> {
         let slot = self.table.find(request.uri().path())?;
         let is_client = self.callers == Callers::Clients;
+        let method = slot.service.deliveries.of(request.uri().path());
         let admit = || {
-            let client = if is_client { self.client(slot, request)? } else { None };
+            let client = if is_client { self.client(slot, method, request)? } else { None };
             if self.refusing.is_given() && !slot.is_built_in() {
                 return Err(CallError::Stopped { module: slot.module().clone(), epoch: slot.epoch() });
             }
@@ -183,8 +193,11 @@ impl Calls {
                 return Ok(AdmittedCall { slot: Arc::clone(slot), client, upload: Upload::Trusted });
             };
             let format = format(request)?;
-            let is_single = slot.service.deliveries.of(request.uri().path()).single_request;
-            Ok(AdmittedCall { slot: Arc::clone(slot), client, upload: intake.open(request, format, is_single)? })
+            Ok(AdmittedCall {
+                slot: Arc::clone(slot),
+                client,
+                upload: intake.open(request, format, method.single_request)?,
+            })
         };
         admit().map_err(|error| {
             let lists_encodings = matches!(error, CallError::UnknownEncoding(_));

@@ -1,0 +1,37 @@
+//! Begins a trace for work that no client has asked for: a task, or a reminder.
+
+use std::{future::poll_fn, pin::pin, sync::Arc};
+
+use opentelemetry::{
+    KeyValue, SpanId,
+    trace::{SpanBuilder, SpanKind},
+};
+use outpost_proto::id::ModuleName;
+
+use super::{Trace, parent::Parent, tracer::Tracer};
+use crate::{
+    context::{CURRENT, caller::BaggageGuard},
+    machine::Opaque,
+};
+
+/// Runs work in a span, if its trace is sampled. The span begins a trace, unless the current call has one.
+pub(crate) async fn in_span<F: Future>(
+    tracer: Option<&Opaque<Tracer>>,
+    module: &ModuleName,
+    name: &str,
+    work: F,
+) -> F::Output {
+    let root = || {
+        let tracer = tracer.filter(|tracer| tracer.samples(None))?.clone();
+        Some(Trace { parent: Parent::ROOT, fields: Arc::new([]), tracer: Some(tracer), outside: SpanId::INVALID })
+    };
+    let span = || {
+        let module = KeyValue::new("outpost.module", module.module().to_owned());
+        SpanBuilder::from_name(name.to_owned()).with_kind(SpanKind::Internal).with_attributes([module])
+    };
+    let started = Trace::current().or_else(root).and_then(|mut trace| Some((trace.start(span)?, trace)));
+    let Some((_span, trace)) = started else { return work.await };
+    let baggage = BaggageGuard::traced(CURRENT.get().baggage, trace);
+    let mut work = pin!(work);
+    poll_fn(|cx| CURRENT.get().traced(baggage.id(), true).enter(|| work.as_mut().poll(cx))).await
+}
