@@ -18,8 +18,14 @@ pub(crate) struct Departure {
     heirs: BTreeSet<NodeId>,
 }
 
+/// Returns whether a node can vote, or will soon. A node gets modules while gossip still says that it joins.
+fn may_inherit(member: &Member) -> bool {
+    let stays = !member.ends && matches!(member.lifecycle, Lifecycle::Joining | Lifecycle::Ready);
+    member.alive && member.persistent && stays
+}
+
 fn may_vote(member: &Member) -> bool {
-    member.alive && member.persistent && !member.ends && member.lifecycle == Lifecycle::Ready
+    may_inherit(member) && member.lifecycle == Lifecycle::Ready
 }
 
 impl Departure {
@@ -30,7 +36,7 @@ impl Departure {
     }
 
     fn note(&mut self, members: &Members) {
-        let others = members.iter().filter(|(node, member)| **node != self.me && may_vote(member));
+        let others = members.iter().filter(|(node, member)| **node != self.me && may_inherit(member));
         self.heirs.extend(others.map(|(node, _)| node.clone()));
     }
 
@@ -80,5 +86,23 @@ impl Departure {
                 else => return,
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn node_that_joins_is_an_heir_and_one_that_drains_is_none() {
+        let member = |lifecycle| Member {
+            alive: true,
+            persistent: true,
+            lifecycle,
+            ..Member::new(1, "127.0.0.1:1".parse().unwrap())
+        };
+        let members = [Lifecycle::Joining, Lifecycle::Ready, Lifecycle::Draining].map(member);
+        assert_eq!(members.each_ref().map(may_inherit), [true, true, false]);
+        assert_eq!(members.each_ref().map(may_vote), [false, true, false]);
     }
 }
