@@ -130,16 +130,23 @@ impl OpenFile {
         self.check_log().map(|()| done)
     }
 
-    /// Notices a log that was deleted, whose commits a crash would lose. The connection stays open all the same: it has
-    /// the only way to those commits, and the last connection that closes moves them into the file.
+    /// Notices a log that was deleted, whose commits a crash would lose. The connection has the only way to those commits.
+    /// So it stays open, and moves them into the file.
     fn check_log(&self) -> Result<(), StoreError> {
-        match &self.log {
-            Some((log, known)) if inode(log) != Some(*known) => Err(StoreError::Away(format!(
-                "its log {} was deleted or replaced; stop all nodes, and do not kill them; then start them again",
-                log.display()
-            ))),
-            _ => Ok(()),
+        let Some((log, known)) = &self.log else { return Ok(()) };
+        let present = inode(log);
+        if present == Some(*known) {
+            return Ok(());
         }
+        // Once there is another log, the index that the connections share is of that one.
+        if present.is_none() {
+            // If another connection is in the way, the next request tries again.
+            let _ = self.connection.execute_batch("PRAGMA wal_checkpoint(TRUNCATE)");
+        }
+        Err(StoreError::Away(format!(
+            "its log {} was deleted or replaced; stop all nodes, then start them again",
+            log.display()
+        )))
     }
 }
 

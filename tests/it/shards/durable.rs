@@ -320,7 +320,7 @@ async fn deleted_file_is_no_empty_store() {
 
 /// INV-12.
 #[tokio::test]
-async fn nothing_is_acknowledged_into_a_deleted_log_and_a_stop_rescues_it() {
+async fn nothing_is_acknowledged_into_a_deleted_log_and_its_commits_are_rescued() {
     let engine = Engine::sqlite();
     let (mut cluster, counters, _) = start(engine.nodes(1).set("store.timeout", "300ms"), PLAIN, DURABLE).await;
     counters.add(add("ada", 1)).await.unwrap();
@@ -328,7 +328,7 @@ async fn nothing_is_acknowledged_into_a_deleted_log_and_a_stop_rescues_it() {
     std::fs::remove_file(folder.path().join("store.db-wal")).unwrap();
     counters.add(add("ada", 10)).await.unwrap_err();
     shown(&cluster, "store.db-wal was deleted or replaced; stop all nodes").await;
-    cluster.stop("n1").await;
+    cluster.kill("n1");
     cluster.restart("n1").await;
     assert_eq!(eventually(&cluster.handle("n1"), add("ada", 0)).await, 1);
 }
