@@ -1,4 +1,4 @@
-//! What every server has: resources, modules without a service, metrics and traces of its own, and internal methods.
+//! Tests resources, modules without a service, a program's own metrics and traces, and internal methods.
 
 use outpost::{BoxError, Config, Module, Resource, Sources};
 use outpost_testkit::until;
@@ -57,11 +57,13 @@ async fn resources_and_commands_that_do_not_fit_fail_the_start() {
 #[tokio::test]
 async fn each_run_of_a_task_begins_a_trace() {
     let collector = Collector::start(Server::builder()).await;
-    let setup = exporting(1, &collector, "always_on").set("metrics.listen", "127.0.0.1:0");
-    let cluster = setup.provide(Database::default()).start(app).await;
-    scrape::until(cluster.node("n1"), "own_ticks_total", &[], |ticks| ticks > 4.0).await;
-    stop(cluster).await;
-    assert!(collector.tree("", &["name", "outpost.module"]).contains("tick tock"), "{:?}", collector.spans());
+    let setup = exporting(1, &collector, "always_on").set("OTEL_BSP_SCHEDULE_DELAY", "50");
+    let _cluster = setup.provide(Database::default()).start(app).await;
+    let has_come = async || {
+        let roots = collector.tree("", &["name", "outpost.module"]);
+        if roots.contains("tick tock") { Ok(()) } else { Err(roots) }
+    };
+    until("the span of a run", has_come).await;
 }
 
 #[tokio::test]

@@ -67,7 +67,7 @@ pub(crate) enum OrderError {
     /// The module can't read an entity of the order.
     #[error("{0}")]
     Unreadable(String),
-    /// The same order may work later.
+    /// The shard could not carry the order out now. The operator may give it again.
     #[error("{0}")]
     Failed(String),
 }

@@ -208,7 +208,7 @@ pub struct BuiltService {
     message = "`{Self}` is not a tonic server",
     note = "a factory builds a `FooServer`, one in an interceptor or in layers with a name \
             (`tonic::service::LayerExt::named_layer`), or several: `outpost::services(a).and(b)`",
-    note = "register a router of HTTP with `Module::web`, and a factory that returns `()` with `Module::worker`"
+    note = "register a factory that returns `()` with `Module::worker`"
 )]
 pub trait ServiceSet: Send + 'static {
     #[doc(hidden)]

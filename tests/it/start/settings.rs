@@ -169,8 +169,13 @@ fn a_secret_is_never_shown() {
 
 #[test]
 fn a_secret_in_the_place_of_its_table_is_not_shown() {
-    let shown = ["modules.front-desk", "modules.front-desk.vault", "store"].map(|key| {
-        let errors = config_errors(&flag(key, "postgres://shop:hunter2@db/shop"));
+    let shown = [
+        ("modules.front-desk", "hunter2-correct-horse"),
+        ("modules.front-desk.vault", "hunter2-correct-horse"),
+        ("store", "postgres://shop:hunter2@db/shop"),
+    ]
+    .map(|(key, value)| {
+        let errors = config_errors(&flag(key, value));
         format!("{errors:?} {}", StartError::Config(errors.clone()))
     });
     let shown: Vec<&String> = shown.iter().filter(|shown| shown.contains("hunter2")).collect();
