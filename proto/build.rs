@@ -6,6 +6,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         "proto/outpost/cluster/v1/answers.proto",
         "proto/outpost/cluster/v1/cluster.proto",
         "proto/outpost/cluster/v1/link.proto",
+        "proto/outpost/cluster/v1/topics.proto",
         "proto/outpost/v1/options.proto",
     ];
     for file in files {
@@ -21,6 +22,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         .bytes(".outpost.cluster.v1.MuxHead")
         .bytes(".outpost.cluster.v1.MuxAnswer")
         .bytes(".outpost.cluster.v1.MuxField")
+        .bytes(".outpost.cluster.v1.TopicMessage")
         .message_attribute(".outpost.admin", "#[derive(::serde::Serialize)]")
         .compile_fds(descriptors)?;
     Ok(())

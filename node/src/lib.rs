@@ -61,6 +61,7 @@ mod security;
 mod server;
 mod store;
 mod supervision;
+mod topics;
 
 /// The interface for this project's own simulation.
 #[cfg(feature = "simulation")]
@@ -74,9 +75,9 @@ pub use config::{Secret, Sources};
 pub use context::{caller::Caller, deadline::remaining, trace::Trace};
 pub use host::retryable::retryable;
 pub use module::{
-    Arguments, Budget, Config, Context, Durable, DurableMap, Entities, Entity, EntityState, Factory, KeyedService,
+    Arguments, Broadcast, Budget, Config, Context, Durable, DurableMap, Entities, Entity, EntityState, Factory, KeyedService,
     Module, OwnStore, Parameter, ProgramError, Reminder, Resource, Restart, SerdeState, ServiceSet, Services, Shards,
-    Snapshot, SnapshotError, SnapshotReader, SnapshotWriter, StartError, State, StateClass, Store, StoredEntity,
+    Snapshot, SnapshotError, SnapshotReader, SnapshotWriter, StartError, State, StateClass, Store, StoredEntity, Subscription,
     Versions, fence, services,
 };
 #[doc(hidden)]
@@ -93,6 +94,7 @@ pub use outpost_proto::{
 /// The library of the metrics that [`Metrics`] takes.
 pub use prometheus_client;
 pub use security::{Client, Token, TrustError};
+pub use topics::inbox::Gap;
 
 /// An error of any type.
 pub type BoxError = Box<dyn std::error::Error + Send + Sync>;

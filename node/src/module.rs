@@ -12,6 +12,7 @@
 pub(crate) mod error;
 
 mod answer;
+mod broadcast;
 mod budget;
 mod checkpoint_requests;
 mod context;
@@ -37,6 +38,7 @@ use outpost_placement::{Count, Kind};
 
 use crate::{call::handle::Handle, security::Exposure};
 use answer::{Answer, Question};
+pub use broadcast::{Broadcast, Subscription};
 pub use budget::Budget;
 pub(crate) use context::Ownership;
 pub use context::{Config, Context};
@@ -131,6 +133,7 @@ impl Module {
     /// - [`Config`], the module's own configuration;
     /// - [`State`], the state that moves with the module, or [`Entities`], a state for each key;
     /// - [`Durable`] or [`DurableMap`], a state in the node's store;
+    /// - [`Broadcast`], a live topic;
     /// - [`Resource`], a value that all modules of a node share;
     /// - [`Context`], for tasks, shutdown, and the epoch.
     ///

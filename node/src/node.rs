@@ -13,6 +13,7 @@ mod start;
 mod store;
 mod stuck;
 pub mod testing;
+mod topics;
 
 use std::{future::pending, net::SocketAddr, sync::Arc, time::Duration};
 
@@ -30,10 +31,11 @@ use crate::{
     config::{Configuration, Settings},
     machine::{Runtimes, Threads, latch::first_value},
     migration::Order,
-    module::{Program, StartError},
+    module::{Broadcast, Program, StartError},
     observe::export::Exporter,
     server::{Facts, Phase, Server},
     store::node_store::NodeStore,
+    topics::hub::Hub,
 };
 
 pub use app::App;
@@ -59,6 +61,7 @@ pub struct Node {
     orders: mpsc::Sender<Order>,
     cluster: Cluster,
     store: Option<Arc<NodeStore>>,
+    topics: Arc<Hub>,
     /// The driver and the node's other background tasks. Dropping the set ends them.
     _tasks: JoinSet<()>,
     /// The module that is stuck, once the node has given all modules away.
@@ -166,6 +169,12 @@ impl Node {
         Ok(H::from_route(Route::new(Arc::clone(slot))))
     }
 
+    /// Returns a live topic for code that is not a module.
+    #[must_use]
+    pub fn broadcast<M: prost::Name + Default + 'static>(&self) -> Broadcast<M> {
+        Broadcast::of(&self.topics)
+    }
+
     /// Returns the table of all modules, on this node and on others.
     #[cfg(feature = "measure")]
     pub(crate) fn table(&self) -> Arc<Table> {
@@ -215,6 +224,7 @@ impl Node {
         let _ = self.orders.send(Order::Drain).await;
         // Other nodes then call the modules elsewhere, or wait until they are placed.
         self.cluster.refuse_calls();
+        self.topics.closed.cancel();
         let passing = [self.ingress.passing_streams(), self.cluster.passing_streams()];
         let end_streams = async {
             sleep(self.settings.cluster.stream_grace.get()).await;

@@ -9,13 +9,18 @@ use outpost_proto::{cluster::v1::entity_chain::Entity, shard::Key};
 
 use super::{CURRENT, CallContext, caller::BaggageGuard};
 
+/// Work that waits until the change of an entity is committed. It is dropped if the change may not be.
+pub(crate) type AfterTurn = Box<dyn FnOnce() + Send + Sync>;
+
 /// The entity whose method runs.
-#[derive(Debug)]
 pub(crate) struct Frame {
     service: &'static str,
     key: Key,
     held: Option<BaggageGuard>,
+    pub(crate) after_turn: Vec<AfterTurn>,
 }
+
+debug_fields!(Frame { service, key });
 
 thread_local! {
     static FRAME: RefCell<Option<Frame>> = const { RefCell::new(None) };
@@ -24,7 +29,7 @@ thread_local! {
 impl Frame {
     #[inline]
     pub(crate) fn new(service: &'static str, key: Key) -> Option<Self> {
-        Some(Self { service, key, held: None })
+        Some(Self { service, key, held: None, after_turn: Vec::new() })
     }
 
     /// Runs `body` inside the entity of a frame.
@@ -43,6 +48,16 @@ impl Frame {
     }
 }
 
+/// Returns whether the code that runs is that of an entity's method, and not that of a call which the method makes.
+pub(crate) fn is_in_entity() -> bool {
+    CURRENT.get().in_entity
+}
+
+/// Leaves work for the end of the current entity's turn.
+pub(crate) fn after_turn(work: AfterTurn) {
+    FRAME.with_borrow_mut(|frame| frame.as_mut().map(|frame| frame.after_turn.push(work)));
+}
+
 /// Swaps the thread's frame, and the context's mark that there is one.
 #[inline]
 fn swap(frame: &mut Option<Frame>, in_entity: bool) -> bool {
@@ -55,7 +70,7 @@ impl CallContext {
     #[cold]
     pub(super) fn with_frame(self) -> Self {
         let baggage = FRAME.with_borrow_mut(|frame| {
-            let Frame { service, key, held } = frame.as_mut()?;
+            let Frame { service, key, held, .. } = frame.as_mut()?;
             let entity = || Entity { service: (*service).to_owned(), key: key.as_bytes().to_vec() };
             Some(held.get_or_insert_with(|| BaggageGuard::inside(self.baggage, entity())).id())
         });

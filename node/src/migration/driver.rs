@@ -132,6 +132,7 @@ pub(crate) struct Deps {
     pub(crate) offers: Arc<Offers>,
     pub(crate) checkpoints: Checkpoints,
     pub(crate) resources: crate::module::Resources,
+    pub(crate) topics: Arc<crate::topics::hub::Hub>,
     pub(crate) externals: Arc<Externals>,
     pub(crate) table: Arc<Table>,
     pub(crate) waits: Arc<StartupWaits>,
@@ -620,6 +621,7 @@ impl Driver {
             clock: self.deps.log.clock().clone(),
             store: runnable.store.clone(),
             resources: self.deps.resources.clone(),
+            topics: Arc::clone(&self.deps.topics),
         };
         Ok((runnable.index, Arc::clone(&runnable.factory), supply, running))
     }

@@ -26,6 +26,7 @@ use crate::{
     host::local::{Local, Tonic},
     machine::ClusterClock,
     store::node_store::NodeStore,
+    topics::hub::Hub,
 };
 
 /// The needs of a module, collected from the parameters of its factory.
@@ -57,11 +58,12 @@ pub struct Supply {
     /// The node's store, if the module keeps its state there.
     pub(crate) store: Option<Arc<NodeStore>>,
     pub(crate) resources: Resources,
+    pub(crate) topics: Arc<Hub>,
 }
 
 /// A type that a factory may take as a parameter: a generated handle, [`Config`], [`State`],
 /// [`Entities`](super::Entities), [`Durable`](super::Durable), [`DurableMap`](super::DurableMap),
-/// [`OwnStore`](super::OwnStore), [`Resource`] or [`Context`].
+/// [`OwnStore`](super::OwnStore), [`Broadcast`](super::Broadcast), [`Resource`] or [`Context`].
 ///
 /// `S` supplies the parameter. The functions of [`App::provide`](crate::App::provide) and
 /// [`App::command`](crate::App::command) belong to no module, and have other parameters.
@@ -69,7 +71,7 @@ pub struct Supply {
     message = "`{Self}` can't be a parameter here",
     note = "a module's factory takes generated handles (`CartHandle`), `outpost::Config<T>` where T: Serialize + \
             Deserialize + Clone, `outpost::State<T>` where T: Snapshot, `outpost::Entities<T>`, `outpost::Durable<T>`, \
-            `outpost::DurableMap<T>`, `outpost::OwnStore<T>`, `outpost::Resource<T>`, and `outpost::Context`"
+            `outpost::DurableMap<T>`, `outpost::OwnStore<T>`, `outpost::Broadcast<M>`, `outpost::Resource<T>`, and `outpost::Context`"
 )]
 pub trait Parameter<S = Supply>: Sized + Send {
     #[doc(hidden)]
@@ -141,7 +143,7 @@ impl<T: Snapshot> Parameter for State<T> {
     message = "this is not a factory",
     note = "a factory is `async fn(..) -> Result<S, E>` with `E: Into<outpost::BoxError>`, and 12 parameters at the most",
     note = "that of a module takes handles, `Config<T>`, `State<T>`, `Entities<T>`, `Durable<T>`, `DurableMap<T>`, \
-            `OwnStore<T>`, `Resource<T>` or `Context`; a stored `T` needs `Default` and serde's traits",
+            `OwnStore<T>`, `Broadcast<M>`, `Resource<T>` or `Context`; a stored `T` needs `Default` and serde's traits",
     note = "that of a resource takes `Config<T>`, `Resource<T>` or `Metrics`; a command takes `Resource<T>` or `Arguments`"
 )]
 pub trait Factory<P, S = Supply>: Send + Sync + 'static {

@@ -29,6 +29,7 @@ use super::{
     pools,
     store::{self, Storage},
     stuck::Evacuation,
+    topics,
 };
 use crate::{
     call::table::Table,
@@ -48,6 +49,7 @@ use crate::{
         admin::{self as admin_api, guard},
         health, metrics,
     },
+    topics::hub::Hub,
 };
 
 /// A node reports itself as ready after this time even if too few nodes vote. A new voter needs about ten seconds.
@@ -97,7 +99,7 @@ pub(super) async fn wire(
     startup.announce(&cluster, &ingress)?;
     startup.become_ready(&cluster, trial);
 
-    let Startup { runtimes, modules, storage, phase, admin, tasks, .. } = startup;
+    let Startup { runtimes, modules, storage, phase, admin, tasks, topics, .. } = startup;
     Ok(Node {
         phase,
         health_address,
@@ -112,6 +114,7 @@ pub(super) async fn wire(
         orders,
         cluster,
         store: storage.store,
+        topics,
         _tasks: tasks,
         stuck,
         traces,
@@ -134,6 +137,7 @@ struct Startup<'a> {
     intake: Intake,
     telemetry: Arc<Telemetry>,
     own_metrics: Metrics,
+    topics: Arc<Hub>,
     phase: watch::Sender<Phase>,
     /// The port for operators, until `admin` listens there.
     admin_port: Option<ReservedPort>,
@@ -181,6 +185,7 @@ impl<'a> Startup<'a> {
             intake,
             telemetry: Arc::new(telemetry),
             own_metrics: Metrics::default(),
+            topics: Arc::default(),
             phase: watch::Sender::new(Phase::Joining),
             admin_port,
             admin: None,
@@ -240,6 +245,7 @@ impl<'a> Startup<'a> {
             table: Arc::clone(&self.modules.table),
             facts: self.facts(),
             intake: self.intake.clone(),
+            topics: Arc::clone(&self.topics),
             runtimes: self.runtimes.clone(),
             obeyed: Arc::clone(&self.obeyed),
             clock: ClusterClock::with_error(Arc::clone(&self.app.clock_error)),
@@ -288,6 +294,7 @@ impl<'a> Startup<'a> {
             offers: Arc::clone(&cluster.offers),
             checkpoints,
             resources,
+            topics: Arc::clone(&self.topics),
             externals: Arc::clone(&modules.externals),
             table: Arc::clone(&modules.table),
             waits: Arc::clone(&modules.waits),
@@ -354,7 +361,10 @@ impl<'a> Startup<'a> {
             links: driver.links(),
             pauses: driver.pauses(),
             store: self.storage.store.clone(),
+            topics: Arc::clone(&self.topics),
         });
+        let following = topics::follow_all(Arc::clone(&self.topics), cluster.view.clone(), driver.links());
+        self.tasks.spawn_on(following.boxed(), workers.handle());
         if cluster.is_alone() {
             // A lone node has no other place for a module that does not start, so the node does not start either.
             let starting = async {

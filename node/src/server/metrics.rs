@@ -17,6 +17,7 @@ mod methods;
 mod page;
 mod store;
 mod supervision;
+mod topics;
 
 use std::{
     collections::BTreeMap,
@@ -58,6 +59,7 @@ use crate::{
     },
     security::{Acceptor, CallPolicy, Datagrams, FileFollower, GossipKeys, NodeTls, TrustSummary},
     store::node_store::NodeStore,
+    topics::hub::Hub,
 };
 use page::{Description, Page};
 
@@ -84,6 +86,7 @@ pub(crate) struct ClusterSources {
     pub(crate) links: Arc<Links>,
     pub(crate) pauses: Arc<Durations>,
     pub(crate) store: Option<Arc<NodeStore>>,
+    pub(crate) topics: Arc<Hub>,
 }
 
 /// The content type of OpenMetrics, the standard, for clients that ask for it.
@@ -523,6 +526,7 @@ impl Collector for Telemetry {
                 if let Some(store) = &joined.store {
                     store::write(&mut page, store)?;
                 }
+                topics::write(&mut page, &joined.topics)?;
                 joined.links(&mut page)
             }
         }

@@ -162,6 +162,8 @@ impl Builder {
         // Only this crate uses the file, and no message depends on it.
         descriptors.file.retain(|file| file.name() != options::FILE);
         let generator = handle::Generator::around(self.tonic.clone().service_generator(), options, self.handles);
+        // A live topic has the name of its messages.
+        self.prost.enable_type_names();
         self.prost.service_generator(Box::new(generator));
         // If tonic builds neither side, it does not replace the generator.
         self.tonic

@@ -10,7 +10,7 @@ use tonic::Status;
 use super::{Entities, Entity, EntityState, Versions, maker, table::Cell};
 use crate::{
     call::shard::key_field,
-    context::error::CallError,
+    context::{chain::Frame, error::CallError},
     module::{Needs, Parameter, StateParameter, Supply},
 };
 
@@ -134,9 +134,13 @@ impl<T: EntityState> DurableMap<T> {
         self.0.load(&cell, &mut entity).boxed().await?;
         // Unless the edit succeeds, the next use loads the value again.
         let mut changed = entity.unload();
-        let result = edit(&mut changed.state)?;
+        let mut frame = Frame::new("", cell.key.clone());
+        let result = Frame::enter(&mut frame, || edit(&mut changed.state))?;
         *entity = Entity { exists: true, ..changed };
         self.0.write_through(&cell, &mut entity).boxed().await?;
+        for send in frame.into_iter().flat_map(|frame| frame.after_turn) {
+            send();
+        }
         Ok(result)
     }
 

@@ -11,7 +11,7 @@ use std::{
     future::poll_fn,
     num::NonZeroU64,
     pin::Pin,
-    sync::{Arc, atomic::Ordering::Relaxed},
+    sync::{Arc, OnceLock, atomic::{AtomicBool, Ordering::Relaxed}},
 };
 
 use futures_util::{FutureExt as _, future::BoxFuture};
@@ -20,6 +20,7 @@ use outpost_proto::{
     keys::metadata::CALL_ID,
     shard::{AsKey, Key},
 };
+use parking_lot::Mutex;
 use prost::Message;
 use tokio::{
     sync::{RwLockReadGuard, RwLockWriteGuard},
@@ -39,7 +40,7 @@ use super::{
 };
 use crate::{
     call::shard::key_field,
-    context::{CallContext, caller::BaggageId, chain::Frame, error::CallError},
+    context::{CallContext, caller::BaggageId, chain::{AfterTurn, Frame}, error::CallError},
     store::batch::{Answer, CallDigest},
     supervision::Incident,
 };
@@ -58,13 +59,22 @@ pub struct EntityService {
 }
 
 /// A call at an entity. The entity stays in memory while this exists.
-#[derive(Debug)]
 pub struct Visit<'a, T> {
     entities: &'a Arc<Entities<T>>,
     cell: Arc<Cell<T>>,
     service: &'static EntityService,
     method: u16,
     baggage: Option<BaggageId>,
+    /// Whether the call may change the entity.
+    is_turn: AtomicBool,
+    /// The messages that its method has sent.
+    after_turn: OnceLock<Box<Mutex<Vec<AfterTurn>>>>,
+}
+
+impl<T> std::fmt::Debug for Visit<'_, T> {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Visit").field("key", &self.cell.key).finish_non_exhaustive()
+    }
 }
 
 impl<S, T: EntityState> KeyedService<S, T> {
@@ -90,7 +100,7 @@ impl<S, T: EntityState> KeyedService<S, T> {
             Some(cell) => cell,
             None => entities.open_cell(Key::new(key)).boxed().await.map_err(CallError::into_inside_status)?,
         };
-        Ok(Visit { entities, cell, service, method, baggage })
+        Ok(Visit { entities, cell, service, method, baggage, is_turn: AtomicBool::new(false), after_turn: OnceLock::new() })
     }
 }
 
@@ -130,6 +140,7 @@ impl<T: EntityState> Visit<'_, T> {
         if self.entities.is_durable() {
             self.entities.check_store().map_err(CallError::into_inside_status)?;
         }
+        self.is_turn.store(true, Relaxed);
         let mut turn = Turn { visit: self, entity, rare: None, is_running: false };
         if turn.entity.rare.is_some() || !metadata.is_empty() {
             turn.prepare(metadata).map_err(CallError::into_inside_status)?;
@@ -142,7 +153,29 @@ impl<T: EntityState> Visit<'_, T> {
     #[inline]
     pub fn run<F: Future>(&self, mut method: Pin<&mut F>) -> impl Future<Output = F::Output> {
         let mut frame = Frame::new(self.service.name, self.cell.key.clone());
-        poll_fn(move |cx| Frame::enter(&mut frame, || method.as_mut().poll(cx)))
+        poll_fn(move |cx| {
+            let polled = Frame::enter(&mut frame, || method.as_mut().poll(cx));
+            if let Some(frame) = frame.as_mut().filter(|frame| !frame.after_turn.is_empty()) {
+                self.hold(&mut frame.after_turn);
+            }
+            polled
+        })
+    }
+
+    /// Keeps work for the end of the turn. A call that only reads has no commit to wait for.
+    #[cold]
+    fn hold(&self, work: &mut Vec<AfterTurn>) {
+        self.after_turn.get_or_init(Box::default).lock().append(work);
+        if !self.is_turn.load(Relaxed) {
+            self.release();
+        }
+    }
+
+    #[inline]
+    fn release(&self) {
+        for work in self.after_turn.get().map(|held| std::mem::take(&mut *held.lock())).unwrap_or_default() {
+            work();
+        }
     }
 
     #[inline]
@@ -288,6 +321,8 @@ impl<T: EntityState> Turn<'_, T> {
         if entities.is_durable() && self.close() {
             entities.write_through(cell, &mut self.entity).boxed().await.map_err(CallError::into_inside_status)?;
         }
+        // The turn still holds the entity. So whoever reads the change next finds its messages sent.
+        self.visit.release();
         Ok(())
     }
 

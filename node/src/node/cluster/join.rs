@@ -42,6 +42,7 @@ use crate::{
     node::credentials::Credentials,
     security::Acceptor,
     server::{Facts, Front, Intake, MuxServer, Server, View, reports, seats},
+    topics::{feed, hub::Hub},
 };
 
 /// How often a node logs that it waits for a cluster.
@@ -71,6 +72,7 @@ pub(crate) struct Applicant<'a> {
     pub(crate) table: Arc<Table>,
     pub(crate) facts: Arc<Facts>,
     pub(crate) intake: Intake,
+    pub(crate) topics: Arc<Hub>,
     pub(crate) runtimes: Runtimes,
     /// The last entry of the log that the gates reflect.
     pub(crate) obeyed: Arc<AtomicU64>,
@@ -230,6 +232,7 @@ impl Applicant<'_> {
             built_in(placement),
             built_in(HandoffServer::new(Source::new(Arc::clone(offers), log.cluster()))),
             built_in(seats::server(Arc::clone(&self.facts))),
+            built_in(feed::server(Arc::clone(&self.topics))),
             built_in(reports::server(Arc::clone(&self.facts), log.cluster())),
         ];
         // The node's own services come last, so that no module can replace them.

@@ -1,0 +1,270 @@
+//! Defines [`Broadcast`]: a live topic, as a module sees it.
+
+use std::{
+    future::poll_fn,
+    marker::PhantomData,
+    pin::Pin,
+    sync::Arc,
+    task::{Context as TaskContext, Poll},
+    time::Duration,
+};
+
+use futures_util::{FutureExt as _, Stream, stream};
+use outpost_proto::{
+    cluster::v1::TopicSender,
+    shard::{AsKey, Key},
+};
+use prost::Name;
+use tokio::time::sleep;
+use tonic::{Code, Response, Status};
+use twox_hash::XxHash3_64;
+
+use super::{Context, Needs, Parameter, Supply};
+use crate::{
+    context::chain,
+    topics::{
+        hub::{Hub, Subscriber},
+        inbox::Gap,
+        topic::Topic,
+    },
+};
+
+/// The most bytes of a message.
+const MAX_MESSAGE: usize = 1 << 20;
+/// A longer key is replaced by its digest, since a client may have chosen it.
+const MAX_KEY: usize = 256;
+/// The first and the longest pause before a watcher reads again.
+const FIRST_PAUSE: Duration = Duration::from_millis(50);
+const MAX_PAUSE: Duration = Duration::from_secs(2);
+
+/// A live topic: messages for those who listen now, on any node. A parameter of a module's factory. Cheap to clone.
+///
+/// The type `M` is the topic, so all modules that take a `Broadcast<Price>` share one. Nothing is saved. A subscriber
+/// gets the messages of one sender in their order, and a [`Gap`] wherever it may have missed some.
+///
+/// ```
+/// use outpost::{Broadcast, Gap};
+/// # type Price = String;
+/// # async fn show(prices: Broadcast<Price>, price: Price) -> Result<(), tonic::Status> {
+/// let mut mug = prices.subscribe("mug").await;
+/// prices.send("mug", price)?;
+/// match mug.recv().await {
+///     Ok(price) => println!("{price:?}"),
+///     Err(Gap { .. }) => println!("read the price anew"),
+/// }
+/// # Ok(()) }
+/// ```
+#[derive(Debug)]
+pub struct Broadcast<M> {
+    hub: Arc<Hub>,
+    topic: Arc<Topic>,
+    /// The instance that sends, if its module has one owner at a time.
+    owner: Option<Context>,
+    _messages: PhantomData<fn(M) -> M>,
+}
+
+/// The messages of one key. This is a stream without an end. Dropping it ends the subscription.
+#[derive(Debug)]
+pub struct Subscription<M> {
+    subscriber: Subscriber,
+    _messages: PhantomData<fn() -> M>,
+}
+
+fn key_of(key: &(impl AsKey + ?Sized)) -> Key {
+    key.with_bytes(|key| if key.len() > MAX_KEY { Key::new(&blake3::hash(key).as_bytes()[..]) } else { Key::new(key) })
+}
+
+impl<M: Name + Default + 'static> Broadcast<M> {
+    pub(crate) fn of(hub: &Arc<Hub>) -> Self {
+        Self { hub: Arc::clone(hub), topic: hub.open::<M>(), owner: None, _messages: PhantomData }
+    }
+
+    /// Creates a topic outside of any node, for a module's own tests. Only its clones share it.
+    #[must_use]
+    pub fn detached() -> Self {
+        Self::of(&Arc::default())
+    }
+
+    /// Sends a message to the subscribers of a key. Waits for nobody.
+    ///
+    /// In a method that may change an entity, and in the `change` of a durable value, the message leaves after the commit.
+    /// If the commit fails, the subscribers get a gap in its place.
+    ///
+    /// # Errors
+    /// RESOURCE_EXHAUSTED if the encoded message has more than 1 MiB.
+    pub fn send(&self, key: &(impl AsKey + ?Sized), message: M) -> Result<(), Status> {
+        let size = message.encoded_len();
+        if size > MAX_MESSAGE {
+            let problem = format!("a message of `{}` has {size} bytes, and may have {MAX_MESSAGE}", self.topic.name);
+            return Err(Status::resource_exhausted(problem));
+        }
+        let key = key_of(key);
+        let sender = self.owner.as_ref().map(sender);
+        if chain::is_in_entity() {
+            let mut held = HeldMessage { topic: Arc::clone(&self.topic), key, sender, message: Some(message) };
+            chain::after_turn(Box::new(move || held.send()));
+        } else {
+            self.topic.send(&key, message, sender);
+        }
+        Ok(())
+    }
+
+    /// Subscribes to a key. Each message that any node sends after this has returned comes, or a gap does.
+    ///
+    /// This takes a round trip to the other nodes, and two seconds at most. Cancel safe.
+    pub async fn subscribe(&self, key: &(impl AsKey + ?Sized)) -> Subscription<M> {
+        let subscriber = self.hub.subscribe(&self.topic, key_of(key));
+        self.hub.sync().boxed().await;
+        Subscription { subscriber, _messages: PhantomData }
+    }
+
+    /// Returns the present state of a key, and then each later one. No state comes after a newer one.
+    ///
+    /// Each message of the key must be its whole state, and `read` must return the same. The stream calls `read` at first,
+    /// and after each gap. It waits through UNAVAILABLE, DEADLINE_EXCEEDED, RESOURCE_EXHAUSTED and ABORTED, so it outlasts
+    /// moves and crashes. Any other error of `read` is its last item.
+    ///
+    /// ```
+    /// use futures_util::StreamExt as _;
+    /// # use tonic::{Response, Status};
+    /// # type Order = String;
+    /// # #[derive(Clone)] struct OrdersHandle;
+    /// # impl OrdersHandle { async fn get(&self, id: &str) -> Result<Response<Order>, Status> { unimplemented!() } }
+    /// # async fn show(changes: outpost::Broadcast<Order>, orders: OrdersHandle) -> Result<(), Status> {
+    /// let mut states = changes.watch("17", || orders.get("17"));
+    /// while let Some(order) = states.next().await {
+    ///     println!("{:?}", order?);
+    /// }
+    /// # Ok(()) }
+    /// ```
+    pub fn watch<K, R, F>(&self, key: &K, read: R) -> impl Stream<Item = Result<Arc<M>, Status>> + Unpin + use<M, K, R, F>
+    where
+        K: AsKey + ?Sized,
+        R: FnMut() -> F,
+        F: Future<Output = Result<Response<M>, Status>>,
+    {
+        let subscriber = self.hub.subscribe(&self.topic, key_of(key));
+        let watcher = Watcher { changes: Subscription { subscriber, _messages: PhantomData }, read, is_current: false };
+        Box::pin(stream::try_unfold(watcher, |mut watcher| async move { Ok(Some((watcher.next().await?, watcher))) }))
+    }
+}
+
+fn sender(owner: &Context) -> TopicSender {
+    TopicSender {
+        module: XxHash3_64::oneshot(owner.module().module().as_bytes()),
+        first: owner.range().first().into(),
+        last: owner.range().last().into(),
+        epoch: owner.epoch(),
+    }
+}
+
+/// A message that waits for a commit. If it is dropped, the change may be stored all the same, so that is a gap.
+struct HeldMessage<M> {
+    topic: Arc<Topic>,
+    key: Key,
+    sender: Option<TopicSender>,
+    message: Option<M>,
+}
+
+impl<M: Name + 'static> HeldMessage<M> {
+    fn send(&mut self) {
+        if let Some(message) = self.message.take() {
+            self.topic.send(&self.key, message, self.sender);
+        }
+    }
+}
+
+impl<M> Drop for HeldMessage<M> {
+    fn drop(&mut self) {
+        if self.message.is_some() {
+            self.topic.send_gap(&self.key);
+        }
+    }
+}
+
+impl<M: Send + Sync + 'static> Subscription<M> {
+    /// Waits for the next message. Cancel safe.
+    ///
+    /// # Errors
+    /// Messages may have been missed. The subscription goes on.
+    pub async fn recv(&mut self) -> Result<Arc<M>, Gap> {
+        poll_fn(|cx| self.poll_recv(cx)).await
+    }
+
+    fn poll_recv(&self, cx: &TaskContext<'_>) -> Poll<Result<Arc<M>, Gap>> {
+        // The cast fails only if the program has two types of one name.
+        self.subscriber.inbox.poll(cx).map(|message| message?.downcast().map_err(|_| Gap))
+    }
+}
+
+impl<M: Send + Sync + 'static> Stream for Subscription<M> {
+    type Item = Result<Arc<M>, Gap>;
+
+    fn poll_next(self: Pin<&mut Self>, cx: &mut TaskContext<'_>) -> Poll<Option<Self::Item>> {
+        self.poll_recv(cx).map(Some)
+    }
+}
+
+struct Watcher<M, R> {
+    changes: Subscription<M>,
+    read: R,
+    /// Whether the next message follows the last state without a gap.
+    is_current: bool,
+}
+
+impl<M: Send + Sync + 'static, R: FnMut() -> F, F: Future<Output = Result<Response<M>, Status>>> Watcher<M, R> {
+    async fn next(&mut self) -> Result<Arc<M>, Status> {
+        loop {
+            if !self.is_current {
+                // The read is boxed, so that an idle watcher does not carry its size.
+                let state = Box::pin(self.catch_up()).await?;
+                self.is_current = true;
+                // Otherwise the state is one of the messages, or older than all of them.
+                if self.changes.subscriber.inbox.is_empty() {
+                    return Ok(Arc::new(state));
+                }
+            }
+            match self.changes.recv().await {
+                Ok(state) => return Ok(state),
+                Err(Gap) => self.is_current = false,
+            }
+        }
+    }
+
+    /// Reads the state. Afterwards, the inbox has the message of each change that the read has overtaken.
+    async fn catch_up(&mut self) -> Result<M, Status> {
+        const PASSING: [Code; 4] = [Code::Unavailable, Code::DeadlineExceeded, Code::ResourceExhausted, Code::Aborted];
+        let subscriber = &self.changes.subscriber;
+        let mut pause = FIRST_PAUSE;
+        loop {
+            subscriber.hub().sync().await;
+            subscriber.inbox.clear();
+            match (self.read)().await {
+                Err(status) if PASSING.contains(&status.code()) => {}
+                read => {
+                    let state = read?.into_inner();
+                    subscriber.hub().sync().await;
+                    return Ok(state);
+                }
+            }
+            // All watchers of a node meet a gap at once, and must not ask again at once.
+            sleep(pause.mul_f64(0.5 + rand::random::<f64>())).await;
+            pause = MAX_PAUSE.min(pause * 2);
+        }
+    }
+}
+
+impl<M: Name + Default + 'static> Parameter for Broadcast<M> {
+    fn declare(_: &mut Needs) {}
+
+    fn take(supply: &mut Supply) -> Self {
+        Self { owner: supply.class.is_some().then(|| supply.context.clone()), ..Self::of(&supply.topics) }
+    }
+}
+
+impl<M> Clone for Broadcast<M> {
+    fn clone(&self) -> Self {
+        let Self { hub, topic, owner, .. } = self;
+        Self { hub: Arc::clone(hub), topic: Arc::clone(topic), owner: owner.clone(), _messages: PhantomData }
+    }
+}

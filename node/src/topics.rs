@@ -1,0 +1,18 @@
+//! Carries the messages of live topics to their subscribers, on any node. Nothing is saved.
+//!
+//! ```text
+//! send ─▶ topic ─┬─▶ inbox of each subscriber here
+//!                └─▶ feed of each node with a subscriber ═══▶ follower ─▶ topic ─▶ inboxes there
+//!                                                       ◀═══ the keys that have subscribers there
+//! ```
+//! The subscriber's node owns a subscription, and tells each other node anew whenever it connects.
+//!
+//! **Invariant (INV-15):** a subscriber gets each message that is sent after its subscription, or a gap after the one that
+//! it has missed. Each queue on the way has a bound.
+
+mod backlog;
+pub(crate) mod feed;
+pub(crate) mod follower;
+pub(crate) mod hub;
+pub(crate) mod inbox;
+pub(crate) mod topic;

@@ -1,0 +1,86 @@
+//! Sends another node the messages of the keys that it follows.
+
+use std::{collections::BTreeSet, sync::Arc};
+
+use futures_util::stream::{self, BoxStream, StreamExt as _};
+use outpost_proto::{
+    cluster::v1::{
+        FeedItem, FollowRequest, FollowResponse, TopicKey,
+        feed_item::Item,
+        interest::Step,
+        topics_server::{Topics, TopicsServer},
+    },
+    shard::Key,
+};
+use tonic::{Request, Response, Status, Streaming};
+
+use super::{backlog::Backlog, hub::Hub, topic::Feed};
+
+pub(crate) fn server(hub: Arc<Hub>) -> TopicsServer<impl Topics> {
+    TopicsServer::new(Feeds(hub))
+}
+
+struct Feeds(Arc<Hub>);
+
+#[tonic::async_trait]
+impl Topics for Feeds {
+    type FollowStream = BoxStream<'static, Result<FollowResponse, Status>>;
+
+    async fn follow(&self, request: Request<Streaming<FollowRequest>>) -> Result<Response<Self::FollowStream>, Status> {
+        if self.0.closed.is_cancelled() {
+            return Err(Status::unavailable("the node stops"));
+        }
+        let feed = Arc::new(Backlog::new(self.0.closed.child_token()));
+        let open = OpenFeed { hub: Arc::clone(&self.0), requests: request.into_inner(), feed, keys: BTreeSet::new() };
+        let responses = stream::unfold(open, async |mut open| Some((Ok(open.next().await?), open)));
+        Ok(Response::new(responses.boxed()))
+    }
+}
+
+/// The stream to one node. Dropping it ends that node's interests.
+struct OpenFeed {
+    hub: Arc<Hub>,
+    requests: Streaming<FollowRequest>,
+    feed: Feed,
+    keys: BTreeSet<(String, Key)>,
+}
+
+impl OpenFeed {
+    async fn next(&mut self) -> Option<FollowResponse> {
+        loop {
+            tokio::select! {
+                items = self.feed.next() => return Some(FollowResponse { items: items? }),
+                request = self.requests.message() => {
+                    for interest in request.ok()??.interests {
+                        self.apply(interest.step?);
+                    }
+                }
+            }
+        }
+    }
+
+    fn apply(&mut self, step: Step) {
+        match step {
+            Step::Add(TopicKey { topic, key }) => {
+                let key = Key::new(&key);
+                if self.keys.insert((topic.clone(), key.clone())) {
+                    self.hub.topic(&topic).add_feed(&key, &self.feed);
+                }
+            }
+            Step::Remove(TopicKey { topic, key }) => {
+                if let Some((topic, key)) = self.keys.take(&(topic, Key::new(&key))) {
+                    self.hub.topic(&topic).remove_feed(&key, &self.feed);
+                }
+            }
+            Step::Sync(number) => self.feed.push(FeedItem { item: Some(Item::Synced(number)) }),
+        }
+    }
+}
+
+impl Drop for OpenFeed {
+    fn drop(&mut self) {
+        for (topic, key) in &self.keys {
+            self.hub.topic(topic).remove_feed(key, &self.feed);
+        }
+    }
+}
