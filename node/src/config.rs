@@ -246,6 +246,9 @@ pub(crate) struct IngressSettings {
     /// Maximum number of open connections. A further one displaces a connection that has run no call for a second, or is
     /// closed at once.
     pub(crate) max_connections: usize,
+    /// Maximum number of open WebSockets and event streams of web modules. A further one gets status 503. A WebSocket of
+    /// HTTP/1.1 does not count as a connection.
+    pub(crate) max_sockets: usize,
     /// Maximum number of concurrent calls on one connection.
     pub(crate) max_concurrent_streams: u32,
     /// The largest message of a request from a client or another node, after decompression. A larger one fails with
@@ -571,6 +574,7 @@ impl Default for IngressSettings {
             plaintext_beyond_loopback: false,
             tls: None,
             max_connections: 10_000,
+            max_sockets: 10_000,
             max_concurrent_streams: 256,
             max_message_size: Size::mebibytes(4),
             max_request_bytes: Size::mebibytes(128),

@@ -17,6 +17,7 @@ pub(crate) mod origin;
 pub(crate) mod panics;
 pub(crate) mod requester;
 pub(crate) mod trace;
+pub(crate) mod web;
 
 use std::{
     cell::Cell,

@@ -28,3 +28,4 @@ pub(crate) mod panics;
 pub(crate) mod queue;
 pub(crate) mod retryable;
 pub(crate) mod shard;
+pub(crate) mod web;

@@ -75,10 +75,10 @@ pub use config::{Secret, Sources};
 pub use context::{caller::Caller, deadline::remaining, trace::Trace};
 pub use host::retryable::retryable;
 pub use module::{
-    Arguments, Broadcast, Budget, Config, Context, Durable, DurableMap, Entities, Entity, EntityState, Factory, KeyedService,
-    Module, OwnStore, Parameter, ProgramError, Reminder, Resource, Restart, SerdeState, ServiceSet, Services, Shards,
-    Snapshot, SnapshotError, SnapshotReader, SnapshotWriter, StartError, State, StateClass, Store, StoredEntity, Subscription,
-    Versions, fence, services,
+    Arguments, Broadcast, Budget, Config, Context, Durable, DurableMap, Entities, Entity, EntityState, Factory,
+    KeyedService, Module, OwnStore, Parameter, ProgramError, Reminder, Resource, Restart, SerdeState, ServiceSet,
+    Services, Shards, Snapshot, SnapshotError, SnapshotReader, SnapshotWriter, StartError, State, StateClass, Store,
+    StoredEntity, Subscription, Versions, fence, services,
 };
 #[doc(hidden)]
 pub use node::testing;
@@ -95,6 +95,18 @@ pub use outpost_proto::{
 pub use prometheus_client;
 pub use security::{Client, Token, TrustError};
 pub use topics::inbox::Gap;
+
+/// What the router of a [web module](Module::web) gets from its node, and gives to it.
+pub mod web {
+    pub use crate::{
+        context::web::{
+            Remote,
+            route::{Route, RouteLayer, RouteService, routes},
+            status::error,
+        },
+        host::web::{Body, WebService},
+    };
+}
 
 /// An error of any type.
 pub type BoxError = Box<dyn std::error::Error + Send + Sync>;

@@ -15,6 +15,7 @@ pub(crate) mod lease_end;
 pub(crate) mod net;
 mod opaque;
 pub(crate) mod probes;
+mod read_body;
 mod relocation;
 #[cfg(feature = "simulation")]
 #[doc(hidden)]
@@ -33,6 +34,7 @@ pub(crate) use lag::{Lag, requeue};
 pub(crate) use lease_end::LeaseEnd;
 pub(crate) use net::{TcpListener, TcpSocket, TcpStream, UdpTransport};
 pub(crate) use opaque::Opaque;
+pub(crate) use read_body::ReadBody;
 pub(crate) use relocation::{MovableStream, Relocation, Runtimes};
 pub(crate) use stream_end::end_stream_at;
 pub use switch::Switch;

@@ -31,12 +31,13 @@ mod start;
 mod state_class;
 mod state_maker;
 mod tasks;
+mod web;
 
 use std::{any::TypeId, sync::Arc, time::Duration};
 
 use outpost_placement::{Count, Kind};
 
-use crate::{call::handle::Handle, security::Exposure};
+use crate::{call::handle::Handle, context::web::mount::Mount, security::Exposure};
 use answer::{Answer, Question};
 pub use broadcast::{Broadcast, Subscription};
 pub use budget::Budget;
@@ -121,6 +122,8 @@ pub struct Module {
     pub(crate) exposed: Exposure,
     pub(crate) budget: outpost_placement::Budget,
     pub(crate) sharding: Option<Shards>,
+    /// The requests that are for the module, if it is a web module.
+    pub(crate) mount: Option<Mount>,
     pub(crate) factory: Arc<dyn ErasedFactory>,
 }
 
@@ -197,6 +200,7 @@ impl Module {
             exposed: Exposure::Unmarked,
             budget: outpost_placement::Budget::default(),
             sharding: None,
+            mount: None,
             factory: factory::erase(factory, needs.config, into_built),
         }
     }
@@ -289,6 +293,14 @@ impl Module {
         self
     }
 
+    /// Declares that one node hosts the module at a time. That is the default for all but web modules.
+    #[must_use]
+    pub fn on_one_node(mut self) -> Self {
+        self.answer(Question::Hosts, ".on_one_node()".to_owned());
+        self.kind = Kind::Exclusive;
+        self
+    }
+
     /// Divides the module into shards, which the cluster spreads over its nodes. The factory runs once for each shard, with
     /// a [`State`] of its own. Each call goes to the shard of its key.
     ///
@@ -368,7 +380,12 @@ impl Module {
     pub(crate) fn misfits(&self) -> Vec<(&'static str, String)> {
         let state = self.states.first();
         let parameter = state.map(|state| state.parameter);
-        let mut misfits = Vec::new();
+        let mut misfits = self.mount.as_ref().map(Mount::faults).unwrap_or_default();
+        if self.mount.is_none()
+            && self.answers.iter().any(|it| matches!(it.question, Question::Host | Question::Prefix))
+        {
+            misfits.push(("at", "only a module of `Module::web` has a host and a prefix".to_owned()));
+        }
         if let Some((_, name)) = self.versioned.filter(|(id, _)| state.and_then(|state| state.entity_type) != Some(*id))
         {
             misfits

@@ -33,7 +33,7 @@ use crate::{
     migration::Order,
     module::{Broadcast, Program, StartError},
     observe::export::Exporter,
-    server::{Facts, Phase, Server},
+    server::{Facts, Phase, Server, Sockets},
     store::node_store::NodeStore,
     topics::hub::Hub,
 };
@@ -62,6 +62,7 @@ pub struct Node {
     cluster: Cluster,
     store: Option<Arc<NodeStore>>,
     topics: Arc<Hub>,
+    sockets: Arc<Sockets>,
     /// The driver and the node's other background tasks. Dropping the set ends them.
     _tasks: JoinSet<()>,
     /// The module that is stuck, once the node has given all modules away.
@@ -207,6 +208,11 @@ impl Node {
             self.health.set_service_status(service, tonic_health::ServingStatus::NotServing).await;
         }
         let port_closes = Instant::now() + self.settings.ingress.stop_delay.get();
+        if self.sockets.count() > 0 {
+            // By then balancers send the clients elsewhere. The modules are still here, so each socket works until its turn.
+            sleep_until(port_closes).await;
+        }
+        self.sockets.end_in_turn(self.settings.node.stop_timeout.get() / 4).await;
         let departure = self.cluster.go();
         // Half of the time: modules that can't be handed over must not use up the time that calls in flight need.
         let handed_over = Instant::now() + self.settings.node.stop_timeout.get() / 2;

@@ -17,7 +17,11 @@ pub(crate) mod view;
 
 pub(crate) use grpc_health::GrpcHealth;
 pub(crate) use health::Phase;
-pub(crate) use ingress::{Front, Intake, Server, mux_server::MuxServer};
+pub(crate) use ingress::{
+    Front, Intake, Server,
+    mux_server::MuxServer,
+    web::{Site, sockets::Sockets},
+};
 pub(crate) use metrics::Telemetry;
 pub(crate) use reflection::Reflection;
 pub(crate) use view::{Facts, ModuleEntry, View};

@@ -171,7 +171,7 @@ impl<'a> Dispatch<'a> {
     }
 
     fn claim(&self) -> Claim {
-        Claim { requester: self.arrival.requester, is_stream: !self.method.unary }
+        Claim { requester: self.arrival.requester, is_stream: self.slot.service.is_stream(self.path, self.method) }
     }
 
     /// Has the call served by an instance in this process.

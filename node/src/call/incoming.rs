@@ -44,6 +44,7 @@ use crate::{
         headers::{self, CALL_ID},
         message::{Request, Response, code_in},
         origin::Origin,
+        web::Page,
     },
     link::frame,
     machine::{StreamExecutor, end_stream_at},
@@ -193,16 +194,24 @@ impl IncomingCall {
             }
             response.headers_mut().remove(header::CONTENT_LENGTH);
             let of_node = headers::is_of_a_node(response.headers());
+            let page = slot.service.is_web.then(|| Page::of(response.headers())).flatten();
+            if let Some(page) = page {
+                recorder.answered(page, |route| slot.service.route(route));
+            }
+            let may_be_endless = page.is_none_or(Page::is_endless);
             // An error without a body has its code in the headers. Other errors have it in the trailers.
             if let Some(code) = code_in(response.headers()) {
                 recorder.close_with(code, response.headers());
             }
-            if let Some(in_flight) = self.in_flight.as_mut().filter(|_| from.is_some() && !method.unary) {
+            let passes_through = from.is_some() && !method.unary;
+            if let Some(in_flight) = self.in_flight.as_mut().filter(|_| passes_through && may_be_endless) {
                 in_flight.pass_through();
             }
             let response = response.map(|body| {
                 let mut body = CallBody::new(body, slot, path, context);
                 body.from = from;
+                body.passes_through = passes_through;
+                body.may_be_endless = may_be_endless;
                 body.pass = pass;
                 body.ongoing = ongoing;
                 body.requests = requests;
@@ -219,7 +228,7 @@ impl IncomingCall {
     fn recorder(&mut self, path: &str, method: MethodDelivery) -> CallRecorder {
         let source = self.source.take().filter(|_| !self.slot.is_built_in());
         let series = source.map(|source| self.slot.service.series(path, source.as_str()));
-        CallRecorder::open(&self.slot.facts().observer, self.origin, method.unary, series)
+        CallRecorder::open(&self.slot.facts().observer, self.origin, method.unary || self.slot.service.is_web, series)
     }
 
     /// Finds the context of the call, begins to observe it, and sheds it if the node is overloaded.

@@ -2,16 +2,23 @@
 
 use std::sync::Arc;
 
+use outpost_proto::options::MethodDelivery;
 use tonic::Code;
 
 use super::retry::RetryBudget;
 use crate::{
-    context::delivery::Deliveries,
+    context::{
+        delivery::Deliveries,
+        web::{self, Exchange},
+    },
     observe::{
         figures::{Locality, Series, Source},
         module::ModuleObserver,
     },
 };
+
+/// The most series of a web module. Further routes are counted with those that have no name.
+const MAX_ROUTES: usize = 500;
 
 /// The methods of a service: how they are delivered, and where their calls are counted.
 #[derive(Debug)]
@@ -21,12 +28,15 @@ pub(crate) struct ServiceFacts {
     /// The delivery of each method, which says what happens to a call whose answer was lost.
     pub(crate) deliveries: Deliveries,
     pub(crate) retries: RetryBudget,
+    /// Whether this is the service of a web module.
+    pub(crate) is_web: bool,
     observer: Arc<ModuleObserver>,
 }
 
 impl ServiceFacts {
     pub(crate) fn new(name: String, observer: Arc<ModuleObserver>) -> Arc<Self> {
-        Arc::new(Self { deliveries: Deliveries::known(&name), name, retries: RetryBudget::default(), observer })
+        let is_web = web::is_service(&name);
+        Arc::new(Self { deliveries: Deliveries::known(&name), name, retries: RetryBudget::default(), is_web, observer })
     }
 
     /// Counts a direct call that an instance here has admitted, and that has failed.
@@ -40,6 +50,18 @@ impl ServiceFacts {
     pub(crate) fn refused_client(&self, path: &str, code: Code) {
         self.observer.metrics.refused(code);
         self.series(path, Source::Clients.as_str()).at(Locality::Local).codes.count(code);
+    }
+
+    /// Returns whether a client decides how long a call keeps its share of the budget.
+    pub(crate) fn is_stream(&self, path: &str, method: MethodDelivery) -> bool {
+        if self.is_web { Exchange::of(path) == Some(Exchange::Upload) } else { !method.unary }
+    }
+
+    /// Returns the series of a web module's route.
+    pub(crate) fn route(&self, route: &str) -> Option<Arc<Series>> {
+        let methods = &self.observer.methods;
+        let from = Source::Clients.as_str();
+        methods.find(route, from).or_else(|| (methods.len() < MAX_ROUTES).then(|| methods.open(route, from)))
     }
 
     /// Returns the series of a method and a caller. Unknown methods share one, so callers can't add series.

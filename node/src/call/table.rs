@@ -34,6 +34,10 @@ impl Table {
         self.slots.get(name).ok_or_else(|| CallError::UnknownService(name.to_owned()))
     }
 
+    pub(crate) fn has(&self, service: &str) -> bool {
+        self.slots.contains_key(service)
+    }
+
     pub(crate) fn slots(&self) -> impl Iterator<Item = &Arc<Slot>> {
         self.slots.values()
     }

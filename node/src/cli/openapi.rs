@@ -14,8 +14,11 @@ pub(super) fn run(app: &App, program: &Program, settings: &Settings) -> Result<E
     let open = check::structure(app, program, settings)?.open;
     let given: Vec<_> = app.modules.iter().flat_map(|module| module.descriptors.iter().copied()).collect();
     let mut known = BTreeMap::new();
-    for service in
-        app.modules.iter().filter(|module| open.contains(module.name.as_str())).flat_map(|module| &module.services)
+    for service in app
+        .modules
+        .iter()
+        .filter(|module| module.mount.is_none() && open.contains(module.name.as_str()))
+        .flat_map(|module| &module.services)
     {
         match given_for(service, &given).or_else(|| descriptors::of(service)) {
             Some(set) => drop(known.insert(service.clone(), set)),

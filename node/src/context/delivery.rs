@@ -9,7 +9,12 @@ use outpost_proto::{
     v1::Delivery,
 };
 
-use super::{descriptors, error::CallError, headers::CALL_ID};
+use super::{
+    descriptors,
+    error::CallError,
+    headers::CALL_ID,
+    web::{self, Exchange},
+};
 
 /// The most bytes of an id.
 const MAX_ID: usize = 64;
@@ -24,7 +29,11 @@ impl Deliveries {
     /// Returns the deliveries of a service, as far as the program itself knows them.
     pub(crate) fn known(service: &str) -> Self {
         let deliveries = Self::default();
-        if let Some(descriptors) = descriptors::of(service) {
+        if web::is_service(service) {
+            let method = |it| MethodDelivery { single_request: it == Exchange::Request, ..MethodDelivery::default() };
+            let methods = Exchange::ALL.map(|exchange| (exchange.path(service), method(exchange)));
+            deliveries.0.store(Some(std::sync::Arc::new(methods.into_iter().collect())));
+        } else if let Some(descriptors) = descriptors::of(service) {
             deliveries.learn(service, descriptors);
         }
         deliveries

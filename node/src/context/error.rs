@@ -96,6 +96,8 @@ pub(crate) enum CallError {
         "this node has no room for the request: unanswered requests may take {most} bytes (`ingress.max_request_bytes`)"
     )]
     NoRoom { most: usize },
+    #[error("this node has {most} WebSockets and event streams open, all that it takes (`ingress.max_sockets`)")]
+    TooManySockets { most: usize },
     #[error("the request's message has not come within {} (`ingress.message_timeout`)", humantime::format_duration(*.0))]
     SlowRequest(Duration),
     #[error("the method takes exactly one message, and the request has {0}")]
@@ -268,6 +270,7 @@ impl CallError {
             Self::NoEncoding => (Code::Internal, NO, "no-encoding"),
             Self::AnswerTooLarge { .. } => (Code::ResourceExhausted, MAYBE, "answer-too-large"),
             Self::NoRoom { .. } => (Code::ResourceExhausted, NO, "no-room"),
+            Self::TooManySockets { .. } => (Code::Unavailable, MAYBE, "too-many-sockets"),
             Self::SlowRequest(_) => (Code::DeadlineExceeded, NO, "slow-request"),
             Self::UnknownMethod { .. } => (Code::Unimplemented, NO, "unknown-method"),
             Self::Abandoned(_) => (Code::Cancelled, MAYBE, "abandoned"),
@@ -338,6 +341,7 @@ mod tests {
             CallError::Overloaded { module: module(), waited: Duration::ZERO },
             CallError::TooDeep(64),
             CallError::ErrorWithoutCode,
+            CallError::TooManySockets { most: 1 },
             CallError::Service { module: module(), error: String::new() },
             CallError::Nowhere { module: module(), epoch: Some(epoch), why: String::new() },
             CallError::TooManyWaiting { module: module(), most: 1 },

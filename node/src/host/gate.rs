@@ -424,6 +424,11 @@ impl Pass {
         self
     }
 
+    /// Gives up this part's share of the budget.
+    pub(crate) fn leave_budget(&mut self) {
+        self.permit = None;
+    }
+
     /// Marks the call as streaming responses.
     pub(crate) fn streams(&mut self) {
         if !std::mem::replace(&mut self.streams, true) {

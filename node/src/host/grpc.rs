@@ -22,6 +22,7 @@ use crate::{
         error::CallError,
         headers,
         message::{Reply, Request, Response},
+        web::Page,
     },
 };
 
@@ -116,6 +117,10 @@ impl Execution<'_> {
         // The module may hand on a status that it got from a call of its own, with a node's report on that call.
         if CallError::inside(&response).is_none() {
             headers::strip(response.headers_mut());
+        }
+        // The client of a page may read slowly, or keep a socket for days. The budget is for the handlers that run.
+        if Page::of(response.headers()).is_some() {
+            self.pass.leave_budget();
         }
         if response.extensions().get().is_some_and(is_too_large) {
             response.headers_mut().insert(Status::GRPC_STATUS, (Code::ResourceExhausted as i32).into());

@@ -10,6 +10,8 @@ pub(crate) enum Question {
     Budget,
     Versions,
     Key,
+    Host,
+    Prefix,
     /// The routing of the method with this name.
     Routing(String),
 }

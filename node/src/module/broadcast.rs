@@ -137,7 +137,11 @@ impl<M: Name + Default + 'static> Broadcast<M> {
     /// }
     /// # Ok(()) }
     /// ```
-    pub fn watch<K, R, F>(&self, key: &K, read: R) -> impl Stream<Item = Result<Arc<M>, Status>> + Unpin + use<M, K, R, F>
+    pub fn watch<K, R, F>(
+        &self,
+        key: &K,
+        read: R,
+    ) -> impl Stream<Item = Result<Arc<M>, Status>> + Unpin + use<M, K, R, F>
     where
         K: AsKey + ?Sized,
         R: FnMut() -> F,

@@ -88,6 +88,16 @@ pub enum StartError {
         /// The problem, and what to write.
         problem: String,
     },
+    /// The requests of a web module would go elsewhere.
+    #[error("web module `{module}` can't be at `{mount}`: {problem}; give it another place with `.at(..)`")]
+    Mount {
+        /// The module.
+        module: ModuleName,
+        /// Its host and its prefix.
+        mount: String,
+        /// The other taker of that place.
+        problem: String,
+    },
     /// The node could not become part of a cluster.
     #[error("{0}")]
     Cluster(String),

@@ -25,13 +25,14 @@ use crate::{
         table::Table,
     },
     config::{ModuleValues, Settings},
+    context::web::mount::Mount,
     host::{local::Tonic, queue::QueueLimits},
     link::external::{Contract, Externals},
     machine::{Lag, Threads},
     migration::Runnable,
     module::{Program, StartError, entities::StoreCatalog},
     security::{CallPolicy, ExternalTrust, FileFollower},
-    server::{Facts, GrpcHealth, ModuleEntry, Reflection},
+    server::{Facts, GrpcHealth, ModuleEntry, Reflection, Site},
     store::node_store::NodeStore,
     supervision::Supervisor,
 };
@@ -230,18 +231,37 @@ fn contracts(
 }
 
 fn reflection(app: &App, table: &Table, callers: CallPolicy) -> Reflection {
-    let services = table.slots().cloned().collect();
+    let services = table.slots().filter(|slot| !slot.service.is_web).cloned().collect();
     let given = app.modules.iter().flat_map(|module| module.descriptors.iter().copied());
     Reflection::new(services, callers, given.chain([tonic_health::pb::FILE_DESCRIPTOR_SET]).collect())
 }
 
-/// Returns the table of the ingress: the node's slots, and server reflection on them if it is enabled.
+/// Returns the web modules. `is_api` says whether a service or an HTTP rule has a path.
+///
+/// # Errors
+/// Another module, a service or a rule has the first path of one.
+pub(super) fn sites(app: &App, program: &Program, is_api: impl Fn(&str) -> bool) -> Result<Vec<Site>, StartError> {
+    let mounts =
+        || app.modules.iter().zip(&program.names).filter_map(|(module, name)| Some((name, module.mount.as_ref()?)));
+    let site = |(module, mount): (&ModuleName, &Mount)| {
+        let twin = mounts().find(|(other, its_mount)| *other != module && *its_mount == mount);
+        let problem = match twin {
+            Some((other, _)) => format!("module `{other}` is there too"),
+            None if is_api(mount.path()) => "a gRPC service or a `google.api.http` rule has that path".to_owned(),
+            None => return Ok(Site::new(module, mount.clone())),
+        };
+        Err(StartError::Mount { module: module.clone(), mount: mount.to_string(), problem })
+    };
+    mounts().map(site).collect()
+}
+
+/// Returns the table for gRPC at the ingress: the node's slots, and server reflection on them if it is enabled.
 pub(super) fn with_reflection(
     table: &Table,
     reflection: &Reflection,
     settings: &Settings,
 ) -> Result<Table, StartError> {
-    let slots: Vec<Arc<Slot>> = table.slots().cloned().collect();
+    let slots: Vec<Arc<Slot>> = table.slots().filter(|slot| !slot.service.is_web).cloned().collect();
     if !settings.ingress.reflection {
         return Ok(Table::new(slots));
     }

@@ -45,7 +45,7 @@ use crate::{
     },
     security::{self, Acceptor, CallPolicy},
     server::{
-        Facts, Front, Intake, Phase, Server, Telemetry, View,
+        Facts, Front, Intake, Phase, Server, Sockets, Telemetry, View,
         admin::{self as admin_api, guard},
         health, metrics,
     },
@@ -82,8 +82,9 @@ pub(super) async fn wire(
     )?;
     credentials.followed.extend(modules.followed.iter().cloned());
 
-    // A node that waits for its cluster is alive, and answers probes.
     let mut startup = Startup::new(&app, &settings, runtimes, credentials, modules, storage, listeners.admin);
+    let (front, served) = startup.front(&program)?;
+    // A node that waits for its cluster is alive, and answers probes.
     let health_address = listeners.health.and_then(|listener| startup.serve_probes(listener));
     let metrics_address = listeners.metrics.and_then(|listener| startup.serve_metrics(listener));
     let resources = startup.build_resources(resource_configs).await?;
@@ -95,11 +96,11 @@ pub(super) async fn wire(
     let trial = Trial::new(&deps, &workload.runnables, settings.cluster.move_timeout.get());
     let stuck = startup.supervise(&cluster, workload.notices);
     let orders = startup.run_modules(&cluster, deps, workload.runnables).await?;
-    let (ingress, served) = startup.serve_clients(listeners.ingress).await?;
+    let ingress = startup.serve_clients(listeners.ingress, front, &served).await?;
     startup.announce(&cluster, &ingress)?;
     startup.become_ready(&cluster, trial);
 
-    let Startup { runtimes, modules, storage, phase, admin, tasks, topics, .. } = startup;
+    let Startup { runtimes, modules, storage, phase, admin, tasks, topics, sockets, .. } = startup;
     Ok(Node {
         phase,
         health_address,
@@ -115,6 +116,7 @@ pub(super) async fn wire(
         cluster,
         store: storage.store,
         topics,
+        sockets,
         _tasks: tasks,
         stuck,
         traces,
@@ -138,6 +140,7 @@ struct Startup<'a> {
     telemetry: Arc<Telemetry>,
     own_metrics: Metrics,
     topics: Arc<Hub>,
+    sockets: Arc<Sockets>,
     phase: watch::Sender<Phase>,
     /// The port for operators, until `admin` listens there.
     admin_port: Option<ReservedPort>,
@@ -186,6 +189,7 @@ impl<'a> Startup<'a> {
             telemetry: Arc::new(telemetry),
             own_metrics: Metrics::default(),
             topics: Arc::default(),
+            sockets: Sockets::new(settings.ingress.max_sockets),
             phase: watch::Sender::new(Phase::Joining),
             admin_port,
             admin: None,
@@ -362,6 +366,7 @@ impl<'a> Startup<'a> {
             pauses: driver.pauses(),
             store: self.storage.store.clone(),
             topics: Arc::clone(&self.topics),
+            sockets: Arc::clone(&self.sockets),
         });
         let following = topics::follow_all(Arc::clone(&self.topics), cluster.view.clone(), driver.links());
         self.tasks.spawn_on(following.boxed(), workers.handle());
@@ -385,21 +390,27 @@ impl<'a> Startup<'a> {
         Ok(orders)
     }
 
-    /// Starts the ingress, and returns it with its table.
-    async fn serve_clients(&self, port: ReservedPort) -> Result<(Server, Arc<Table>), StartError> {
-        let Modules { table, reflection, health, .. } = &self.modules;
+    /// Returns the doors of the ingress, and the table of its gRPC services.
+    fn front(&self, program: &Program) -> Result<(Front, Arc<Table>), StartError> {
+        let Modules { table, reflection, .. } = &self.modules;
         let served = Arc::new(modules::with_reflection(table, reflection, self.settings)?);
-        for slot in served.slots() {
-            health.set_service_status(slot.service(), tonic_health::ServingStatus::Serving).await;
-        }
         let settings = &self.settings.ingress;
         let front = Front::new(Arc::clone(&served), settings, self.credentials.callers.clone(), self.calls.clone())
             .with_intake(self.intake.clone())
             .with_json(reflection.known(), settings);
+        let sites = modules::sites(self.app, program, |path| front.is_api(path))?;
+        Ok((front.with_sites(sites, Arc::clone(table), Arc::clone(&self.sockets)), served))
+    }
+
+    async fn serve_clients(&self, port: ReservedPort, front: Front, served: &Table) -> Result<Server, StartError> {
+        for slot in served.slots() {
+            self.modules.health.set_service_status(slot.service(), tonic_health::ServingStatus::Serving).await;
+        }
+        let settings = &self.settings.ingress;
         let tls = self.credentials.for_clients.clone();
         let workers = &self.runtimes.workers;
         let listener = workers.enter(|| port.listen())?;
-        Ok((workers.enter(|| Server::start(listener, tls, front, settings, None)), served))
+        Ok(workers.enter(|| Server::start(listener, tls, front, settings, None)))
     }
 
     /// Tells operators and other nodes that this node serves.

@@ -88,6 +88,11 @@ impl MethodMetrics {
         }
     }
 
+    /// Returns the number of methods.
+    pub(crate) fn len(&self) -> usize {
+        self.0.load().len()
+    }
+
     pub(crate) fn all(&self) -> Vec<Arc<Series>> {
         self.0.load().values().flatten().cloned().collect()
     }

@@ -36,6 +36,7 @@ use crate::context::{
     origin::Origin,
     panics::panic_text,
     trace::Trace,
+    web::{self, Page},
 };
 
 #[derive(Debug)]
@@ -186,6 +187,18 @@ impl Observation {
         self.notes.lock().code = code;
     }
 
+    /// Gives the span of a web module's call the names of HTTP.
+    pub(crate) fn answered(&self, page: Page<'_>) {
+        let Some((_, span)) = &self.span else { return };
+        let span = span.span();
+        span.set_attribute(KeyValue::new("http.response.status_code", i64::from(page.status.as_u16())));
+        if let Some((verb, route)) = page.route.and_then(|route| route.split_once(' ')) {
+            span.update_name(format!("{verb} {route}"));
+            span.set_attribute(KeyValue::new("http.request.method", verb.to_owned()));
+            span.set_attribute(KeyValue::new("http.route", route.to_owned()));
+        }
+    }
+
     /// Notes that the call's wait is over.
     pub(crate) fn reached(&self, place: Place<'_>) {
         let Place { locality, route, shard, epoch } = place;
@@ -246,9 +259,12 @@ impl Observation {
     fn end_span(&self, span: &Context, Notes { code, place, .. }: &Notes) {
         let span = span.span();
         let text = |key, value: &str| span.set_attribute(KeyValue::new(key, value.to_owned()));
-        text("rpc.system.name", "grpc");
-        text("rpc.method", self.path.trim_start_matches('/'));
-        text("rpc.status_code", codes::name(*code));
+        let method = self.path.trim_start_matches('/');
+        if !web::is_service(method) {
+            text("rpc.system.name", "grpc");
+            text("rpc.method", method);
+            text("rpc.status_code", codes::name(*code));
+        }
         if codes::is_fault(*code) || *code != Code::Ok && self.kind == SpanKind::Client {
             text("error.type", codes::name(*code));
             span.set_status(trace::Status::error(codes::name(*code)));

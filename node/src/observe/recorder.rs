@@ -14,7 +14,7 @@ use super::{
     module::ModuleObserver,
     observation::{Observation, Place},
 };
-use crate::context::{headers, origin::Origin};
+use crate::context::{headers, origin::Origin, web::Page};
 
 /// The most bytes of an error that all gRPC clients read. Some of grpcio's limits are random between 8 and 16 KiB.
 const LONG_ERROR: usize = 8 << 10;
@@ -97,6 +97,16 @@ impl CallRecorder {
     pub(crate) fn own(&mut self, observation: Option<Arc<Observation>>) {
         self.location.observation = observation;
         self.reports = true;
+    }
+
+    /// Notes the answer of a web module. The call then counts in the series of its route, if it has one.
+    pub(crate) fn answered(&mut self, page: Page<'_>, series: impl FnOnce(&str) -> Option<Arc<Series>>) {
+        if let Some(series) = page.route.filter(|_| self.series.is_some()).and_then(series) {
+            self.series = Some(series);
+        }
+        if let Some(observation) = &self.location.observation {
+            observation.answered(page);
+        }
     }
 
     pub(crate) fn began(&self) -> Instant {

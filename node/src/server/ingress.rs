@@ -1,8 +1,9 @@
-//! Accepts connections and serves their calls: by gRPC, by gRPC-Web, and as JSON.
+//! Accepts connections and serves their calls: by gRPC, by gRPC-Web, as JSON, and the requests of web modules.
 //!
 //! ```text
 //! accept ─▶ TLS ─▶ preface ─▶ HTTP ─▶ front ─┬─ gRPC ──────────────────┬─▶ policy ─▶ intake ─▶ slot
-//! (cap)   (timeout) (timeout) (limits)       └─ gRPC-Web, JSON ─▶ CORS ┘           (size, time, memory)
+//! (cap)   (timeout) (timeout) (limits)       ├─ gRPC-Web, JSON ─▶ CORS ┤           (size, time, memory)
+//!                                            └─ web modules ───────────┘
 //! ```
 
 mod calls;
@@ -19,6 +20,7 @@ mod message_buffer;
 pub(crate) mod mux_server;
 mod origins;
 mod unread_answer;
+pub(crate) mod web;
 
 use std::{
     net::SocketAddr,

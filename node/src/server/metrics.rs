@@ -42,7 +42,7 @@ use tokio::{sync::Mutex, time::Instant};
 
 use super::{
     admin::seen,
-    ingress::Intake,
+    ingress::{Intake, web::sockets::Sockets},
     plain_http::{self, Answer},
     view::{Facts, View},
 };
@@ -87,6 +87,7 @@ pub(crate) struct ClusterSources {
     pub(crate) pauses: Arc<Durations>,
     pub(crate) store: Option<Arc<NodeStore>>,
     pub(crate) topics: Arc<Hub>,
+    pub(crate) sockets: Arc<Sockets>,
 }
 
 /// The content type of OpenMetrics, the standard, for clients that ask for it.
@@ -526,6 +527,8 @@ impl Collector for Telemetry {
                 if let Some(store) = &joined.store {
                     store::write(&mut page, store)?;
                 }
+                let about = Description("ingress_sockets", "The open WebSockets and event streams of web modules.");
+                page.gauge(about, [([], joined.sockets.count() as u64)])?;
                 topics::write(&mut page, &joined.topics)?;
                 joined.links(&mut page)
             }

@@ -58,7 +58,12 @@ fn is_replaced(sender: &TopicSender, last: &TopicSender) -> bool {
 
 impl Topic {
     pub(super) fn new(name: &str) -> Self {
-        Self { name: name.to_owned(), decode: OnceLock::new(), keys: Mutex::default(), figures: TopicFigures::default() }
+        Self {
+            name: name.to_owned(),
+            decode: OnceLock::new(),
+            keys: Mutex::default(),
+            figures: TopicFigures::default(),
+        }
     }
 
     fn address(&self, key: &Key) -> TopicKey {

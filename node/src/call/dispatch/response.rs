@@ -42,6 +42,10 @@ pub(crate) struct CallBody {
     path: PathAndQuery,
     context: CallContext,
     pub(crate) from: Option<Responder>,
+    /// Whether the body is a stream from another process, which may send a window ahead.
+    pub(crate) passes_through: bool,
+    /// Whether a body that has to wait counts as a stream, which a move ends early.
+    pub(crate) may_be_endless: bool,
     timer: Option<Pin<Box<Sleep>>>,
     begun: bool,
     pub(crate) ongoing: Option<CallGuard>,
@@ -64,6 +68,8 @@ impl CallBody {
             path,
             context,
             from: None,
+            passes_through: false,
+            may_be_endless: true,
             timer: None,
             begun: false,
             ongoing: None,
@@ -149,7 +155,9 @@ impl CallBody {
             }
             Ok(Poll::Pending) => {
                 let Some(pass) = &mut self.pass else { return Poll::Pending };
-                pass.streams();
+                if self.may_be_endless {
+                    pass.streams();
+                }
                 ready!(pass.poll_cut(cx));
                 self.end()
             }
@@ -170,7 +178,7 @@ impl CallBody {
                 if let Some(requests) = &self.requests {
                     requests.begin();
                 }
-                let passing = self.in_flight.as_ref().filter(|call| call.is_passing()).and_then(InFlight::connection);
+                let passing = self.in_flight.as_ref().filter(|_| self.passes_through).and_then(InFlight::connection);
                 self.backlog = passing.map(|connection| connection.unread(STREAM_WINDOW as usize));
                 // A node's report on a call that the module made does not apply to this call: neither here nor in the
                 // headers.

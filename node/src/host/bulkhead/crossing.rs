@@ -8,7 +8,7 @@ use tokio::time::Instant;
 use super::executor::Executor;
 use crate::{
     BoxError,
-    context::{CallContext, caller::BaggageGuard, error::CallError, marks::Site, message::Response},
+    context::{CallContext, caller::BaggageGuard, error::CallError, marks::Site, message::Response, web::Page},
     host::{gate::Pass, shard::Shard},
 };
 
@@ -60,11 +60,15 @@ impl Crossing {
         self,
         work: impl Future<Output = Result<Response, BoxError>> + Send + 'static,
     ) -> BoxFuture<'static, Result<Result<Response, BoxError>, CallError>> {
-        let Self { executor, site, context, guard } = self;
+        let Self { executor, site, context, mut guard } = self;
         // The error is either the service's own, or a refusal.
         let answer = async move {
             guard.arrive().map_err(Err)?;
-            Ok::<_, Result<BoxError, CallError>>((work.await.map_err(Ok)?, guard))
+            let response = work.await.map_err(Ok)?;
+            if Page::of(response.headers()).is_some() {
+                guard.pass.leave_budget();
+            }
+            Ok::<_, Result<BoxError, CallError>>((response, guard))
         };
         Box::pin(async move {
             match executor.respond(site, context, answer).await {

@@ -11,7 +11,10 @@ use std::{
     future::poll_fn,
     num::NonZeroU64,
     pin::Pin,
-    sync::{Arc, OnceLock, atomic::{AtomicBool, Ordering::Relaxed}},
+    sync::{
+        Arc, OnceLock,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
 };
 
 use futures_util::{FutureExt as _, future::BoxFuture};
@@ -40,7 +43,12 @@ use super::{
 };
 use crate::{
     call::shard::key_field,
-    context::{CallContext, caller::BaggageId, chain::{AfterTurn, Frame}, error::CallError},
+    context::{
+        CallContext,
+        caller::BaggageId,
+        chain::{AfterTurn, Frame},
+        error::CallError,
+    },
     store::batch::{Answer, CallDigest},
     supervision::Incident,
 };
@@ -100,7 +108,15 @@ impl<S, T: EntityState> KeyedService<S, T> {
             Some(cell) => cell,
             None => entities.open_cell(Key::new(key)).boxed().await.map_err(CallError::into_inside_status)?,
         };
-        Ok(Visit { entities, cell, service, method, baggage, is_turn: AtomicBool::new(false), after_turn: OnceLock::new() })
+        Ok(Visit {
+            entities,
+            cell,
+            service,
+            method,
+            baggage,
+            is_turn: AtomicBool::new(false),
+            after_turn: OnceLock::new(),
+        })
     }
 }
 

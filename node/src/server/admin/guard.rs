@@ -107,7 +107,7 @@ pub(crate) fn table(
         let program = Program { slot: Arc::clone(slot), in_flight: in_flight.clone(), workers: workers.clone() };
         guarded(slot.service(), right, Box::new(program))
     };
-    let modules = program.slots().filter(|slot| !slot.is_built_in());
+    let modules = program.slots().filter(|slot| !slot.is_built_in() && !slot.service.is_web);
     let modules = modules.map(|slot| of_program(slot, Right::Call(slot.module().clone())));
     let reflection = reflection.iter().map(|slot| of_program(slot, Right::Read));
     let api = guarded(ADMIN, Right::Method, Box::new(api));

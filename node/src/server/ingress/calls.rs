@@ -218,12 +218,14 @@ impl Calls {
         if let Some(client) = client {
             return of_connection.with_client(client.key());
         }
-        let told = || {
-            let list = headers.get_all(self.address_header.as_ref()?).iter().next_back()?.to_str().ok()?;
-            let last = list.rsplit(',').next()?.trim();
-            last.parse().ok().or_else(|| Some(last.parse::<SocketAddr>().ok()?.ip()))
-        };
-        told().map_or(of_connection, |address| of_connection.with_client(network(address)))
+        self.told_address(headers).map_or(of_connection, |address| of_connection.with_client(network(address)))
+    }
+
+    /// Returns the client's address, if a proxy tells it.
+    pub(super) fn told_address(&self, headers: &HeaderMap) -> Option<IpAddr> {
+        let list = headers.get_all(self.address_header.as_ref()?).iter().next_back()?.to_str().ok()?;
+        let last = list.rsplit(',').next()?.trim();
+        last.parse().ok().or_else(|| Some(last.parse::<SocketAddr>().ok()?.ip()))
     }
 
     /// Serves a call that was admitted.

@@ -6,6 +6,7 @@
 use std::{
     future::poll_fn,
     io,
+    net::Ipv4Addr,
     sync::{Arc, atomic::AtomicUsize},
 };
 
@@ -34,7 +35,7 @@ use crate::{
         ending::{CutOff, LAST_WORDS},
     },
     config::IngressSettings,
-    context::requester::Requester,
+    context::{requester::Requester, web::Remote},
     link::{CONNECTION_WINDOW, MAX_FORGOTTEN, MAX_HEADERS, MAX_IN_A_FRAME, STREAM_WINDOW},
     machine::{
         CoalescedWrites, ConnectionTask, MovableStream, PollLoop, Relocation, Runtimes, StreamExecutor, TcpStream,
@@ -51,7 +52,7 @@ const MAX_READ_HEADERS: u32 = 256 << 10;
 const CLIENT_STREAM_WINDOW: u32 = 256 << 10;
 const CLIENT_CONNECTION_WINDOW: u32 = 4 << 20;
 
-fn http(settings: &IngressSettings, callers: Callers, streams: StreamExecutor) -> auto::Builder<StreamExecutor> {
+fn http(settings: &IngressSettings, front: &Front, streams: StreamExecutor) -> auto::Builder<StreamExecutor> {
     let mut http = auto::Builder::new(streams);
     let header_list = u32::try_from(settings.max_header_list_size.bytes()).unwrap_or(u32::MAX).max(MAX_READ_HEADERS);
     http.http2()
@@ -62,7 +63,10 @@ fn http(settings: &IngressSettings, callers: Callers, streams: StreamExecutor) -
         .initial_connection_window_size(CLIENT_CONNECTION_WINDOW)
         .keep_alive_interval(settings.keepalive_interval.get())
         .keep_alive_timeout(settings.keepalive_timeout.get());
-    if callers == Callers::Nodes {
+    if front.has_sites() {
+        http.http2().enable_connect_protocol();
+    }
+    if front.callers() == Callers::Nodes {
         // Many resets from one client are the mark of an attack. From a node they are normal, because many clients may
         // give up at once, and closing the connection would end the calls of the others. The number of streams has no
         // limit here, so that no call waits for another to end: the nodes already limit their clients.
@@ -127,13 +131,15 @@ impl Connection {
         let peer_address = stream.connect_info().remote_addr();
         let Admission { number, activity } = admission;
         let requester = Requester::new(peer_address.map_or(0, |address| network(address.ip())), number);
+        let address = peer_address.map_or(Ipv4Addr::UNSPECIFIED.into(), |address| address.ip().to_canonical());
+        let client = (requester, Remote { address, is_secure: self.tls.is_some() });
         let Some(acceptor) = &self.tls else {
-            return self.serve_http(stream, streams, requester, activity, None, ConnectionLifetime::default()).await;
+            return self.serve_http(stream, streams, client, activity, None, ConnectionLifetime::default()).await;
         };
         let handshake = tokio::time::timeout(self.settings.handshake_timeout.get(), acceptor.accept(stream));
         match self.cut.run_until_cancelled(activity.displaced.run_until_cancelled(handshake)).await.flatten() {
             Some(Ok(Ok((stream, accepted, until)))) => {
-                self.serve_http(stream, streams, requester, activity, accepted, until).await
+                self.serve_http(stream, streams, client, activity, accepted, until).await
             }
             Some(Ok(Err(error))) if error.kind() == io::ErrorKind::PermissionDenied => {
                 let may_log = self.refusals.lock().may_log();
@@ -152,7 +158,7 @@ impl Connection {
         self,
         stream: S,
         streams: StreamExecutor,
-        requester: Requester,
+        (requester, remote): (Requester, Remote),
         activity: Arc<Activity>,
         accepted: Option<RemoteEnd>,
         mut until: ConnectionLifetime,
@@ -168,6 +174,7 @@ impl Connection {
             accepted,
             ending: ending.clone(),
             peer: Peer { cut: calls.clone(), requester },
+            remote,
             activity: Arc::clone(&activity),
             streams: streams.clone(),
             turn: turn.clone(),
@@ -176,9 +183,9 @@ impl Connection {
         let spoke = CancellationToken::new();
         let stream = WatchedStream::new(stream, &self.settings, self.moved, spoke.clone());
         let stream = TokioIo::new(CoalescedWrites::new(stream, Some(turn.clone())));
-        let http = http(&self.settings, self.front.callers(), streams.clone());
+        let http = http(&self.settings, &self.front, streams.clone());
         let inward = PollLoop::with(turn);
-        let mut connection = ConnectionTask::new(http.serve_connection(stream, service), streams);
+        let mut connection = ConnectionTask::new(http.serve_connection_with_upgrades(stream, service), streams);
         // A client that has sent nothing yet is not told to end its connection. The connection would be closed, with a
         // call that may be on its way.
         let mut ends = false;

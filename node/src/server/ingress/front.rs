@@ -21,6 +21,7 @@ use super::{
     mux_server::LargeResponses,
     origins::Origins,
     unread_answer::CountedBody,
+    web::{Site, Visitor, WebIngress, sockets::Sockets},
 };
 use crate::{
     call::{
@@ -31,7 +32,7 @@ use crate::{
         table::Table,
     },
     config::IngressSettings,
-    context::error::CallError,
+    context::{error::CallError, web::Remote},
     link::{CARRY, cluster_check, received_body::ReceivedBody},
     machine::{StreamExecutor, YieldOnce},
     security::{CallPolicy, RemoteEnd},
@@ -49,6 +50,7 @@ pub(crate) struct Front {
     /// The rules for pages, if they may call by gRPC-Web.
     web: Option<CorsLayer>,
     json: Option<Arc<JsonService>>,
+    sites: Option<Arc<WebIngress>>,
     origins: Arc<Origins>,
     /// The memory for answers that clients have yet to read.
     pub(super) answers: Arc<MemoryLimit>,
@@ -90,7 +92,8 @@ impl Front {
         let calls = Calls { policy, max_headers, in_flight, address_header, ..Calls::of(table, Callers::Clients) };
         let origins = Arc::new(Origins::new(&settings.grpc_web_origins));
         let web = settings.grpc_web.then(|| origins.cors());
-        Self { calls, web, json: None, origins, answers: MemoryLimit::new(settings.max_response_bytes.in_memory()) }
+        let answers = MemoryLimit::new(settings.max_response_bytes.in_memory());
+        Self { calls, web, json: None, sites: None, origins, answers }
     }
 
     /// Receives requests within these bounds.
@@ -105,10 +108,33 @@ impl Front {
         Self { json: settings.json.then(|| Arc::new(json)), ..self }
     }
 
+    /// Serves web modules too. Only `table` has their services, so no client can call those by gRPC.
+    pub(crate) fn with_sites(self, sites: Vec<Site>, table: Arc<Table>, sockets: Arc<Sockets>) -> Self {
+        let calls = Calls { table, ..self.calls.clone() };
+        Self { sites: (!sites.is_empty()).then(|| Arc::new(WebIngress::new(sites, calls, sockets))), ..self }
+    }
+
+    pub(super) fn has_sites(&self) -> bool {
+        self.sites.is_some()
+    }
+
+    /// Returns whether a path belongs to a service or to an HTTP rule. These come before web modules.
+    pub(crate) fn is_api(&self, path: &str) -> bool {
+        let service = path.split('/').nth(1).unwrap_or_default();
+        self.calls.table.has(service) || self.json.as_ref().is_some_and(|json| json.door.has_rule(path))
+    }
+
     /// Makes a front for other nodes. It trusts what they report about a call.
     pub(crate) fn for_nodes(table: Arc<Table>) -> Self {
         let calls = Calls::of(table, Callers::Nodes);
-        Self { calls, web: None, json: None, origins: Arc::default(), answers: MemoryLimit::new(usize::MAX) }
+        Self {
+            calls,
+            web: None,
+            json: None,
+            sites: None,
+            origins: Arc::default(),
+            answers: MemoryLimit::new(usize::MAX),
+        }
     }
 
     pub(crate) fn table(&self) -> &Table {
@@ -215,6 +241,7 @@ pub(super) struct ConnectionService<I> {
     /// Tells calls of other nodes that the connection ends.
     pub(super) ending: Ending,
     pub(super) peer: Peer,
+    pub(super) remote: Remote,
     pub(super) activity: Arc<Activity>,
     /// Keeps the shared stream in the connection's task. `turn` then lets its answers go out at once.
     pub(super) streams: StreamExecutor,
@@ -258,13 +285,30 @@ impl<I: Clone + Send + Sync + 'static> hyper::service::Service<Request<Incoming>
 }
 
 impl<I> ConnectionService<I> {
+    /// Finds the web module that a request is for.
+    fn site(&self, request: &Request<Body>) -> Option<(&Arc<WebIngress>, usize)> {
+        let door = self.front.sites.as_ref().filter(|_| !content_type(request).starts_with(b"application/grpc"))?;
+        Some((door, door.find(request).filter(|_| !self.front.is_api(request.uri().path()))?))
+    }
+
     fn answer(&self, mut request: Request<Body>) -> BoxFuture<'static, Result<Response<Body>, Infallible>> {
         match &self.accepted {
             Some(RemoteEnd::Peer(peer)) => drop(request.extensions_mut().insert(peer.clone())),
             Some(RemoteEnd::Client(certified)) => drop(request.extensions_mut().insert(certified.clone())),
             None => {}
         }
-        if let Some(origin) = self.front.origins.foreign(&request) {
+        if let Some((door, site)) = self.site(&request) {
+            // A socket outlasts the loop that polls its connection, and must not wait for a turn of that.
+            if request.headers().contains_key(header::UPGRADE) {
+                self.turn.skip();
+            }
+            let visitor =
+                Visitor { peer: self.peer.clone(), remote: self.remote, activity: Arc::clone(&self.activity) };
+            return Arc::clone(door).serve(site, request, visitor).map(Ok).boxed();
+        }
+        // The node that a page has called has judged its origin.
+        if let Some(origin) = self.front.origins.foreign(&request).filter(|_| self.front.callers() == Callers::Clients)
+        {
             return Box::pin(ready(Ok(json::foreign_page(origin))));
         }
         match (kind(&request), &self.front.web) {
@@ -333,7 +377,7 @@ fn not_post() -> Response<Body> {
 
 /// Returns the answer to a HEAD. hyper would send its body over HTTP/2.
 fn without_body(mut response: Response<Body>) -> Response<Body> {
-    if let Some(length) = http_body::Body::size_hint(response.body()).exact() {
+    if let Some(length @ 1..) = http_body::Body::size_hint(response.body()).exact() {
         response.headers_mut().insert(header::CONTENT_LENGTH, length.into());
     }
     response.map(|_| Body::empty())

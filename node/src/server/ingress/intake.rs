@@ -65,6 +65,8 @@ pub(super) struct Format {
     pub(super) has_envelopes: bool,
     pub(super) encoding: Option<Encoding>,
     pub(super) translator: Option<Translator>,
+    /// Whether the sender owes each next message of a stream, as it does the parts of an upload by HTTP.
+    pub(super) is_steady: bool,
 }
 
 impl Format {
@@ -72,7 +74,7 @@ impl Format {
     pub(super) fn of_grpc(request: &mut Request) -> Result<Self, CallError> {
         let encoding = request.headers_mut().remove("grpc-encoding");
         let encoding = encoding.map(|name| Encoding::parse(name.as_bytes())).transpose()?.flatten();
-        Ok(Self { has_envelopes: true, encoding, translator: None })
+        Ok(Self { has_envelopes: true, encoding, translator: None, is_steady: false })
     }
 }
 
@@ -83,6 +85,10 @@ impl Intake {
             max_message: settings.max_message_size.in_memory(),
             timeout: settings.message_timeout.get(),
         }
+    }
+
+    pub(super) fn max_message(&self) -> usize {
+        self.max_message
     }
 
     /// Returns the bytes that unanswered requests have now.
@@ -111,6 +117,7 @@ impl Intake {
         let mut reservation = self.memory.reservation(!is_single);
         reservation.grow_to(head)?;
         request.headers_mut().remove(http::header::CONTENT_LENGTH);
+        let is_due = is_single || format.is_steady;
         let mut messages = Messages {
             body: mem::take(request.body_mut()),
             unread: Bytes::new(),
@@ -119,7 +126,7 @@ impl Intake {
             timeout: self.timeout,
             head,
             reservation,
-            is_due: is_single,
+            is_due,
             wait: None,
             evicted: None,
         };
@@ -179,7 +186,7 @@ impl Messages {
             let Some(framed) = messages.envelope().await? else { return Ok(None) };
             let message = messages.decode(framed)?;
             shared.begin();
-            messages.is_due = false;
+            messages.is_due = messages.format.is_steady;
             messages.wait = None;
             if messages.reservation.bytes() > messages.head + LARGE {
                 messages.reservation.lag(Instant::now() + IDLE, shared.evicted.clone());

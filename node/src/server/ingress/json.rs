@@ -89,6 +89,11 @@ impl JsonIngress {
         })
     }
 
+    /// Returns whether some `google.api.http` rule has a path, for any verb.
+    pub(super) fn has_rule(&self, path: &str) -> bool {
+        self.api().rule("", path).map_or_else(|verbs| !verbs.is_empty(), |_| true)
+    }
+
     /// Answers a request. Dropping the future, or the body of the response, ends the call.
     pub(super) async fn serve(&self, calls: &Calls, mut request: Request, peer: Peer) -> Response {
         let translation = match Translation::of(self, &calls.table, &mut request) {

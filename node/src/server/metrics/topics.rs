@@ -15,6 +15,9 @@ pub(super) fn write(page: &mut Page<'_>, hub: &Hub) -> fmt::Result {
     };
     page.gauge(Description("live_subscribers", "The subscriptions on this node."), each(|it| &it.subscribers))?;
     page.counter(Description("live_messages", "The messages that this node has sent."), each(|it| &it.sent))?;
-    page.counter(Description("live_copies", "The copies of those that went to other nodes."), each(|it| &it.forwarded))?;
+    page.counter(
+        Description("live_copies", "The copies of those that went to other nodes."),
+        each(|it| &it.forwarded),
+    )?;
     page.counter(Description("live_gaps", "The gaps that subscribers on this node were told."), each(|it| &it.gaps))
 }

@@ -136,7 +136,7 @@ impl Translation {
         grpc_headers(request.headers_mut())?;
         *request.method_mut() = Verb::POST;
         *request.version_mut() = Version::HTTP_2;
-        Ok(Format { has_envelopes, encoding, translator })
+        Ok(Format { has_envelopes, encoding, translator, is_steady: false })
     }
 
     /// Refuses fields of the request in the URL of a Connect call, which would be dropped.

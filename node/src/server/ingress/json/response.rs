@@ -93,7 +93,7 @@ pub(super) async fn unary(codec: &Codec, gzip: bool, answer: Response) -> Respon
 
 /// Returns an error that has an HTTP status of its own.
 fn failure(codec: &Codec, mut headers: HeaderMap, status: &Status) -> Response {
-    let http = error::http_status(status.code());
+    let http = crate::context::web::status::http_status(status.code());
     let body = match codec {
         Codec::Rule(api, _) => error::of_rule(api, status, http),
         Codec::Proto | Codec::Json(..) => error::of_connect(status),

@@ -1,0 +1,74 @@
+//! Gives each request the form that it has in HTTP/1.1, whichever protocol or proxy it has come by.
+
+use std::net::IpAddr;
+
+use data_encoding::BASE64;
+use http::{HeaderMap, HeaderValue, Method, Version, header, request};
+use hyper::{ext::Protocol, upgrade::OnUpgrade};
+
+use crate::context::{message::Request, web::Remote};
+
+/// A client's wish for another protocol.
+pub(super) struct Upgrade {
+    pub(super) socket: OnUpgrade,
+    pub(super) is_websocket: bool,
+    /// Whether the socket is a stream of HTTP/2 (RFC 8441).
+    pub(super) is_stream: bool,
+}
+
+impl Upgrade {
+    /// Takes the wish out of a request. One of HTTP/2 becomes the GET that HTTP/1.1 has for it.
+    pub(super) fn take(head: &mut request::Parts, is_empty: bool) -> Option<Self> {
+        let socket = head.extensions.remove::<OnUpgrade>()?;
+        let is_stream = head.version == Version::HTTP_2;
+        if is_stream {
+            let protocol = HeaderValue::from_str(head.extensions.get::<Protocol>()?.as_str()).ok()?;
+            let key = BASE64.encode(&rand::random::<[u8; 16]>());
+            head.method = Method::GET;
+            head.headers.insert(header::CONNECTION, HeaderValue::from_static("upgrade"));
+            head.headers.insert(header::UPGRADE, protocol);
+            head.headers.insert(header::SEC_WEBSOCKET_KEY, key.try_into().ok()?);
+        }
+        let protocol = head.headers.get(header::UPGRADE)?.as_bytes();
+        // Some clients offer HTTP/2 in this way with each request.
+        let is_wish = (is_stream || is_empty) && !protocol.eq_ignore_ascii_case(b"h2c");
+        is_wish.then(|| Self { socket, is_websocket: protocol.eq_ignore_ascii_case(b"websocket"), is_stream })
+    }
+}
+
+/// Returns the host that a request names, with its port if it has one.
+pub(super) fn authority(request: &Request) -> &str {
+    let in_uri = request.uri().authority().and_then(|authority| authority.as_str().rsplit('@').next());
+    in_uri.or_else(|| request.headers().get(header::HOST)?.to_str().ok()).unwrap_or_default()
+}
+
+/// Returns the client: the one that a trusted proxy tells of, or else that of the connection.
+pub(super) fn remote(of_connection: Remote, told: Option<IpAddr>, fields: &HeaderMap) -> Remote {
+    let Some(address) = told else { return of_connection };
+    let scheme = fields.get_all("x-forwarded-proto").iter().next_back();
+    Remote {
+        address,
+        is_secure: scheme.map_or(of_connection.is_secure, |scheme| scheme.as_bytes().ends_with(b"https")),
+    }
+}
+
+/// Leaves a `host`, one `cookie`, and nothing that belongs to the connection.
+pub(super) fn normalize(head: &mut request::Parts, upgrades: bool) {
+    let fields = &mut head.headers;
+    if let Some(Ok(host)) =
+        head.uri.authority().and_then(|it| it.as_str().rsplit('@').next()).map(HeaderValue::from_str)
+    {
+        fields.insert(header::HOST, host);
+    }
+    if fields.get_all(header::COOKIE).iter().nth(1).is_some() {
+        let cookies: Vec<&[u8]> = fields.get_all(header::COOKIE).iter().map(HeaderValue::as_bytes).collect();
+        if let Ok(joined) = HeaderValue::from_bytes(&cookies.join(&b"; "[..])) {
+            fields.insert(header::COOKIE, joined);
+        }
+    }
+    fields.remove(header::TRANSFER_ENCODING);
+    if !upgrades {
+        fields.remove(header::CONNECTION);
+        fields.remove(header::UPGRADE);
+    }
+}
