@@ -32,6 +32,8 @@ mod supervision;
 mod take_over;
 mod testkit;
 mod tidy;
+mod topics;
 mod traces;
 mod trust;
 mod versions;
+mod web;

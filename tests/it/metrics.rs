@@ -107,6 +107,8 @@ async fn exposed_metrics_match_their_documentation() {
     .await;
     until(cluster.node(&target), "outpost_module_checkpoint_age_seconds", &[("module", "store")], |_| true).await;
     until(cluster.node("n1"), "outpost_module_stalls_total", &[("module", "kinds")], |stalls| stalls > 0.0).await;
+    let _topic = cluster.node("n1").broadcast::<Step>();
+    until(cluster.node("n1"), "outpost_live_subscribers", &[], |_| true).await;
     let n1 = scrape(cluster.node("n1")).await;
     let n2 = scrape(cluster.node("n2")).await;
     let mut exposed: BTreeMap<String, String> = BTreeMap::new();

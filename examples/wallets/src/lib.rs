@@ -8,7 +8,7 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use outpost::{App, BoxError, Entities, Entity, KeyedService, Module, Shards};
+use outpost::{App, BoxError, Broadcast, Entities, Entity, KeyedService, Module, Shards};
 use serde::{Deserialize, Serialize};
 use tonic::Status;
 
@@ -37,8 +37,10 @@ pub fn app() -> App {
     App::new("wallets", env!("CARGO_PKG_VERSION")).add(Module::new("wallets", new).sharded(Shards::default()).durable())
 }
 
-async fn new(wallets: Entities<Money>) -> Result<WalletServer<KeyedService<Wallets, Money>>, BoxError> {
-    Ok(WalletServer::new(wallets.serve(Wallets)))
+type Server = WalletServer<KeyedService<Wallets, Money>>;
+
+async fn new(wallets: Entities<Money>, balances: Broadcast<Balance>) -> Result<Server, BoxError> {
+    Ok(WalletServer::new(wallets.serve(Wallets { balances })))
 }
 
 /// The state of one wallet, in cents.
@@ -56,7 +58,17 @@ impl Money {
 }
 
 /// The methods of all wallets of a shard. Handles of other modules would be its fields.
-struct Wallets;
+struct Wallets {
+    balances: Broadcast<Balance>,
+}
+
+impl Wallets {
+    /// Returns the balance of a wallet that has changed. Its watchers get it too, after the commit.
+    fn changed(&self, wallet: &Entity<Money>) -> Result<Balance, Status> {
+        self.balances.send(wallet.key(), wallet.balance())?;
+        Ok(wallet.balance())
+    }
+}
 
 impl KeyedWallet for Wallets {
     type State = Money;
@@ -70,7 +82,7 @@ impl KeyedWallet for Wallets {
             return Err(Status::out_of_range("the wallet is full"));
         }
         wallet.free += u64::from(request.cents);
-        Ok(wallet.balance())
+        self.changed(wallet)
     }
 
     async fn hold(&self, wallet: &mut Entity<Money>, request: HoldRequest) -> Result<Balance, Status> {
@@ -80,17 +92,17 @@ impl KeyedWallet for Wallets {
         wallet.remind(&hold, release.after(Duration::from_secs(seconds.into())))?;
         wallet.free -= u64::from(cents);
         wallet.holds.insert(hold, cents.into());
-        Ok(wallet.balance())
+        self.changed(wallet)
     }
 
     async fn capture(&self, wallet: &mut Entity<Money>, request: HoldId) -> Result<Balance, Status> {
         end_hold(wallet, &request.hold)?;
-        Ok(wallet.balance())
+        self.changed(wallet)
     }
 
     async fn release(&self, wallet: &mut Entity<Money>, request: HoldId) -> Result<Balance, Status> {
         wallet.free += end_hold(wallet, &request.hold)?;
-        Ok(wallet.balance())
+        self.changed(wallet)
     }
 }
 
