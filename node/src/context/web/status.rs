@@ -24,13 +24,13 @@ pub(crate) fn http_status(code: Code) -> StatusCode {
 /// Returns the code under which the metrics count a response.
 pub(super) fn code_of(status: StatusCode) -> Code {
     match status.as_u16() {
-        ..400 => Code::Ok,
+        ..=399 => Code::Ok,
         401 => Code::Unauthenticated,
         403 => Code::PermissionDenied,
         404 | 410 => Code::NotFound,
         409 => Code::Aborted,
         429 => Code::ResourceExhausted,
-        400..500 => Code::InvalidArgument,
+        400..=499 => Code::InvalidArgument,
         501 => Code::Unimplemented,
         503 => Code::Unavailable,
         504 => Code::DeadlineExceeded,
