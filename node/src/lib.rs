@@ -101,8 +101,8 @@ pub mod web {
     pub use crate::{
         context::web::{
             Remote,
+            error::error,
             route::{Route, RouteLayer, RouteService, routes},
-            status::error,
         },
         host::web::{Body, WebService},
     };

@@ -149,14 +149,18 @@ async fn router_answers_as_it_does_behind_axum_serve_by_each_protocol_and_node()
     let bare = listener.local_addr().unwrap();
     let mut tasks = JoinSet::new();
     tasks.spawn(axum::serve(listener, router()).into_future());
-    let expected = join_all(requests().into_iter().map(|request| answer(bare, request))).await;
     let (_cluster, addresses) = start(nodes(1), |it| it).await;
     for at in addresses {
         for version in [Version::HTTP_11, Version::HTTP_2] {
-            for (mut request, expected) in requests().into_iter().zip(&expected) {
+            for (mut request, mut same) in requests().into_iter().zip(requests()) {
                 *request.version_mut() = version;
+                *same.version_mut() = version;
                 let asked = format!("{} {} by {version:?}", request.method(), request.uri());
-                assert_eq!(answer(at, request).await, *expected, "{asked}");
+                // By HTTP/2, only a node gives the router the form of HTTP/1.1.
+                if ["/show", "/echo"].contains(&request.uri().path()) {
+                    *same.version_mut() = Version::HTTP_11;
+                }
+                assert_eq!(answer(at, request).await, answer(bare, same).await, "{asked}");
             }
         }
         let cookies = ask("GET", "/show").version(Version::HTTP_2).header("cookie", "a=b").header("cookie", "c=d");

@@ -13,7 +13,7 @@ use std::{
 };
 
 use futures_util::FutureExt as _;
-use http::{HeaderValue, header, uri::PathAndQuery};
+use http::{HeaderMap, HeaderValue, header, uri::PathAndQuery};
 use http_body_util::Full;
 use outpost_proto::{options::MethodDelivery, shard::AsKey as _, v1::Delivery};
 use tokio::time::{Instant, sleep};
@@ -192,17 +192,8 @@ impl IncomingCall {
             {
                 headers::write_epoch(response.headers_mut(), pass.epoch(), slot.shard().fence());
             }
-            response.headers_mut().remove(header::CONTENT_LENGTH);
             let of_node = headers::is_of_a_node(response.headers());
-            let page = slot.service.is_web.then(|| Page::of(response.headers())).flatten();
-            if let Some(page) = page {
-                recorder.answered(page, |route| slot.service.route(route));
-            }
-            let may_be_endless = page.is_none_or(Page::is_endless);
-            // An error without a body has its code in the headers. Other errors have it in the trailers.
-            if let Some(code) = code_in(response.headers()) {
-                recorder.close_with(code, response.headers());
-            }
+            let may_be_endless = read_head(&slot, response.headers_mut(), &mut recorder);
             let passes_through = from.is_some() && !method.unary;
             if let Some(in_flight) = self.in_flight.as_mut().filter(|_| passes_through && may_be_endless) {
                 in_flight.pass_through();
@@ -351,6 +342,20 @@ pub(crate) async fn serve_local(call: IncomingCall) -> Response {
     // Extensions do not cross a call.
     response.extensions_mut().clear();
     response
+}
+
+/// Tells the recorder what the head of an answer says. Returns whether the body may have no end.
+fn read_head(slot: &Slot, head: &mut HeaderMap, recorder: &mut CallRecorder) -> bool {
+    head.remove(header::CONTENT_LENGTH);
+    let page = slot.service.is_web.then(|| Page::of(head)).flatten();
+    if let Some(page) = page {
+        recorder.answered(page, |route| slot.service.route(route));
+    }
+    // A page, and an error without a body, have their code in the headers. Other errors have it in the trailers.
+    if let Some(code) = code_in(head) {
+        recorder.close_with(code, head);
+    }
+    page.is_none_or(Page::is_endless)
 }
 
 /// Counts a call that ends without a module's response, and returns its error as a response.

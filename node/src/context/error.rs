@@ -303,6 +303,11 @@ impl CallError {
     }
 }
 
+/// Returns whether an error may be gone when the call is made again later.
+pub(crate) fn may_pass(status: &Status) -> bool {
+    matches!(status.code(), Code::Unavailable | Code::DeadlineExceeded | Code::ResourceExhausted | Code::Aborted)
+}
+
 /// Returns the first error of a type among an error and its sources.
 pub(crate) fn cause<'a, T: Error + 'static>(error: &'a (dyn Error + 'static)) -> Option<&'a T> {
     iter::successors(Some(error), |error| (*error).source()).find_map(<dyn Error>::downcast_ref)

@@ -9,9 +9,9 @@
 //! So all that holds for calls holds for pages. A field that means something to gRPC, to a connection or to Outpost gets
 //! the prefix `web-` on the way. Each part of a request's body is a message. A response's body goes as it is.
 
+pub(crate) mod error;
 pub(crate) mod mount;
 pub(crate) mod route;
-pub(crate) mod status;
 
 use std::net::IpAddr;
 
@@ -164,7 +164,7 @@ pub(crate) fn wrap_response(head: &mut response::Parts, verb: &Method) {
     let route = head.extensions.remove::<Route>().and_then(|route| route.with_verb(verb));
     escape(&mut head.headers);
     head.headers.insert(STATUS, status.as_u16().into());
-    head.headers.insert(Status::GRPC_STATUS, (status::code_of(status) as i32).into());
+    head.headers.insert(Status::GRPC_STATUS, (error::code_of(status) as i32).into());
     head.headers.extend(route.map(|route| (ROUTE, route)));
     head.extensions.clear();
 }

@@ -16,12 +16,12 @@ use outpost_proto::{
 };
 use prost::Name;
 use tokio::time::sleep;
-use tonic::{Code, Response, Status};
+use tonic::{Response, Status};
 use twox_hash::XxHash3_64;
 
 use super::{Context, Needs, Parameter, Supply};
 use crate::{
-    context::chain,
+    context::{chain, error::may_pass},
     topics::{
         hub::{Hub, Subscriber},
         inbox::Gap,
@@ -237,14 +237,13 @@ impl<M: Send + Sync + 'static, R: FnMut() -> F, F: Future<Output = Result<Respon
 
     /// Reads the state. Afterwards, the inbox has the message of each change that the read has overtaken.
     async fn catch_up(&mut self) -> Result<M, Status> {
-        const PASSING: [Code; 4] = [Code::Unavailable, Code::DeadlineExceeded, Code::ResourceExhausted, Code::Aborted];
         let subscriber = &self.changes.subscriber;
         let mut pause = FIRST_PAUSE;
         loop {
             subscriber.hub().sync().await;
             subscriber.inbox.clear();
             match (self.read)().await {
-                Err(status) if PASSING.contains(&status.code()) => {}
+                Err(status) if may_pass(&status) => {}
                 read => {
                     let state = read?.into_inner();
                     subscriber.hub().sync().await;

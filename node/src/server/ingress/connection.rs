@@ -112,6 +112,12 @@ pub(super) struct Admission {
     pub(super) activity: Arc<Activity>,
 }
 
+/// The other end of a connection, as budgets and as web modules see it.
+struct RemoteClient {
+    requester: Requester,
+    remote: Remote,
+}
+
 impl Connection {
     pub(super) async fn serve(self, stream: TcpStream, admission: Admission) {
         // A reply must not wait for the next one to fill a packet. This fails if the peer is gone.
@@ -132,7 +138,7 @@ impl Connection {
         let Admission { number, activity } = admission;
         let requester = Requester::new(peer_address.map_or(0, |address| network(address.ip())), number);
         let address = peer_address.map_or(Ipv4Addr::UNSPECIFIED.into(), |address| address.ip().to_canonical());
-        let client = (requester, Remote { address, is_secure: self.tls.is_some() });
+        let client = RemoteClient { requester, remote: Remote { address, is_secure: self.tls.is_some() } };
         let Some(acceptor) = &self.tls else {
             return self.serve_http(stream, streams, client, activity, None, ConnectionLifetime::default()).await;
         };
@@ -158,7 +164,7 @@ impl Connection {
         self,
         stream: S,
         streams: StreamExecutor,
-        (requester, remote): (Requester, Remote),
+        RemoteClient { requester, remote }: RemoteClient,
         activity: Arc<Activity>,
         accepted: Option<RemoteEnd>,
         mut until: ConnectionLifetime,

@@ -33,7 +33,7 @@ use crate::{
     call::{activity::Activity, retry::replay::MAX_REMEMBERED},
     context::{
         message::{PREFIX, Request, Response, code_in, put_prefix},
-        web::{self, Exchange, Page, Remote, mount::Mount, status},
+        web::{self, Exchange, Page, Remote, error::error, mount::Mount},
     },
 };
 use form::Upgrade;
@@ -89,7 +89,7 @@ impl WebIngress {
 
     /// Answers a request. Dropping the future, or the body of the response, ends the call.
     pub(super) async fn serve(self: Arc<Self>, site: usize, request: Request, visitor: Visitor) -> Response {
-        self.respond(&self.sites[site], request, visitor).await.unwrap_or_else(|it| status::error(it).map(Body::new))
+        self.respond(&self.sites[site], request, visitor).await.unwrap_or_else(|it| error(it).map(Body::new))
     }
 
     async fn respond(&self, site: &Site, request: Request, visitor: Visitor) -> Result<Response, Status> {

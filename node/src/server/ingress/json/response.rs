@@ -16,6 +16,7 @@ use super::{
     envelope::{self, END, Envelopes},
     error,
 };
+use crate::context::web::error::http_status;
 use crate::context::{error::CallError, message::Response};
 
 /// The size from which a response is worth compressing.
@@ -93,7 +94,7 @@ pub(super) async fn unary(codec: &Codec, gzip: bool, answer: Response) -> Respon
 
 /// Returns an error that has an HTTP status of its own.
 fn failure(codec: &Codec, mut headers: HeaderMap, status: &Status) -> Response {
-    let http = crate::context::web::status::http_status(status.code());
+    let http = http_status(status.code());
     let body = match codec {
         Codec::Rule(api, _) => error::of_rule(api, status, http),
         Codec::Proto | Codec::Json(..) => error::of_connect(status),
