@@ -157,7 +157,10 @@ fn settle_given_up(book: &mut Book) {
         let mut until = book.records.range((module.to_owned(), 0)..=(module.to_owned(), index)).rev();
         // Nobody may have stopped at that entry to be looked at.
         let (Some(((_, version), record)), Some((_, before))) = (until.next(), until.next()) else { continue };
-        if *version == index && (record.moving_to.is_some() || record.epoch != before.epoch) {
+        // A source that takes its module back gets a new epoch.
+        let source = before.from.as_ref().map(|(node, generation, _)| (node.clone(), *generation));
+        let stays = record.epoch == before.epoch || source.is_some() && record.owner == source;
+        if *version == index && (record.moving_to.is_some() || !stays) {
             let text = format!("entry {index} has given up a move of `{module}`, and made {record:?} of {before:?}");
             violated(book, "I1", text);
         }

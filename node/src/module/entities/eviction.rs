@@ -21,7 +21,11 @@ use super::{
     snapshot::encode,
     table::{Cell, Cells},
 };
-use crate::{BoxError, context::error::CallError};
+use crate::{
+    BoxError,
+    context::error::CallError,
+    machine::probes::{self, Rule},
+};
 
 /// The longest time between two sweeps.
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -147,6 +151,9 @@ impl<T: EntityState> Entities<T> {
         {
             // A whole call may pass until the lock is taken.
             let Some(entity) = cell.entity.try_write().ok().filter(|_| cell.used.load(Relaxed) == used) else {
+                if probes::is_broken(Rule::EntityStaysWhileUsed) {
+                    self.table.cells().remove(&key);
+                }
                 return Ok(());
             };
             if self.store.is_none() && entity.reminders().is_empty() {

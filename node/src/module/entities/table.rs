@@ -27,7 +27,6 @@ use super::{
 };
 use crate::{
     host::census::{Census, Order, Selection},
-    machine::probes::{self, Rule},
     module::StateParameter,
 };
 
@@ -219,7 +218,7 @@ impl<T> Cells<T> {
 
     /// Removes a cell, unless somebody else holds it. The caller must hold the entity's lock.
     pub(super) fn evict(&mut self, cell: &Arc<Cell<T>>) -> bool {
-        let is_unused = Arc::strong_count(cell) == 2 || probes::is_broken(Rule::EntityStaysWhileUsed);
+        let is_unused = Arc::strong_count(cell) == 2;
         if is_unused {
             if let Some(removed) = &mut self.removed {
                 removed.push(cell.key.clone());
