@@ -20,6 +20,9 @@ pub struct Assignment {
     pub hosting: Hosting,
     /// Whether an operator chose the place. The scheduler then does not move the module for balance.
     pub chosen: bool,
+    /// The node that an operator has chosen for a replicated module. It gets the module once that is exclusive.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub sole_host: Option<NodeId>,
     /// The last loss of the module's state.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lost: Option<Loss>,
@@ -229,6 +232,7 @@ impl Assignment {
             lost: None,
             taken_from: None,
             returning_from: None,
+            sole_host: None,
         }
     }
 

@@ -388,8 +388,8 @@ impl Step<'_, '_> {
             there.iter().partition(|node| wanted.contains(*node) || works(node));
         if !lost.is_empty() || !more.is_empty() {
             let reason = match (lost.is_empty(), more.is_empty()) {
-                (true, _) => format!("{} more", names(more)),
-                (false, true) => format!("{} serve no more", names(lost)),
+                (true, _) => format!("it gets {}", names(more)),
+                (false, true) => format!("it has lost {}", names(lost)),
                 (false, false) => format!("{} in place of {}", names(more), names(lost)),
             };
             self.set_hosts(kind, there.union(wanted).cloned().collect(), reason);

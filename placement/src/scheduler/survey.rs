@@ -305,7 +305,10 @@ impl<'a> Survey<'a> {
     fn place_of(&self, module: &ModuleName, assignment: &'a Assignment) -> Place<'a> {
         let (owner, active, moving) = match &assignment.hosting {
             Hosting::Exclusive { owner, active, moving, .. } => (owner, *active, moving.as_ref()),
-            Hosting::Replicated { hosts } | Hosting::Pool { hosts } => return Place::Among(hosts),
+            Hosting::Replicated { hosts } | Hosting::Pool { hosts } => {
+                let sole_host = assignment.sole_host.as_ref().filter(|_| self.exclusive(module));
+                return sole_host.map_or(Place::Among(hosts), Place::At);
+            }
             Hosting::External { returns_to, .. } => return returns_to.as_ref().map_or(Place::Nowhere, Place::At),
         };
         if let Some(heir) = self.heir(assignment) {

@@ -113,11 +113,16 @@ impl Edit<'_> {
             _ if before.returning_from.is_some() => {}
             // An owner that restarts its module lets its calls finish, so their answers count.
             Hosting::Exclusive { owner, from: None, .. } if owner == to => {}
+            // The last calls of the other replicas finish there, as they do when a module without state moves.
+            Hosting::Replicated { .. } | Hosting::Pool { .. } if class == StateClass::None => {
+                self.assignment.chosen = false;
+            }
             _ => {
                 self.assignment.fence = epoch;
                 self.assignment.chosen = false;
             }
         }
+        self.assignment.chosen |= self.assignment.sole_host.take().as_ref() == Some(&to.node);
         self.assignment.returning_from = before.address().cloned();
         self.assignment.epoch = epoch;
         self.assignment.taken_from = before.last_owner().filter(|_| class == StateClass::Checkpointed);
@@ -143,6 +148,11 @@ impl Edit<'_> {
         let module = self.module;
         if let Some(under_way) = self.assignment.movement() {
             return Err(self.refuse(&format!("it is on its way to {} already", under_way.to.node)));
+        }
+        if cause == MoveCause::Operator && matches!(self.assignment.hosting, Hosting::Replicated { .. }) {
+            self.state.in_force(to)?;
+            self.assignment.sole_host = Some(to.node.clone());
+            return Ok(EventDraft::new("kept", format!("{module} is to be on {} alone", to.node)).on(&to.node));
         }
         let Hosting::Exclusive { owner, active, moving, .. } = &mut self.assignment.hosting else {
             return Err(self.refuse_step());
