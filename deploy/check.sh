@@ -56,10 +56,11 @@ mkdir "$work/plain"
 "$CHECKS_PYTHON" - "$work" <<'P'
 import pathlib, sys, yaml
 
-# What is Kubernetes' own: of the Prometheus operator's kinds, its schemas know nothing.
+# What is Kubernetes' own: of the Prometheus operator's kinds and of the Gateway API, its schemas know nothing.
 work = pathlib.Path(sys.argv[1])
 for file in (work / "rendered").glob("*.yaml"):
-    known = [each for each in yaml.safe_load_all(file.read_text()) if each and "coreos.com" not in each["apiVersion"]]
+    foreign = ("monitoring.coreos.com/", "gateway.networking.k8s.io/")
+    known = [each for each in yaml.safe_load_all(file.read_text()) if each and not each["apiVersion"].startswith(foreign)]
     (work / "plain" / file.name).write_text(yaml.safe_dump_all(known))
 P
 for version in "${versions[@]}"; do

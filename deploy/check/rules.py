@@ -203,6 +203,35 @@ def check_roles(by_name):
         expect({subject["name"] for subject in binding["subjects"]} == accounts, "a Role is not for those who have a token")
 
 
+def check_routes(by_name):
+    """A route leads to ports of the Service, and WebSockets to the one of HTTP/1.1."""
+    for (kind, name), manifest in by_name.items():
+        if kind in ("Ingress", "HTTPRoute"):
+            ports = {port["name"]: port["port"] for port in by_name["Service", name]["spec"]["ports"]}
+            rules = manifest["spec"]["rules"]
+            if kind == "Ingress":
+                found = {ports.get(rule["http"]["paths"][0]["backend"]["service"]["port"]["name"]) for rule in rules}
+                expect(found == {ports["web"]}, f"an Ingress leads to {found}")
+            else:
+                found = [(bool(rule.get("matches")), rule["backendRefs"][0]["port"]) for rule in rules]
+                expect(found == [(True, ports["web"]), (False, ports["ingress"])], f"an HTTPRoute leads to {found}")
+
+
+def check_early(by_name):
+    """A job that runs before an install uses no object that comes with the install."""
+
+    def is_early(manifest):
+        return "pre-install" in manifest["metadata"].get("annotations", {}).get("helm.sh/hook", "")
+
+    for (kind, name), manifest in by_name.items():
+        if kind == "Job" and is_early(manifest):
+            spec = pod_of(manifest)["spec"]
+            used = [("ConfigMap", volume.get("configMap", {}).get("name")) for volume in spec["volumes"]]
+            for key in [*used, ("ServiceAccount", spec["serviceAccountName"])]:
+                expect(key not in by_name or is_early(by_name[key]), f"job {name} runs before {key} is there")
+            check_files(spec, by_name)
+
+
 def check_files(spec, by_name):
     """A file that a variable names is in a volume, as far as can be told."""
     [container] = spec["containers"]
@@ -231,6 +260,8 @@ def check_file(manifests):
         by_name[key] = manifest
     check_roles(by_name)
     check_metrics(by_name)
+    check_routes(by_name)
+    check_early(by_name)
     for (kind, name), manifest in by_name.items():
         try:
             if pod := pod_of(manifest):

@@ -149,6 +149,26 @@ service:
   externalTrafficPolicy: ""
   trafficDistribution: ""
 
+# The way from outside to that Service, for pages and for calls. The gateway's own TLS ends before it.
+route:
+  # Ingress, HTTPRoute (Gateway API), or empty for neither.
+  kind: ""
+  # Empty: every host.
+  hosts: []
+  annotations: {}
+  # Of an Ingress: its class, and a Secret with tls.crt and tls.key for the hosts.
+  className: ""
+  tlsSecretName: ""
+  # Of an HTTPRoute: its Gateways.
+  #   parentRefs: [{name: public, namespace: gateways}]
+  parentRefs: []
+
+# A job that runs a command of the application before each install and upgrade. If it fails, no pod changes.
+migration:
+  # The command and its arguments, such as [migrate]. Empty: no job.
+  args: []
+  deadlineSeconds: 280
+
 # The database of durable modules and of checkpoints. Without one, each pod has a file of its own on its volume, and only one
 # pod can host the durable modules.
 store:

@@ -12,3 +12,6 @@ topologySpread: {enabled: false}
 serviceAccount: {create: false}
 rollOnSettingsChange: false
 preStopSleepSeconds: 0
+route: {kind: HTTPRoute, parentRefs: [{name: public}]}
+migration: {args: [migrate, --quiet]}
+settings: {resources: {database: {pool: 5}}}

@@ -4,3 +4,6 @@ tool: {image: {repository: registry.example.org/outpost, tag: 1.0.0}}
 trust: {secret: {name: shop-trust}}
 ingress: {tls: {secretName: shop-tls}}
 store: {secretName: shop-store, authorities: {secretName: shop-db-ca}}
+route: {kind: Ingress, hosts: [shop.example], className: traefik, tlsSecretName: shop-public}
+migration: {args: [migrate]}
+serviceAccount: {annotations: {example.org/role: shop}}

@@ -18,6 +18,10 @@
 {{- fail (printf "the full name `%s` can't name Services: it has to begin with a letter; set fullnameOverride" $full) -}}
 {{- end -}}
 
+{{- if and (eq $values.route.kind "HTTPRoute") (not $values.route.parentRefs) -}}
+{{- fail "route.parentRefs is missing: the Gateway that the HTTPRoute belongs to, such as [{name: public}]" -}}
+{{- end -}}
+
 {{- $voters := int $values.cluster.initialVoters -}}
 {{- if and (ne $values.persistence.mode "none") .Release.IsInstall (gt $voters (int $values.replicas)) -}}
 {{- fail (printf "cluster.initialVoters is %d, and replicas only %d: a new cluster would wait for pods that never come; set cluster.initialVoters to 1 or 3, or more replicas" $voters (int $values.replicas)) -}}

@@ -195,3 +195,23 @@ subjects:
     name: {{ include "outpost.serviceAccount" $root }}
     namespace: {{ $root.Release.Namespace }}
 {{- end -}}
+
+{{/* The Service's port for HTTP/1.1. */}}
+{{- define "outpost.webPort" -}}
+{{- ternary 8080 80 (eq (int .Values.service.port) 80) -}}
+{{- end -}}
+
+{{/* The metadata of a part of the migration: a list of the root, its weight, and perhaps more annotations. */}}
+{{- define "outpost.migrationHook" -}}
+labels:
+  {{- include "outpost.labels" (first .) | nindent 2 }}
+  app.kubernetes.io/component: migration
+annotations:
+  helm.sh/hook: pre-install,pre-upgrade
+  helm.sh/hook-weight: {{ index . 1 | quote }}
+  helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
+  helm.sh/hook-output-log-policy: hook-failed
+  {{- range $more := slice . 2 | compact }}
+  {{- toYaml $more | nindent 2 }}
+  {{- end }}
+{{- end -}}

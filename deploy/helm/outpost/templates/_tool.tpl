@@ -1,6 +1,11 @@
 {{/* What pods of the operator's tool have in common. */}}
 {{- define "outpost.toolPod" -}}
 serviceAccountName: {{ include "outpost.serviceAccount" . }}
+{{ include "outpost.plainPod" . }}
+{{- end -}}
+
+{{/* What all pods that run once have in common. */}}
+{{- define "outpost.plainPod" -}}
 automountServiceAccountToken: false
 enableServiceLinks: false
 {{- with .Values.imagePullSecrets }}

@@ -33,6 +33,14 @@ spec:
       targetPort: ingress
       protocol: TCP
       appProtocol: {{ default (ternary "https" "kubernetes.io/h2c" (ne .Values.ingress.tls.secretName "")) .Values.service.appProtocol }}
+    {{- if .Values.route.kind }}
+    # The same listener by HTTP/1.1. Gateways carry no WebSocket to a backend by HTTP/2.
+    - name: web
+      port: {{ include "outpost.webPort" . }}
+      targetPort: ingress
+      protocol: TCP
+      appProtocol: {{ ternary "https" "kubernetes.io/ws" (ne .Values.ingress.tls.secretName "") }}
+    {{- end }}
 ---
 # Where nodes find each other, before they are ready too: they become ready only once they have met.
 apiVersion: v1

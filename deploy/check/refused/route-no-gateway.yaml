@@ -1,0 +1,2 @@
+# refused: route.parentRefs is missing
+route: {kind: HTTPRoute}

@@ -1,0 +1,77 @@
+{{- if .Values.migration.args }}
+{{- $name := printf "%s-migration" (include "outpost.fullname" .) }}
+# The job runs before the release's own objects exist or change. So it has a copy of the new settings, and an account of its own.
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: {{ $name }}
+  {{- include "outpost.migrationHook" (list . "-1") | nindent 2 }}
+data:
+  outpost.toml: |
+    # A command reads the settings of its resources.
+    {{- include "outpost.toml" (list "" (pick .Values.settings "resources" "log")) | nindent 4 }}
+{{- if .Values.serviceAccount.create }}
+---
+apiVersion: v1
+kind: ServiceAccount
+metadata:
+  name: {{ $name }}
+  {{- include "outpost.migrationHook" (list . "-1" .Values.serviceAccount.annotations) | nindent 2 }}
+automountServiceAccountToken: false
+{{- end }}
+---
+apiVersion: batch/v1
+kind: Job
+metadata:
+  name: {{ $name }}
+  {{- include "outpost.migrationHook" (list . "0") | nindent 2 }}
+spec:
+  # A person should look at a migration that has failed.
+  backoffLimit: 0
+  activeDeadlineSeconds: {{ int .Values.migration.deadlineSeconds }}
+  ttlSecondsAfterFinished: 86400
+  template:
+    metadata:
+      labels:
+        {{- include "outpost.selector" . | nindent 8 }}
+        app.kubernetes.io/component: migration
+    spec:
+      serviceAccountName: {{ ternary $name (include "outpost.serviceAccount" .) .Values.serviceAccount.create }}
+      {{- include "outpost.plainPod" . | nindent 6 }}
+      restartPolicy: Never
+      containers:
+        - name: migrate
+          image: {{ include "outpost.image" .Values.image | quote }}
+          imagePullPolicy: {{ .Values.image.pullPolicy }}
+          args:
+            {{- toYaml .Values.migration.args | nindent 12 }}
+          securityContext:
+            {{- toYaml .Values.securityContext | nindent 12 }}
+          env:
+            - name: OUTPOST_CONFIG
+              value: /etc/outpost/settings/outpost.toml
+            {{- with .Values.extraEnv }}
+            {{- toYaml . | nindent 12 }}
+            {{- end }}
+          {{- with .Values.extraEnvFrom }}
+          envFrom:
+            {{- toYaml . | nindent 12 }}
+          {{- end }}
+          terminationMessagePolicy: FallbackToLogsOnError
+          resources:
+            {{- toYaml .Values.resources | nindent 12 }}
+          volumeMounts:
+            - name: settings
+              mountPath: /etc/outpost/settings
+              readOnly: true
+            {{- with .Values.extraVolumeMounts }}
+            {{- toYaml . | nindent 12 }}
+            {{- end }}
+      volumes:
+        - name: settings
+          configMap:
+            name: {{ $name }}
+        {{- with .Values.extraVolumes }}
+        {{- toYaml . | nindent 8 }}
+        {{- end }}
+{{- end }}
