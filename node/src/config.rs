@@ -687,6 +687,11 @@ impl ModuleConfig {
             },
         }
     }
+
+    /// Returns a reader that takes any table, and needs none.
+    pub(crate) fn ignored() -> Self {
+        Self { read: |_| Ok(Reading { value: Box::new(()), effective: Table::new(), unknown: Vec::new() }) }
+    }
 }
 
 /// The settings and every module's configuration, read and checked.
@@ -932,6 +937,7 @@ fn with_near_key(problem: &str, unknown: &[String]) -> String {
         Some((missing, near)) => {
             format!("`{missing}` is missing, and there is no key `{near}`; did you mean `{missing}`?")
         }
+        None if missing.is_some() => format!("{problem}; set it in the file, by `--set`, or in the environment"),
         None => problem.to_owned(),
     }
 }
@@ -969,6 +975,6 @@ mod tests {
     fn missing_field_names_the_key_that_was_probably_meant() {
         let problem = |unknown: &str| with_near_key("missing field `peak`", &[unknown.to_owned()]);
         assert_eq!(problem("hours.peek"), "`peak` is missing, and there is no key `peek`; did you mean `peak`?");
-        assert_eq!(problem("colour"), "missing field `peak`");
+        assert!(problem("colour").starts_with("missing field `peak`; set it"));
     }
 }

@@ -22,7 +22,9 @@ pub fn table(modules: &[Module], cycles: &[Cycle]) -> String {
             [] => "-".to_owned(),
             names => names.join(", "),
         };
-        let mut row = vec![module.name.clone(), module.services.join("\n"), calls];
+        let services =
+            if module.mount.is_empty() { module.services.join("\n") } else { format!("HTTP at {}", module.mount) };
+        let mut row = vec![module.name.clone(), services, calls];
         if running {
             row.extend([module.state.clone(), module.panics.to_string()]);
         }
@@ -42,6 +44,7 @@ mod tests {
 
     fn module(name: &str, calls: &[&str]) -> Module {
         Module {
+            mount: String::new(),
             name: name.to_owned(),
             state: "declared".to_owned(),
             services: vec![format!("shop.v1.{name}")],

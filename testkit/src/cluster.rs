@@ -175,9 +175,10 @@ impl TestCluster {
         // A node that has just started is refused for a moment, and so is a shard that moves for another reason.
         let begin = async || self.begin_move(module, to).await.map_err(|status| status.message().to_owned());
         let index = until(&format!("the move of {module} to {to} to begin"), begin).await.index;
-        let has_ended = |view: &Cluster| match view.index >= index {
-            true => at_rest(view, module).cloned(),
-            false => Err(format!("the view lacks entry {index}")),
+        let has_ended = |view: &Cluster| match at_rest(view, module)? {
+            _ if view.index < index => Err(format!("the view lacks entry {index}")),
+            ended if ended.kind == "replicated" => Err("it is not exclusive yet".to_owned()),
+            ended => Ok(ended.clone()),
         };
         let ended = self.wait_until(&format!("the move of {module} to {to} to end"), has_ended).await;
         let is_there = if to == TARGET { ended.kind == TARGET } else { ended.hosts.iter().any(|host| host.node == to) };

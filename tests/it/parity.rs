@@ -3,6 +3,7 @@
 //! What differs by design is tested at the end, and told in `docs/calls.md`.
 
 mod observed;
+mod web;
 
 use std::{pin::Pin, sync::atomic::Ordering, time::Duration};
 

@@ -30,6 +30,9 @@ async fn test_replaces_a_resource_that_could_not_be_built() {
     let error = app().start(&Sources::on_free_ports()).await.unwrap_err();
     assert_eq!(error.to_string(), "resource `main-db` can't be built: it has no URL");
     nodes(1).provide(Database::default()).start(app).await.host_of("tick").await;
+    // A number is no table, so this resource's settings could never be read.
+    let unreadable = || app().provide("port", async |port: Config<u8>| Ok::<_, BoxError>(*port));
+    nodes(1).provide(Database::default()).provide(7_u8).start(unreadable).await;
 }
 
 #[tokio::test]

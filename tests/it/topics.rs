@@ -1,7 +1,5 @@
 //! Live topics, and the watchers of entities. Each test here stands for INV-15.
 
-use std::time::Duration;
-
 use futures_util::{Stream, StreamExt as _, future::join_all};
 use outpost::{Broadcast, Subscription};
 use outpost_testkit::{until, within};
@@ -9,6 +7,7 @@ use outpost_tests::{
     cluster::{TestCluster, nodes},
     scrape::scrape,
 };
+use tokio::sync::watch;
 use tonic::Status;
 use wallets::v1::{Balance, DepositRequest, GetRequest, WalletHandle};
 
@@ -99,9 +98,10 @@ async fn watchers_never_go_back_and_see_the_last_state_through_moves_and_a_crash
     let mut cluster = start(3).await;
     let wallets: WalletHandle = cluster.handle("n1");
     let topic: Broadcast<Balance> = cluster.node("n1").broadcast();
+    let paid = watch::Sender::new(0);
     let watchers = (0..50).map(async |number| {
         // They begin among the changes.
-        tokio::time::sleep(Duration::from_millis(number * 10)).await;
+        paid.subscribe().wait_for(|paid| *paid >= number).await.unwrap();
         follow(topic.watch("ada", || wallets.get(GetRequest { owner: "ada".to_owned() })), LAST).await;
     });
     let pay = async |cents| {
@@ -116,9 +116,17 @@ async fn watchers_never_go_back_and_see_the_last_state_through_moves_and_a_crash
         };
         tokio::select! {
             () = faults => {}
-            () = async { loop { pay(1).await; } } => {}
+            () = async { loop { pay(1).await; paid.send_modify(|paid| *paid += 1); } } => {}
         }
+        paid.send_replace(u32::MAX);
         pay(LAST as u32).await;
     };
     within("the last state", async { tokio::join!(join_all(watchers), changes) }).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn moves_and_a_crash_of_an_entity_close_no_socket_and_hide_no_gap() {
+    for seen in outpost_tests::live::through_faults(10, 4, 1).await {
+        assert!(!seen.is_closed && seen.silent_gaps == 0 && seen.told_gaps > 0 && seen.balances > 1, "{seen:?}");
+    }
 }

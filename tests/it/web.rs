@@ -1,36 +1,46 @@
 //! Web modules: a router of axum at the ingress, on its host and by way of another node.
 
-use std::{convert::Infallible, net::SocketAddr};
+use std::{convert::Infallible, net::SocketAddr, path::PathBuf, sync::Arc, time::Duration};
 
 use axum::{
     Extension, Router,
-    body::{Body, Bytes},
+    body::Body,
     extract::{MatchedPath, Multipart, Path, Request, WebSocketUpgrade},
     response::{AppendHeaders, Redirect, Sse, sse::Event},
     routing::{any, get, post},
 };
 use futures_util::{SinkExt as _, StreamExt as _, future::join_all, stream};
-use http::{StatusCode, Version};
+use http::{HeaderValue, StatusCode, Version, header};
 use http_body_util::BodyExt as _;
 use hyper::{body::Incoming, client::conn, ext::Protocol};
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use outpost::{App, BoxError, Budget, Module, Sources, web::Remote};
-use outpost_testkit::within;
+use outpost_testkit::{until, within};
 use outpost_tests::{
+    authority::{Authority, Kind},
     cluster::{Setup, TestCluster, nodes},
     scrape::scrape,
 };
 use tokio::{
-    io::{AsyncRead, AsyncWrite},
-    net::{TcpListener, TcpStream},
+    io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _},
+    net::TcpStream,
     task::JoinSet,
+};
+use tokio_rustls::{
+    TlsConnector,
+    rustls::{
+        ClientConfig, RootCertStore,
+        pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject as _},
+    },
 };
 use tokio_tungstenite::{
     WebSocketStream, client_async,
-    tungstenite::{Message, protocol::Role},
+    tungstenite::{Message, client::IntoClientRequest as _, protocol::Role},
 };
+use tower_http::{compression::CompressionLayer, cors::CorsLayer, set_header::SetResponseHeaderLayer};
+use tower_sessions::{MemoryStore, Session, SessionManagerLayer};
 
-fn router() -> Router {
+pub(crate) fn router() -> Router {
     let show = async |request: Request| {
         let (head, body) = request.into_parts();
         let fields =
@@ -51,6 +61,11 @@ fn router() -> Router {
     };
     let events =
         async || Sse::new(stream::iter([Ok::<_, Infallible>(Event::default().data("a"))]).chain(stream::pending()));
+    let visits = async |session: Session| {
+        let visits = session.get::<u32>("visits").await.unwrap().unwrap_or_default() + 1;
+        session.insert("visits", visits).await.unwrap();
+        visits.to_string()
+    };
     let cookies = AppendHeaders([("set-cookie", "a=b"), ("set-cookie", "c=d"), ("grpc-status", "14")]);
     Router::new()
         .route("/show", any(show))
@@ -59,10 +74,22 @@ fn router() -> Router {
         .route("/login", post(async move || (cookies, Redirect::to("/show"))))
         .route("/nothing", get(async || StatusCode::NO_CONTENT))
         .route("/large", get(async || vec![b'x'; 3 << 20]))
-        .route("/who", get(async |Extension(remote): Extension<Remote>| remote.address.to_string()))
+        .route(
+            "/who",
+            get(async |Extension(remote): Extension<Remote>| format!("{} {}", remote.address, remote.is_secure)),
+        )
         .route("/panic", get(async || -> &str { panic!("as the test has asked") }))
         .route("/echo", get(echo))
+        .route(
+            "/failing-events",
+            get(async || Sse::new(stream::iter([Ok(Event::default().data("a")), Err("no more")]))),
+        )
         .route("/events", get(events))
+        .route("/visits", get(visits))
+        .layer(SessionManagerLayer::new(MemoryStore::default()))
+        .layer(CompressionLayer::new())
+        .layer(CorsLayer::permissive())
+        .layer(SetResponseHeaderLayer::overriding(header::CACHE_CONTROL, HeaderValue::from_static("no-store")))
         .layer(outpost::web::routes(MatchedPath::as_str))
 }
 
@@ -75,7 +102,7 @@ fn app(module: Module) -> App {
 }
 
 /// Starts two nodes, of which n2 hosts the site. Returns their addresses.
-async fn start(setup: Setup, register: fn(Module) -> Module) -> (TestCluster, [SocketAddr; 2]) {
+pub(crate) async fn start(setup: Setup, register: fn(Module) -> Module) -> (TestCluster, [SocketAddr; 2]) {
     let mut cluster =
         setup.set("metrics.listen", "127.0.0.1:0").start(move || app(register(site().on_one_node()))).await;
     cluster.add("n2").await;
@@ -85,7 +112,15 @@ async fn start(setup: Setup, register: fn(Module) -> Module) -> (TestCluster, [S
 }
 
 /// Sends a request on a new connection, which lives in `tasks`.
-async fn send(at: SocketAddr, mut request: Request, tasks: &mut JoinSet<()>) -> http::Response<Incoming> {
+pub(crate) async fn send(at: SocketAddr, request: Request, tasks: &mut JoinSet<()>) -> http::Response<Incoming> {
+    try_send(at, request, tasks).await.unwrap()
+}
+
+async fn try_send(
+    at: SocketAddr,
+    mut request: Request,
+    tasks: &mut JoinSet<()>,
+) -> hyper::Result<http::Response<Incoming>> {
     let stream = TokioIo::new(TcpStream::connect(at).await.unwrap());
     if request.version() == Version::HTTP_2 {
         let (mut sender, connection) = conn::http2::handshake(TokioExecutor::new(), stream).await.unwrap();
@@ -96,77 +131,42 @@ async fn send(at: SocketAddr, mut request: Request, tasks: &mut JoinSet<()>) -> 
             .send_request(http::Request::get("http://shop.example/nothing").body(Body::empty()).unwrap())
             .await
             .unwrap();
-        return sender.send_request(request).await.unwrap();
+        return sender.send_request(request).await;
     }
     let (mut sender, connection) = conn::http1::handshake(stream).await.unwrap();
     tasks.spawn(async { drop(connection.await) });
     request.headers_mut().insert("host", "shop.example".parse().unwrap());
-    sender.send_request(request).await.unwrap()
+    sender.send_request(request).await
 }
 
-fn ask(verb: &str, path: &str) -> http::request::Builder {
+pub(crate) fn ask(verb: &str, path: &str) -> http::request::Builder {
     http::Request::builder().method(verb).uri(path)
 }
 
-fn plain(path: &str) -> Request {
+pub(crate) fn plain(path: &str) -> Request {
     ask("GET", path).body(Body::empty()).unwrap()
 }
 
 /// Returns all that a client sees of an answer, and the beginning of its body.
-async fn answer(at: SocketAddr, request: Request) -> String {
+pub(crate) async fn answer(at: SocketAddr, request: Request) -> String {
     let mut tasks = JoinSet::new();
     let (head, body) = within("an answer", send(at, request, &mut tasks)).await.into_parts();
-    let fields = ["content-type", "content-length", "set-cookie", "location", "allow", "grpc-status", "web-status"];
+    let fields = [
+        "content-type",
+        "content-length",
+        "content-encoding",
+        "cache-control",
+        "access-control-allow-origin",
+        "vary",
+        "set-cookie",
+        "location",
+        "allow",
+        "grpc-status",
+        "web-status",
+    ];
     let fields = fields.map(|name| head.headers.get_all(name).iter().cloned().collect::<Vec<_>>());
     let body = within("a body", body.collect()).await.unwrap().to_bytes();
     format!("{} {fields:?} {} {:.300}", head.status.as_u16(), body.len(), String::from_utf8_lossy(&body))
-}
-
-fn requests() -> Vec<Request> {
-    let form =
-        format!("--b\r\ncontent-disposition: form-data; name=\"file\"\r\n\r\n{}\r\n--b--\r\n", "x".repeat(1 << 20));
-    let chunks = stream::repeat(Ok::<_, Infallible>(Bytes::from(vec![0; 50_000]))).take(200);
-    let forged = ask("PUT", "/show").header("grpc-timeout", "1n").header("outpost-hops", "9").header("web-head", "x");
-    let requests = [
-        ask("GET", "/show?a=%20b")
-            .header("cookie", "a=b")
-            .header("origin", "https://other.example")
-            .body(Body::empty()),
-        forged.header("content-type", "text/plain").body(Body::from("text")),
-        ask("POST", "/show").body(Body::from_stream(chunks)),
-        ask("POST", "/parts").header("content-type", "multipart/form-data; boundary=b").body(Body::from(form)),
-        ask("POST", "/login").body(Body::empty()),
-        ask("HEAD", "/orders/7").body(Body::empty()),
-        ask("DELETE", "/orders/7").body(Body::empty()),
-    ];
-    let paths = ["/orders/7", "/orders/x", "/nothing", "/large", "/missing", "/echo"];
-    requests.into_iter().map(Result::unwrap).chain(paths.map(plain)).collect()
-}
-
-#[tokio::test]
-async fn router_answers_as_it_does_behind_axum_serve_by_each_protocol_and_node() {
-    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let bare = listener.local_addr().unwrap();
-    let mut tasks = JoinSet::new();
-    tasks.spawn(axum::serve(listener, router()).into_future());
-    let (_cluster, addresses) = start(nodes(1), |it| it).await;
-    for at in addresses {
-        for version in [Version::HTTP_11, Version::HTTP_2] {
-            for (mut request, mut same) in requests().into_iter().zip(requests()) {
-                *request.version_mut() = version;
-                *same.version_mut() = version;
-                let asked = format!("{} {} by {version:?}", request.method(), request.uri());
-                // By HTTP/2, only a node gives the router the form of HTTP/1.1.
-                if ["/show", "/echo"].contains(&request.uri().path()) {
-                    *same.version_mut() = Version::HTTP_11;
-                }
-                assert_eq!(answer(at, request).await, answer(bare, same).await, "{asked}");
-            }
-        }
-        let cookies = ask("GET", "/show").version(Version::HTTP_2).header("cookie", "a=b").header("cookie", "c=d");
-        assert!(answer(at, cookies.body(Body::empty()).unwrap()).await.contains(r#"["a=b; c=d"]"#));
-        assert!(answer(at, plain("/who")).await.ends_with("127.0.0.1"));
-    }
 }
 
 #[tokio::test]
@@ -181,6 +181,18 @@ async fn panic_ends_one_request_and_routes_have_their_figures() {
 }
 
 #[tokio::test]
+async fn body_that_fails_never_looks_whole() {
+    let (_cluster, addresses) = start(nodes(1), |it| it).await;
+    for at in addresses {
+        let mut tasks = JoinSet::new();
+        // Over HTTP/1.1 a head may be lost with the body.
+        let Ok(response) = try_send(at, plain("/failing-events"), &mut tasks).await else { continue };
+        assert_eq!(response.status(), 200);
+        assert!(within("a body", response.collect()).await.is_err());
+    }
+}
+
+#[tokio::test]
 async fn client_can_not_call_a_web_module_s_service_itself() {
     let (_cluster, [_, host]) = start(nodes(1), |it| it).await;
     let call =
@@ -190,17 +202,22 @@ async fn client_can_not_call_a_web_module_s_service_itself() {
 }
 
 #[tokio::test]
-async fn moves_fail_no_request() {
-    let (cluster, addresses) = start(nodes(1), |it| it).await;
+async fn moves_fail_no_request_also_from_every_node_to_one() {
+    let cluster = nodes(2).start(|| app(site())).await;
+    cluster.hosts_of("site", 2).await;
+    let addresses = ["n1", "n2"].map(|node| cluster.node(node).ingress_address());
     let load = async |at| {
         loop {
-            let answer = answer(at, ask("POST", "/show").body(Body::from("text")).unwrap()).await;
-            assert!(answer.starts_with("200"), "{answer}");
+            for request in [plain("/show"), ask("POST", "/show").body(Body::from("text")).unwrap()] {
+                let answer = answer(at, request).await;
+                assert!(answer.starts_with("200"), "{answer}");
+            }
         }
     };
     let moves = async {
         for to in ["n1", "n2", "n1", "n2"] {
             cluster.move_module("site", to).await;
+            assert_eq!(cluster.host_of("site").await, to);
         }
     };
     tokio::select! {
@@ -209,13 +226,27 @@ async fn moves_fail_no_request() {
     }
 }
 
-async fn socket(at: SocketAddr) -> Result<WebSocketStream<TcpStream>, String> {
+#[tokio::test]
+async fn move_from_every_node_keeps_the_instance_of_its_target() {
+    let cluster = nodes(3).start(|| app(site())).await;
+    for to in ["n1", "n2", "n3"] {
+        cluster.apply("[module.site]\nkind = \"replicated\"\nreplicas = \"every\"").await;
+        cluster.hosts_of("site", 3).await;
+        let mut socket = socket(cluster.node(to).ingress_address()).await.unwrap();
+        cluster.move_module("site", to).await;
+        echoes(&mut socket).await;
+    }
+    let events = cluster.events("site").await;
+    assert!(events.iter().all(|(kind, _)| kind != "move-begun"), "{events:?}");
+}
+
+pub(crate) async fn socket(at: SocketAddr) -> Result<WebSocketStream<TcpStream>, String> {
     let stream = TcpStream::connect(at).await.unwrap();
     let opened = within("a socket", client_async("ws://shop.example/echo", stream)).await;
     opened.map(|(socket, _)| socket).map_err(|error| error.to_string())
 }
 
-async fn echoes(socket: &mut WebSocketStream<impl AsyncRead + AsyncWrite + Unpin>) {
+pub(crate) async fn echoes(socket: &mut WebSocketStream<impl AsyncRead + AsyncWrite + Unpin>) {
     for size in [1, 200, 300_000] {
         let message = Message::binary(vec![7; size]);
         socket.send(message.clone()).await.unwrap();
@@ -265,16 +296,66 @@ async fn move_closes_sockets_with_1012_and_ends_event_streams_in_order() {
 #[tokio::test]
 async fn sockets_have_a_limit_of_their_own_and_a_stop_closes_them_with_1012() {
     let setup = nodes(1).set("ingress.max_sockets", "20").set("ingress.max_connections", "5");
-    let mut cluster = setup.start(|| app(site())).await;
+    let mut cluster = setup.set("ingress.client_address_header", "x-forwarded-for").start(|| app(site())).await;
     let at = cluster.node("n1").ingress_address();
     let mut open = Vec::new();
-    for _ in 0..20 {
-        open.push(socket(at).await.unwrap());
+    for (client, seats) in [("10.0.0.1", 18), ("10.0.0.2", 2)] {
+        let mut request = "ws://shop.example/echo".into_client_request().unwrap();
+        request.headers_mut().insert("x-forwarded-for", HeaderValue::from_static(client));
+        let connect = async || client_async(request.clone(), TcpStream::connect(at).await.unwrap()).await;
+        for _ in 0..seats {
+            open.push(connect().await.unwrap().0);
+        }
+        assert!(connect().await.unwrap_err().to_string().contains("503"));
     }
-    assert!(socket(at).await.unwrap_err().contains("503"));
     assert!(answer(at, plain("/orders/1")).await.starts_with("200"));
     let (report, codes) = tokio::join!(cluster.stop("n1"), join_all(open.iter_mut().map(close_code)));
     assert_eq!((report.calls_cut, codes), (0, vec![1012; 20]));
+}
+
+#[tokio::test]
+async fn pages_and_sockets_go_by_tls_and_end_with_a_revoked_certificate() {
+    let authority = Authority::new();
+    let server = authority.server_files();
+    let files = [
+        ("certificate", server.certificate),
+        ("key", server.key),
+        ("client_authorities", authority.write("clients.pem", authority.pem())),
+        ("client_revocations", authority.write("revocations.pem", &authority.revocations(&[]))),
+    ];
+    let set = |sources: Sources, (key, path): &(_, PathBuf)| {
+        sources.set(&format!("ingress.tls.{key}"), path.to_str().unwrap())
+    };
+    let node = app(site()).start(&files.iter().fold(Sources::on_free_ports(), set)).await.unwrap();
+    let name = "spiffe://example.org/web".to_owned();
+    let (certificate, key) = authority.issue(&name, Kind::Good);
+    let mut roots = RootCertStore::empty();
+    roots.add(CertificateDer::from_pem_slice(authority.pem().as_bytes()).unwrap()).unwrap();
+    let chain = vec![CertificateDer::from_pem_slice(certificate.as_bytes()).unwrap()];
+    let client = ClientConfig::builder().with_root_certificates(roots);
+    let client = client.with_client_auth_cert(chain, PrivateKeyDer::from_pem_slice(key.as_bytes()).unwrap()).unwrap();
+    let connector = TlsConnector::from(Arc::new(client));
+    let connect = async || {
+        let stream = TcpStream::connect(node.ingress_address()).await.unwrap();
+        connector.connect("localhost".try_into().unwrap(), stream).await.unwrap()
+    };
+
+    let who = async || {
+        let mut stream = connect().await;
+        stream.write_all(b"GET /who HTTP/1.1\r\nhost: a\r\nconnection: close\r\n\r\n").await?;
+        let mut page = String::new();
+        stream.read_to_string(&mut page).await.map(|_| page)
+    };
+    assert!(within("a page", who()).await.unwrap().ends_with("127.0.0.1 true"));
+
+    let (mut socket, _) = client_async("wss://localhost/echo", connect().await).await.unwrap();
+    echoes(&mut socket).await;
+    authority.write("revocations.pem", &authority.revocations(&[name]));
+    until("the revocation", async || who().await.map_or(Ok(()), Err)).await;
+    // Open calls get half a minute.
+    tokio::time::pause();
+    let end = tokio::time::timeout(Duration::from_secs(120), socket.next()).await;
+    assert!(matches!(end, Ok(None | Some(Err(_)))), "{end:?}");
 }
 
 #[tokio::test]

@@ -12,6 +12,7 @@ pub mod history;
 pub mod keyed;
 pub mod library;
 pub mod linear;
+pub mod live;
 pub mod load;
 pub mod measure;
 pub mod nameserver;

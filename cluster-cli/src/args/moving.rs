@@ -14,6 +14,7 @@ Examples:
   outpost move checkout --to node-2                    again after Ctrl-C, it follows the same move
   outpost move checkout --to node-2 --no-wait
   outpost move cart/17 --to node-2                     one shard
+  outpost move catalog --to node-2                     a replicated module leaves all other nodes
   outpost move payment --to external --address https://pay.example
   outpost move checkout --wait                         follows the one under way, whoever began it
   outpost move checkout --id 101 -o json               follows this one, and no other

@@ -17,7 +17,7 @@ use outpost_proto::external::TARGET;
 use tokio::time::Instant;
 
 use self::report::{Course, MoveEnd};
-use super::{FIXED, Operation, ResultText, by};
+use super::{FIXED, Operation, ResultText, by, rule::wait_for};
 use crate::{
     admin::Admin,
     args::moving::MoveArgs,
@@ -28,7 +28,7 @@ use crate::{
     output::Output,
     text::time,
     wait::{
-        Goal, Wait, faults,
+        Goal, Hosts, Wait, faults,
         follow::Outcome,
         host_names, is_switching,
         movement::{Ending, ending},
@@ -98,6 +98,10 @@ async fn begin(
     }
     if !before.shards.is_empty() {
         return follow_shards(args, operation, to, changed, out).await;
+    }
+    if before.kind == "replicated" {
+        let course = Course::new(&before, &host_names(&before), to, changed);
+        return follow_replicas(args, operation, course, out).await;
     }
     if changed.changed {
         let opening = format!("begun, as move {}", changed.index);
@@ -187,6 +191,24 @@ async fn follow_shards(
     operation
         .finish(changed, &wait, limit, ResultText { output: args.change.output, done: &done, already: &done }, out)
         .await
+}
+
+/// Follows the move of a replicated module, which leaves all its other hosts.
+async fn follow_replicas(
+    args: &MoveArgs,
+    operation: Operation,
+    course: Course,
+    out: &mut Output,
+) -> Result<(), CliError> {
+    let module = &args.module;
+    let Some(limit) = args.wait.limit() else { return course.is_under_way(args.change.output, out).await };
+    let wait = wait_for(module, Hosts::Nodes(vec![course.to.clone()]), course.id());
+    match operation.wait(&wait, Instant::now(), limit).await? {
+        Outcome::Done { missing: None, .. } => course.is_alone(args.change.output, out).await,
+        Outcome::Done { missing: Some(why), .. } | Outcome::Failed(why) => {
+            Err(CliError::Failed(format!("{module} is not on {} alone: {why}", course.to)))
+        }
+    }
 }
 
 /// Names the move in progress if that may be the reason for the error.

@@ -73,7 +73,7 @@ pub(crate) async fn unpin(args: &UnpinArgs, out: &mut Output) -> Result<(), CliE
     ResultText { output: args.change.output, done: &done, already: &already }.print(changed, "", out).await
 }
 
-fn wait_for(module: &str, hosts: Hosts, index: u64) -> Wait {
+pub(super) fn wait_for(module: &str, hosts: Hosts, index: u64) -> Wait {
     Wait {
         goal: Goal::Settled { targets: vec![WantedHosts { module: module.to_owned(), hosts }], firm: true },
         index,

@@ -59,6 +59,20 @@ impl Shop {
 }
 
 #[tokio::test]
+async fn replicated_module_moves_to_one_node_and_scale_undoes_that() {
+    let shop = Shop::start().await;
+    let moved = shop.run(&["move", "storefront", "--to", "node-1"]).await.ok();
+    assert!(moved.starts_with("storefront runs on node-1 alone"), "{moved}");
+    assert!(shop.run(&["history"]).await.ok().contains("move storefront to node-1 alone"));
+    shop.run(&["scale", "storefront", "every"]).await.ok();
+    let modules = shop.run(&["modules"]).await.ok();
+    assert!(modules.lines().any(|line| line.contains("storefront") && line.contains("replicated")), "{modules}");
+    let moved = shop.run(&["move", "storefront", "--to", "node-1", "-o", "json"]).await.ok();
+    assert!(moved.contains(r#""outcome": "moved""#), "{moved}");
+    assert!(shop.run(&["modules", "--local"]).await.ok().contains("HTTP at /"));
+}
+
+#[tokio::test]
 async fn local_status_and_modules_describe_one_node() {
     let shop = Shop::start().await;
     let status = shop.run(&["status", "--local"]).await.ok();
@@ -66,7 +80,7 @@ async fn local_status_and_modules_describe_one_node() {
         assert!(status.contains(fact), "{fact} in\n{status}");
     }
     let json = shop.run(&["status", "--local", "-o", "json"]).await.ok();
-    assert!(json.contains("\"modules\": 10") && json.contains("\"panics\": 0"), "{json}");
+    assert!(json.contains("\"modules\": 11") && json.contains("\"panics\": 0"), "{json}");
 
     let modules = shop.run(&["modules", "--local"]).await.ok();
     assert!(modules.lines().any(|line| line.contains("shop.v1.Cart") && line.contains("running")), "{modules}");

@@ -157,7 +157,7 @@ async fn play(
         return by_keys(operator, record, reports).await;
     }
     let steps = if args.steps.is_empty() { &[Step::Move, Step::Move][..] } else { &args.steps };
-    println!("logs: {}", operator.nodes.logs());
+    println!("{}", operator.nodes.hints().join("\n"));
     for step in steps {
         // The calls before the first step serve as a comparison.
         lines(record, Duration::from_secs(2)).await;

@@ -115,6 +115,10 @@ impl Nodes {
             format!("cluster.initial_voters={}", quoted(self.all.iter().map(|node| node.name.clone()).collect())),
             // The default of 8 seconds is for networks that fail; here it would only make a crash longer to watch.
             "cluster.lease=2s".to_owned(),
+            // An order takes half a minute, so that there is time to press keys while its page is open.
+            "modules.orders.step_ms=8000".to_owned(),
+            // The shop's README signs with this secret. The nodes listen on loopback only.
+            "modules.storefront.carrier_secret=whsec_ZGVtbw==".to_owned(),
             format!("store.url=sqlite:{}", self.folder().join("store.db").display()),
         ] {
             command.args(["--set", &setting]);
@@ -138,14 +142,18 @@ impl Nodes {
         self.log("node-*").display().to_string()
     }
 
-    /// Returns the names of the logs, and the command that shows more than the demo's screen.
+    /// Returns the shop's address, the names of the logs, and the command that shows more than the demo's screen.
     pub(crate) fn hints(&self) -> Vec<String> {
         let first = &self.all[0];
         let node = match first.port {
             FIRST_PORT => String::new(),
             _ => format!(" --node {}", first.operators()),
         };
-        vec![format!("in another terminal: cargo outpost status{node}"), format!("logs: {}", self.logs())]
+        vec![
+            format!("in a browser: http://{}", first.clients()),
+            format!("in another terminal: cargo outpost status{node}"),
+            format!("logs: {}", self.logs()),
+        ]
     }
 
     /// Ends all processes at once. Their state is not needed any more.

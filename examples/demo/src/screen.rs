@@ -50,7 +50,7 @@ impl Picture {
             })
             .collect();
         let mut lines = vec![
-            "Outpost: one program of ten modules, on three nodes".to_owned(),
+            "Outpost: one program of eleven modules, on three nodes".to_owned(),
             KEYS.to_owned(),
             String::new(),
             row("", &mut nodes.iter().map(|node| node.name.as_str())),

@@ -1,6 +1,8 @@
-//! A web shop in ten modules: the example application of Outpost.
+//! A web shop in eleven modules: the example application of Outpost.
 //!
 //! ```text
+//!  storefront ─▶ catalog, cart, checkout, orders
+//!
 //!  checkout ─┬▶ cart ─────────┐      recommendations ─┐
 //!            ├▶ catalog ◀─────┴───────────────────────┴─ reviews
 //!            ├▶ shipping
@@ -9,7 +11,7 @@
 //!            └▶ orders ◀─ support
 //! ```
 //!
-//! Each module is one file, and all files have the same order: configuration, factory, service, and then the logic as
+//! Each service is one file, and all files have the same order: configuration, factory, service, and then the logic as
 //! plain functions and plain state. The parameters of a module's factory name the modules that it calls.
 //!
 //! Orders and charges are in the store. All other state is in memory, and moves with its module, whose documentation states
@@ -34,6 +36,7 @@ pub mod recommendations;
 pub mod reviews;
 pub mod shipping;
 mod state;
+pub mod storefront;
 pub mod support;
 pub mod v1;
 
@@ -60,4 +63,10 @@ pub fn app() -> App {
         )
         .add(Module::new("reviews", reviews::new).state(StateClass::Checkpointed { every: Duration::from_secs(30) }))
         .add(Module::new("support", support::new).stateless())
+        .add(Module::web("storefront", storefront::new))
 }
+
+/// Compiles the examples of this page. The node itself has no axum.
+#[cfg(doctest)]
+#[doc = include_str!("../../../docs/web.md")]
+struct WebPage;

@@ -10,7 +10,7 @@ use futures_util::{
     future::try_join_all,
     stream::{self, BoxStream},
 };
-use outpost::{BoxError, Config, DurableMap};
+use outpost::{BoxError, Broadcast, Config, DurableMap};
 use prost::Message as _;
 use serde::{Deserialize, Serialize};
 use tokio::time::sleep;
@@ -20,7 +20,7 @@ use crate::{
     check, clock, ids,
     v1::{
         Order, OrderStatus, OrdersCreateRequest, OrdersCreateResponse, OrdersGetRequest, OrdersGetResponse,
-        OrdersListRequest, OrdersListResponse, WatchRequest, WatchResponse,
+        OrdersListRequest, OrdersListResponse, OrdersReportRequest, WatchRequest, WatchResponse,
         orders_get_request::Selector,
         orders_server::{self, OrdersServer},
     },
@@ -30,8 +30,11 @@ use crate::{
 const MAX_ORDER_BYTES: usize = 64 * 1024;
 /// The most orders of a user that can be listed.
 const MAX_LISTED: usize = 100;
+/// The most notes of an order, and the most bytes of one.
+const MAX_NOTES: usize = 20;
+const MAX_NOTE_BYTES: usize = 200;
 /// The statuses of an order, one after the other.
-const STATUSES: [OrderStatus; 5] =
+pub(crate) const STATUSES: [OrderStatus; 5] =
     [OrderStatus::Placed, OrderStatus::Paid, OrderStatus::Packed, OrderStatus::Shipped, OrderStatus::Delivered];
 
 /// The configuration of orders, under `[modules.orders]`.
@@ -52,11 +55,15 @@ impl Default for OrdersConfig {
 ///
 /// # Errors
 /// When `step_ms` is 0.
-pub async fn new(config: Config<OrdersConfig>, book: DurableMap<Entry>) -> Result<OrdersServer<Orders>, BoxError> {
+pub async fn new(
+    config: Config<OrdersConfig>,
+    book: DurableMap<Entry>,
+    changes: Broadcast<Order>,
+) -> Result<OrdersServer<Orders>, BoxError> {
     if config.step_ms == 0 {
         return Err("step_ms must be at least 1".into());
     }
-    Ok(OrdersServer::new(Orders { step_ms: config.step_ms.into(), book }))
+    Ok(OrdersServer::new(Orders { step_ms: config.step_ms.into(), book, changes }))
 }
 
 /// The module. The store has each order under its id, and the list of each user under `user/ID`.
@@ -64,6 +71,7 @@ pub async fn new(config: Config<OrdersConfig>, book: DurableMap<Entry>) -> Resul
 pub struct Orders {
     step_ms: i64,
     book: DurableMap<Entry>,
+    changes: Broadcast<Order>,
 }
 
 /// The value of one key in the store. Each key uses one of the two fields.
@@ -103,6 +111,7 @@ impl orders_server::Orders for Orders {
             charge_id: request.charge_id,
             tracking_id: Some(request.tracking_id),
             created_at_unix_ms: clock::unix_ms(),
+            notes: Vec::new(),
         };
         let order = self.book.change(&id, |entry| entry.order.get_or_insert(new).clone()).await?;
         Ok(Response::new(OrdersCreateResponse { order: Some(as_of(order, clock::unix_ms(), self.step_ms)) }))
@@ -129,6 +138,18 @@ impl orders_server::Orders for Orders {
         let order_id = request.into_inner().order_id;
         Ok(Response::new(statuses(self.known(&order_id, &order_id).await?, self.step_ms)))
     }
+
+    async fn report(&self, request: Request<OrdersReportRequest>) -> Result<Response<()>, Status> {
+        let OrdersReportRequest { order_id, note } = request.into_inner();
+        self.known(&order_id, &order_id).await?;
+        let change = |entry: &mut Entry| {
+            let order = check::answered("order", entry.order.as_mut())?;
+            add_note(order, note)?;
+            // The message leaves after the commit.
+            self.changes.send(&order_id, as_of(order.clone(), clock::unix_ms(), self.step_ms))
+        };
+        self.book.change(&order_id, change).await?.map(Response::new)
+    }
 }
 
 impl Orders {
@@ -151,6 +172,18 @@ impl Entry {
             self.newest.truncate(MAX_LISTED);
         }
     }
+}
+
+/// Adds a note once, since a carrier repeats a webhook whose answer it has missed.
+fn add_note(order: &mut Order, note: String) -> Result<(), Status> {
+    if order.notes.contains(&note) {
+        return Ok(());
+    }
+    if note.len() > MAX_NOTE_BYTES || order.notes.len() >= MAX_NOTES {
+        return Err(Status::out_of_range(format!("an order holds {MAX_NOTES} notes of {MAX_NOTE_BYTES} bytes")));
+    }
+    order.notes.push(note);
+    Ok(())
 }
 
 fn list_of(user_id: &str) -> String {

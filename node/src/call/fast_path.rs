@@ -10,8 +10,9 @@
 //! The fast path makes the first attempt of a small unary call whose module is where this node expects it. The general
 //! path, [`IncomingCall::serve`](super::incoming::IncomingCall::serve), takes over from each result but a message: it
 //! reads a longer answer, looks for the module, or repeats the call. This file is the calling end, and [`serving`] the
-//! other.
+//! other. A request to a web module has a fast path of its own, in [`page`].
 
+pub(crate) mod page;
 pub(crate) mod serving;
 #[cfg(test)]
 mod tests;

@@ -96,7 +96,9 @@ pub(crate) enum CallError {
         "this node has no room for the request: unanswered requests may take {most} bytes (`ingress.max_request_bytes`)"
     )]
     NoRoom { most: usize },
-    #[error("this node has {most} WebSockets and event streams open, all that it takes (`ingress.max_sockets`)")]
+    #[error(
+        "this node takes {most} WebSockets and event streams (`ingress.max_sockets`), and seven eighths of that from one client"
+    )]
     TooManySockets { most: usize },
     #[error("the request's message has not come within {} (`ingress.message_timeout`)", humantime::format_duration(*.0))]
     SlowRequest(Duration),

@@ -10,7 +10,9 @@
 //! the prefix `web-` on the way. Each part of a request's body is a message. A response's body goes as it is.
 
 pub(crate) mod error;
+pub(crate) mod frames;
 pub(crate) mod mount;
+pub(crate) mod parts;
 pub(crate) mod route;
 
 use std::net::IpAddr;
@@ -82,6 +84,11 @@ pub(crate) fn service(module: &str) -> String {
 
 pub(crate) fn is_service(name: &str) -> bool {
     name.starts_with(SERVICE)
+}
+
+/// Returns whether a call is one of a web module.
+pub(crate) fn is_method(path: &str) -> bool {
+    path.strip_prefix('/').is_some_and(is_service)
 }
 
 fn is_reserved(name: &str) -> bool {
@@ -161,12 +168,21 @@ pub(crate) fn unwrap_request(head: &mut request::Parts) -> Option<()> {
 /// Turns the head of a response to `verb` into that of an answer. Its code tells the metrics how the request has ended.
 pub(crate) fn wrap_response(head: &mut response::Parts, verb: &Method) {
     let status = std::mem::take(&mut head.status);
-    let route = head.extensions.remove::<Route>().and_then(|route| route.with_verb(verb));
+    let route = take_route(head, verb).and_then(|route| HeaderValue::try_from(route).ok());
     escape(&mut head.headers);
     head.headers.insert(STATUS, status.as_u16().into());
     head.headers.insert(Status::GRPC_STATUS, (error::code_of(status) as i32).into());
     head.headers.extend(route.map(|route| (ROUTE, route)));
-    head.extensions.clear();
+}
+
+/// Returns the verb and the route, if the module has named one. Drops all extensions, since none would leave a node.
+pub(crate) fn take_route(head: &mut response::Parts, verb: &Method) -> Option<String> {
+    std::mem::take(&mut head.extensions).get::<Route>().map(|route| route.with_verb(verb))
+}
+
+/// Returns whether a content type is that of server-sent events.
+pub(crate) fn is_events(content_type: Option<&HeaderValue>) -> bool {
+    content_type.is_some_and(|it| it.as_bytes().starts_with(b"text/event-stream"))
 }
 
 /// The facts that the answer of a web module tells the nodes on its way.
@@ -184,8 +200,12 @@ impl<'a> Page<'a> {
     pub(crate) fn of(fields: &'a HeaderMap) -> Option<Self> {
         let status = StatusCode::from_bytes(fields.get(STATUS)?.as_bytes()).ok()?;
         let route = fields.get(ROUTE).and_then(|route| route.to_str().ok());
-        let is_events = fields.get(CONTENT_TYPE).is_some_and(|it| it.as_bytes().starts_with(b"text/event-stream"));
-        Some(Self { status, route, is_events })
+        Some(Self { status, route, is_events: is_events(fields.get(CONTENT_TYPE)) })
+    }
+
+    /// Reads a response as the router has given it.
+    pub(crate) fn of_response(head: &response::Parts, route: Option<&'a str>) -> Self {
+        Self { status: head.status, route, is_events: is_events(head.headers.get(header::CONTENT_TYPE)) }
     }
 
     /// Returns whether the body may never end. A move or a stop does not wait for such a one.

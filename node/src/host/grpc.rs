@@ -22,7 +22,7 @@ use crate::{
         error::CallError,
         headers,
         message::{Reply, Request, Response},
-        web::Page,
+        web,
     },
 };
 
@@ -107,20 +107,29 @@ impl Execution<'_> {
         }
     }
 
-    async fn respond(&mut self, request: Request) -> Result<Response, Status> {
-        let service = &self.local.wire;
+    /// Has a request answered by a service of the instance.
+    ///
+    /// # Errors
+    /// The errors of [`Execution::run`], and those of the service itself.
+    /// # Cancel safety
+    /// Dropping the future ends the call.
+    pub(crate) async fn call(&mut self, service: &Arc<dyn GrpcService>, request: Request) -> Result<Response, Status> {
         let answer = self.run(GrpcWork { service, request }).await?;
-        let mut response = answer.map_err(|error| match Status::try_from_error(error) {
+        // The client of a page may read slowly, or keep a socket for days. The budget is for the handlers that run.
+        if web::is_method(self.path) {
+            self.pass.leave_budget();
+        }
+        answer.map_err(|error| match Status::try_from_error(error) {
             Ok(status) => as_from_wire(status),
             Err(error) => CallError::Service { module: self.shard.name.clone(), error: with_causes(&*error) }.into(),
-        })?;
+        })
+    }
+
+    async fn respond(&mut self, request: Request) -> Result<Response, Status> {
+        let mut response = self.call(&self.local.wire, request).await?;
         // The module may hand on a status that it got from a call of its own, with a node's report on that call.
         if CallError::inside(&response).is_none() {
             headers::strip(response.headers_mut());
-        }
-        // The client of a page may read slowly, or keep a socket for days. The budget is for the handlers that run.
-        if Page::of(response.headers()).is_some() {
-            self.pass.leave_budget();
         }
         if response.extensions().get().is_some_and(is_too_large) {
             response.headers_mut().insert(Status::GRPC_STATUS, (Code::ResourceExhausted as i32).into());

@@ -2,22 +2,38 @@
 
 mod upgrade;
 
+use std::{
+    convert::Infallible,
+    pin::Pin,
+    sync::Arc,
+    task::{Context, Poll},
+};
+
 use bytes::{Buf as _, Bytes};
 use futures_util::future::BoxFuture;
-use http::{Method, StatusCode, header};
-use http_body::{Body as _, Frame};
+use http::{HeaderMap, StatusCode, header};
+use http_body::Frame;
 use http_body_util::{BodyExt as _, Full};
+use pin_project_lite::pin_project;
+use tonic::{Code, Status};
 use tower::ServiceExt as _;
 
-use super::local::GrpcService;
+use super::local::{Direct, GrpcService, Local};
 use crate::{
     BoxError,
     context::{
         error::CallError,
+        headers,
         message::{PREFIX, Request, Response},
-        web::{self, Exchange},
+        web::{
+            self, Exchange,
+            parts::{JoinedParts, WholeFrames},
+        },
     },
 };
+
+/// The size of fields from which a response is refused. Far larger ones would end a connection between nodes.
+const MAX_HEAD: usize = 1 << 20;
 
 /// The body of a request to a web module.
 pub type Body = tonic::body::Body;
@@ -45,12 +61,27 @@ where
     B::Error: Into<BoxError>,
 {
     async fn respond(self, request: http::Request<Body>) -> Result<http::Response<Body>, BoxError> {
-        Ok(self.oneshot(request).await.map_err(Into::into)?.map(Body::new))
+        for_the_way(self.oneshot(request).await.map_err(Into::into)?)
+    }
+}
+
+/// Returns the router of a web module as a service in this process.
+pub(crate) fn local(router: impl WebService) -> Local {
+    let direct: Arc<dyn GrpcService> = Arc::new(Pages(router.clone()));
+    Local::new(Some(Direct::new(direct)), Box::new(Router(router)))
+}
+
+/// The router of a web module, as a service that takes the requests of this node's clients as they are.
+struct Pages<S>(S);
+
+impl<S: WebService> GrpcService for Pages<S> {
+    fn call(&self, request: Request) -> BoxFuture<'static, Result<Response, BoxError>> {
+        Box::pin(self.0.clone().respond(request))
     }
 }
 
 /// The router of a web module, as a service that takes calls.
-pub(crate) struct Router<S>(pub(crate) S);
+struct Router<S>(S);
 
 impl<S: WebService> GrpcService for Router<S> {
     fn call(&self, request: Request) -> BoxFuture<'static, Result<Response, BoxError>> {
@@ -62,8 +93,10 @@ async fn serve(router: impl WebService, request: Request) -> Result<Response, Bo
     let (mut head, mut messages) = request.into_parts();
     let exchange = Exchange::of(head.uri.path()).filter(|_| web::unwrap_request(&mut head).is_some());
     let verb = head.method.clone();
+    let is_websocket =
+        head.headers.get(header::UPGRADE).is_some_and(|it| it.as_bytes().eq_ignore_ascii_case(b"websocket"));
     let response = match exchange {
-        None => return Err(tonic::Status::from(CallError::Malformed("it is no request of HTTP".to_owned())).into()),
+        None => return Err(Status::from(CallError::Malformed("it is no request of HTTP".to_owned())).into()),
         Some(Exchange::Request) => {
             let whole = messages.frame().await.transpose()?.map(unframed).and_then(|frame| frame.into_data().ok());
             router.respond(Request::from_parts(head, Body::new(Full::new(whole.unwrap_or_default())))).await?
@@ -79,7 +112,10 @@ async fn serve(router: impl WebService, request: Request) -> Result<Response, Bo
             Box::pin(upgrade::offer(Body::new(messages.map_frame(unframed)), respond)).await?
         }
     };
-    Ok(wrapped(response, &verb))
+    let (mut head, body) = response.into_parts();
+    let has_frames = is_websocket && head.status == StatusCode::SWITCHING_PROTOCOLS;
+    web::wrap_response(&mut head, &verb);
+    Ok(Response::from_parts(head, if has_frames { WholeFrames::of(body) } else { JoinedParts::of(body) }))
 }
 
 /// The intake gives one message in each frame.
@@ -90,19 +126,54 @@ fn unframed(frame: Frame<Bytes>) -> Frame<Bytes> {
     })
 }
 
-fn wrapped(response: Response, verb: &Method) -> Response {
+/// Returns a response whose length, trailers and errors outlast the way to the client.
+fn for_the_way<B>(response: http::Response<B>) -> Result<Response, BoxError>
+where
+    B: http_body::Body<Data = Bytes, Error: Into<BoxError>> + Send + 'static,
+{
     let (mut head, body) = response.into_parts();
-    // The length of a body does not outlast its way. That of an empty one needs no field.
+    if let size @ MAX_HEAD.. = headers::size(&head.headers) {
+        return Err(format!("the fields of a response have {size} bytes, and must have fewer than {MAX_HEAD}").into());
+    }
+    // The length of an empty body needs no field.
     let has_body = !matches!(head.status, StatusCode::NO_CONTENT | StatusCode::NOT_MODIFIED);
     if let Some(length @ 1..) = body.size_hint().exact().filter(|_| has_body) {
         head.headers.entry(header::CONTENT_LENGTH).or_insert_with(|| length.into());
     }
-    web::wrap_response(&mut head, verb);
-    let hide_trailers = |mut frame: Frame<Bytes>| {
-        if let Some(trailers) = frame.trailers_mut() {
-            web::escape(trailers);
-        }
-        frame
-    };
-    Response::from_parts(head, Body::new(body.map_frame(hide_trailers)))
+    Ok(Response::from_parts(head, Body::new(RouterBody { body })))
+}
+
+pin_project! {
+    /// The body of a router's response. An error becomes a status in the trailers: between nodes it would reset the stream,
+    /// which takes back what is on its way.
+    struct RouterBody<B> {
+        #[pin]
+        body: B,
+    }
+}
+
+impl<B: http_body::Body<Data = Bytes, Error: Into<BoxError>>> http_body::Body for RouterBody<B> {
+    type Data = Bytes;
+    type Error = Infallible;
+
+    fn poll_frame(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, Infallible>>> {
+        let carried = |frame: Result<Frame<Bytes>, B::Error>| match frame {
+            Ok(mut frame) => {
+                if let Some(trailers) = frame.trailers_mut() {
+                    web::escape(trailers);
+                }
+                Ok(frame)
+            }
+            Err(error) => {
+                let error: BoxError = error.into();
+                tracing::debug!(error, "the body of a response has failed");
+                Ok(Frame::trailers(HeaderMap::from_iter([(Status::GRPC_STATUS, (Code::Internal as i32).into())])))
+            }
+        };
+        self.project().body.poll_frame(cx).map(|frame| frame.map(carried))
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.body.is_end_stream()
+    }
 }

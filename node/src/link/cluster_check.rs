@@ -15,10 +15,11 @@ pub(crate) fn authority(node: &NodeId, cluster: &str) -> Authority {
     text.parse().expect("a node's name is a host's, and so is one with digits behind it")
 }
 
-/// Returns whether a request is meant for a node of another cluster than this one.
+/// Returns whether a request is meant for a node of another cluster than this one. A node that has no cluster yet may get any,
+/// and a stream that it took now would outlast that moment.
 pub(crate) fn for_others(authority: Option<&Authority>, cluster: &str) -> bool {
     let meant = authority.and_then(|authority| authority.host().rsplit_once('.')).map(|(_, cluster)| cluster);
-    meant.is_some_and(|meant| is_id(meant) && is_id(cluster) && meant != cluster)
+    meant.is_some_and(|meant| is_id(meant) && meant != cluster)
 }
 
 fn is_id(text: &str) -> bool {
@@ -37,6 +38,6 @@ mod tests {
         assert!(for_others(&other));
         assert!(!for_others(&mine));
         assert!(!for_others(""), "a service between nodes names no cluster");
-        assert!(!super::for_others(Some(&authority(&node, &other)), ""), "this node has no cluster yet");
+        assert!(super::for_others(Some(&authority(&node, &other)), ""), "this node has no cluster yet");
     }
 }

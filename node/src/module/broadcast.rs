@@ -118,7 +118,7 @@ impl<M: Name + Default + 'static> Broadcast<M> {
         Subscription { subscriber, _messages: PhantomData }
     }
 
-    /// Returns the present state of a key, and then each later one. No state comes after a newer one.
+    /// Returns the present state of a key, and then each later one. No state comes after a newer one, but one may come twice.
     ///
     /// Each message of the key must be its whole state, and `read` must return the same. The stream calls `read` at first,
     /// and after each gap. It waits through UNAVAILABLE, DEADLINE_EXCEEDED, RESOURCE_EXHAUSTED and ABORTED, so it outlasts

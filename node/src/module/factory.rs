@@ -143,7 +143,8 @@ impl<T: Snapshot> Parameter for State<T> {
     message = "this is not a factory",
     note = "a factory is `async fn(..) -> Result<S, E>` with `E: Into<outpost::BoxError>`, and 12 parameters at the most",
     note = "that of a module takes handles, `Config<T>`, `State<T>`, `Entities<T>`, `Durable<T>`, `DurableMap<T>`, \
-            `OwnStore<T>`, `Broadcast<M>`, `Resource<T>` or `Context`; a stored `T` needs `Default` and serde's traits",
+            `OwnStore<T>`, `Broadcast<M>`, `Resource<T>` or `Context`; a stored `T` needs `Default` and serde's traits, \
+            and `M` is a protobuf message with `prost::Name`",
     note = "that of a resource takes `Config<T>`, `Resource<T>` or `Metrics`; a command takes `Resource<T>` or `Arguments`"
 )]
 pub trait Factory<P, S = Supply>: Send + Sync + 'static {
@@ -210,7 +211,7 @@ pub struct BuiltService {
     message = "`{Self}` is not a tonic server",
     note = "a factory builds a `FooServer`, one in an interceptor or in layers with a name \
             (`tonic::service::LayerExt::named_layer`), or several: `outpost::services(a).and(b)`",
-    note = "register a factory that returns `()` with `Module::worker`"
+    note = "register a factory that returns a router with `Module::web`, and one that returns `()` with `Module::worker`"
 )]
 pub trait ServiceSet: Send + 'static {
     #[doc(hidden)]

@@ -149,8 +149,8 @@ pub enum ProgramError {
     },
     /// A module has both state and several hosts.
     #[error(
-        "module `{0}` is replicated and has state, but each node would have a separate state; remove the state, or the \
-         replicas"
+        "module `{0}` is replicated and has state, but each node would have a separate state; remove the state, or \
+         give it one host: without `.replicated(..)` and `.on_every_node()`, or for a web module with `.on_one_node()`"
     )]
     StateOnSeveral(ModuleName),
     /// A module's factory has several parameters for state.
@@ -184,7 +184,9 @@ pub enum ProgramError {
         known: Vec<String>,
     },
     /// A factory or a command takes a resource that the program does not provide.
-    #[error("{user} takes a `Resource<{resource}>`, and nothing provides one before it; add `App::provide`")]
+    #[error(
+        "{user} takes a `Resource<{resource}>`, and nothing provides one before it; add `App::provide`, or move that up"
+    )]
     NoResource {
         /// The module, the resource or the command.
         user: String,

@@ -14,7 +14,12 @@ use serde::{Serialize, de::DeserializeOwned};
 use tokio::time::timeout;
 
 use super::{Config, Factory, Needs, Parameter, Resource, Resources, StartError, Supply, resource::AnyResource};
-use crate::{BoxError, config::ModuleValues, context::panics::panic_text, observe::own_metrics::Metrics};
+use crate::{
+    BoxError,
+    config::{ModuleConfig, ModuleValues},
+    context::panics::panic_text,
+    observe::own_metrics::Metrics,
+};
 
 /// The source of the parameters for a function that belongs to no module.
 #[derive(Debug, Default)]
@@ -97,9 +102,10 @@ impl NodeFunction {
         Self { name: name.to_owned(), output: (TypeId::of::<F::Output>(), type_name::<F::Output>()), needs, run }
     }
 
-    /// Lets the function return a value that exists. Its settings stay valid.
+    /// Lets the function return a value that exists. Its settings are then neither needed nor refused.
     pub(crate) fn replace(&mut self, value: AnyResource) {
         self.needs.resources.clear();
+        self.needs.config = Some(ModuleConfig::ignored());
         self.run = Box::new(move |_| std::future::ready(Ok(Arc::clone(&value))).boxed());
     }
 

@@ -5,10 +5,7 @@ use outpost_placement::{Count, Kind};
 use super::{BuiltService, Factory, Module, StateClass, answer::Question};
 use crate::{
     context::web::{self, mount::Mount},
-    host::{
-        local::Local,
-        web::{Router, WebService},
-    },
+    host::web::{WebService, local},
     security::Exposure,
 };
 
@@ -31,8 +28,7 @@ impl Module {
     pub fn web<F: Factory<P, Output: WebService>, P>(name: &str, factory: F) -> Self {
         let service = web::service(name);
         let services = vec![service.clone()];
-        let into_built =
-            move |router| vec![BuiltService { service, local: Local::new(None, Box::new(Router(router))) }];
+        let into_built = move |router| vec![BuiltService { service, local: local(router) }];
         let module = Self::of(name, factory, services, into_built);
         Self {
             kind: if module.state.is_some() { Kind::Exclusive } else { Kind::Replicated(Count::Every) },

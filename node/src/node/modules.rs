@@ -307,6 +307,7 @@ fn facts(
     let modules = app.modules.iter().zip(&program.names).map(|(module, name)| ModuleEntry {
         supervisor: supervisor(module, name),
         services: module.services.clone(),
+        mount: module.mount.as_ref().map(ToString::to_string),
         calls: program.calls[name].iter().map(ToString::to_string).collect(),
         catalog: None,
     });

@@ -113,6 +113,8 @@ pub(crate) struct ModuleMetrics {
     pub(crate) ingress: Endings,
     /// The number of clients' calls that have begun.
     begun: [Line<AtomicU64>; SHARDS],
+    /// The number of those that have begun anew on another path.
+    withdrawn: AtomicU64,
     /// The calls that were sent to other nodes: made here, or forwarded.
     pub(crate) remote: Endings,
     /// The unary calls that instances here have served for other nodes.
@@ -149,10 +151,14 @@ impl ModuleMetrics {
         self.begun[shard()].0.fetch_add(1, Ordering::Relaxed);
     }
 
+    pub(super) fn withdraw(&self) {
+        self.withdrawn.fetch_add(1, Ordering::Relaxed);
+    }
+
     /// Returns how many calls of clients have begun and not ended, wherever the module is.
     pub(crate) fn of_clients(&self) -> usize {
         // Ends are read before beginnings, so that no call is missed that ends meanwhile.
-        let ended: u64 = self.ingress.codes.counts().iter().sum();
+        let ended = self.ingress.codes.counts().iter().sum::<u64>() + self.withdrawn.load(Ordering::Relaxed);
         let begun: u64 = self.begun.iter().map(|line| line.0.load(Ordering::Relaxed)).sum();
         usize::try_from(begun.saturating_sub(ended)).unwrap_or(usize::MAX)
     }

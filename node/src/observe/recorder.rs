@@ -154,6 +154,17 @@ impl CallRecorder {
         }
     }
 
+    /// Ends the span of a call that begins anew on another path, and is counted there.
+    pub(crate) fn withdraw(mut self, code: Code) {
+        self.open = false;
+        if self.origin == Origin::Client {
+            self.module.metrics.withdraw();
+        }
+        if let Some(observation) = &self.location.observation {
+            observation.outcome(code);
+        }
+    }
+
     /// Counts the call, which has ended with `code`, in these trailers. Logs once for each module if clients get errors
     /// that are too long for some of them.
     pub(crate) fn close_with(&mut self, code: Code, trailers: &HeaderMap) {

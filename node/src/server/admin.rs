@@ -9,6 +9,7 @@ pub(crate) mod error;
 mod external;
 pub(crate) mod guard;
 mod render;
+mod replicas;
 mod shards;
 mod summary;
 
@@ -595,15 +596,14 @@ impl Admin for Operators {
         let Some(assignment @ Assignment { version, hosting, .. }) = state.assignments.get(&module) else {
             return Err(problem("it is not placed yet; `outpost why` tells the reason".to_owned()).into());
         };
-        let Hosting::Exclusive { owner, .. } = hosting else {
-            let text = match hosting {
-                Hosting::Pool { .. } => "it is a pool; choose its hosts with `require`, by `outpost apply`",
-                Hosting::External { .. } => "it is on its way back from its external address; try again",
-                _ => {
-                    "several nodes host it at a time; use `outpost scale`, or `outpost apply` with rules for its hosts"
-                }
-            };
-            return Err(problem(text.to_owned()).into());
+        let refuse = |text: &str| Err(problem(text.to_owned()).into());
+        let owner = match hosting {
+            Hosting::Exclusive { owner, .. } => owner,
+            Hosting::Replicated { .. } => {
+                return self.move_replicas(&asker, &module, &node, check_index.unwrap_or(*version), request).await;
+            }
+            Hosting::Pool { .. } => return refuse("it is a pool; choose its hosts with `require`, by `outpost apply`"),
+            Hosting::External { .. } => return refuse("it is on its way back from its external address; try again"),
         };
         if let Some(moving) = assignment.movement() {
             // An operator who asks again, having lost the answer or the patience, wants to follow this move.

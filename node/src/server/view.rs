@@ -51,6 +51,8 @@ pub(crate) struct Facts {
 pub(crate) struct ModuleEntry {
     pub(crate) supervisor: Arc<Supervisor>,
     pub(crate) services: Vec<String>,
+    /// The host and the first path of a web module.
+    pub(crate) mount: Option<String>,
     /// The modules that it declares as its dependencies.
     pub(crate) calls: Vec<String>,
     /// The rows of the module, if they are in this node's store.
@@ -197,6 +199,7 @@ impl Facts {
                 name: module.supervisor.facts.name.to_string(),
                 state: state(module).to_owned(),
                 services: module.services.clone(),
+                mount: module.mount.clone().unwrap_or_default(),
                 dependencies: module.calls.clone(),
                 panics: module.supervisor.facts.observer.metrics.panics.load(Ordering::Relaxed),
             })

@@ -9,8 +9,10 @@ use std::{
 
 use parking_lot::Mutex;
 
-/// The most unread messages. They are shared, so each costs a subscriber two words.
+/// The most unread messages. They are shared, so each costs a subscriber three words.
 const MAX_UNREAD: usize = 1024;
+/// The most bytes of their encodings.
+const MAX_UNREAD_BYTES: usize = 64 << 20;
 /// An empty inbox keeps room for this many.
 const KEPT_ROOM: usize = 16;
 
@@ -30,24 +32,28 @@ pub(crate) struct Inbox(Mutex<Unread>);
 
 #[derive(Debug, Default)]
 struct Unread {
-    items: VecDeque<Result<AnyMessage, Gap>>,
+    /// Each item, with its bytes.
+    items: VecDeque<(Result<AnyMessage, Gap>, usize)>,
+    bytes: usize,
     reader: Option<Waker>,
 }
 
 impl Inbox {
-    /// Adds an item. A full inbox gives up all that it has for a gap. Returns whether the subscriber has got a new gap.
-    pub(super) fn push(&self, item: Result<AnyMessage, Gap>) -> bool {
+    /// Adds an item of this many bytes. A full inbox gives up all that it has for a gap. Returns whether the subscriber has got a new gap.
+    pub(super) fn push(&self, item: Result<AnyMessage, Gap>, bytes: usize) -> bool {
         let mut unread = self.0.lock();
-        if item.is_err() && matches!(unread.items.back(), Some(Err(Gap))) {
+        if item.is_err() && matches!(unread.items.back(), Some((Err(Gap), _))) {
             return false;
         }
-        let is_full = unread.items.len() >= MAX_UNREAD;
+        let is_full = unread.items.len() >= MAX_UNREAD || unread.bytes + bytes > MAX_UNREAD_BYTES;
         if is_full {
             unread.items.clear();
-            unread.items.extend(item.is_ok().then_some(Err(Gap)));
+            unread.bytes = 0;
+            unread.items.extend(item.is_ok().then_some((Err(Gap), 0)));
         }
         let is_gap = is_full || item.is_err();
-        unread.items.push_back(item);
+        unread.bytes += bytes;
+        unread.items.push_back((item, bytes));
         let reader = unread.reader.take();
         drop(unread);
         if let Some(reader) = reader {
@@ -58,7 +64,8 @@ impl Inbox {
 
     pub(crate) fn poll(&self, cx: &Context<'_>) -> Poll<Result<AnyMessage, Gap>> {
         let mut unread = self.0.lock();
-        if let Some(item) = unread.items.pop_front() {
+        if let Some((item, bytes)) = unread.items.pop_front() {
+            unread.bytes -= bytes;
             return Poll::Ready(item);
         }
         unread.items.shrink_to(KEPT_ROOM);
@@ -71,7 +78,9 @@ impl Inbox {
     }
 
     pub(crate) fn clear(&self) {
-        self.0.lock().items.clear();
+        let mut unread = self.0.lock();
+        unread.items.clear();
+        unread.bytes = 0;
     }
 }
 
@@ -83,14 +92,15 @@ mod tests {
     fn slow_reader_gets_one_gap_and_then_the_newest_messages() {
         let inbox = Inbox::default();
         for number in 0..MAX_UNREAD + 2 {
-            inbox.push(Ok(Arc::new(number)));
+            inbox.push(Ok(Arc::new(number)), 8);
         }
-        assert_eq!([inbox.push(Err(Gap)), inbox.push(Err(Gap))], [true, false]);
+        assert_eq!([inbox.push(Err(Gap), 0), inbox.push(Err(Gap), 0)], [true, false]);
         let next = || match inbox.poll(&Context::from_waker(Waker::noop())) {
             Poll::Ready(item) => Some(item.map(|message| *message.downcast_ref::<usize>().unwrap())),
             Poll::Pending => None,
         };
         let read: Vec<_> = std::iter::from_fn(next).collect();
         assert_eq!(read, [Err(Gap), Ok(MAX_UNREAD), Ok(MAX_UNREAD + 1), Err(Gap)]);
+        assert_eq!([(); 3].map(|()| inbox.push(Ok(Arc::new(())), MAX_UNREAD_BYTES / 2)), [false, false, true]);
     }
 }

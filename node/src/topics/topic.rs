@@ -80,39 +80,47 @@ impl Topic {
             listeners.forward(&Item::Message(encoded));
             self.figures.forwarded.fetch_add(listeners.feeds.len() as u64, Relaxed);
         }
-        self.deliver(listeners, Ok(Arc::new(message)), sender);
+        let bytes = message.encoded_len();
+        self.deliver(listeners, Ok(Arc::new(message)), bytes, sender);
     }
 
     /// Tells the subscribers of a key, on all nodes, that they miss a message of this node.
     pub(crate) fn send_gap(&self, key: &Key) {
         if let Some(listeners) = self.keys.lock().get_mut(key) {
             listeners.forward(&Item::Gap(self.address(key)));
-            self.deliver(listeners, Err(Gap), None);
+            self.deliver(listeners, Err(Gap), 0, None);
         }
     }
 
     /// Hands on what another node has sent. A message that does not decode is a gap too.
     pub(super) fn receive(&self, key: &Key, encoded: Option<Bytes>, sender: Option<TopicSender>) {
+        let bytes = encoded.as_ref().map_or(0, Bytes::len);
         let message = encoded.zip(self.decode.get()).and_then(|(encoded, decode)| decode(encoded));
         if let Some(listeners) = self.keys.lock().get_mut(key) {
-            self.deliver(listeners, message.ok_or(Gap), sender);
+            self.deliver(listeners, message.ok_or(Gap), bytes, sender);
         }
     }
 
     /// Tells each subscriber on this node of a gap.
     pub(super) fn tell_gap(&self) {
         for listeners in self.keys.lock().values_mut() {
-            self.deliver(listeners, Err(Gap), None);
+            self.deliver(listeners, Err(Gap), 0, None);
         }
     }
 
-    fn deliver(&self, listeners: &mut Listeners, item: Result<AnyMessage, Gap>, sender: Option<TopicSender>) {
+    fn deliver(
+        &self,
+        listeners: &mut Listeners,
+        item: Result<AnyMessage, Gap>,
+        bytes: usize,
+        sender: Option<TopicSender>,
+    ) {
         let is_late = sender.zip(listeners.last).is_some_and(|(sender, last)| is_replaced(&sender, &last));
         let item = if is_late { Err(Gap) } else { item };
         if item.is_ok() {
             listeners.last = sender;
         }
-        let gaps = listeners.inboxes.iter().filter(|(_, inbox)| inbox.push(item.clone())).count();
+        let gaps = listeners.inboxes.iter().filter(|(_, inbox)| inbox.push(item.clone(), bytes)).count();
         if gaps > 0 {
             self.figures.gaps.fetch_add(gaps as u64, Relaxed);
         }

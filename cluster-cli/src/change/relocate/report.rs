@@ -94,6 +94,16 @@ impl Course {
         }
     }
 
+    /// Reports that a replicated module has left all other nodes.
+    pub(super) async fn is_alone(&self, output: DataOutput, out: &mut Output) -> Result<(), CliError> {
+        let Self { module, to, .. } = self;
+        let text = format!("{module} runs on {to} alone; `outpost scale {module} every` gives it all nodes");
+        match output {
+            DataOutput::Json => out.print_json(&self.json("moved", self.epoch, json!({"epoch": null}))).await,
+            DataOutput::Table => out.print(&text).await,
+        }
+    }
+
     pub(super) async fn has_moved(&self, output: DataOutput, ended: MoveEnd, out: &mut Output) -> Result<(), CliError> {
         let MoveEnd { epoch, movement, moved, .. } = &ended;
         let waited = moved.as_ref().and_then(FinishedMove::waited);

@@ -20,7 +20,7 @@ function callTable(title, side, rows) {
 }
 
 function placement({ module, rules, nodes }, matches) {
-  const mayMove = (it) => module.kind !== "replicated" && it.eligible && module.hosts.some((host) => host.node !== it.node);
+  const mayMove = (it) => it.eligible && module.hosts.some((host) => host.node !== it.node);
   const button = (it) => h("button", { onclick: () => offerMove(module.name, it.node) }, `Move to ${it.node}…`);
   const columns = [
     ["Node", (it) => it.node],

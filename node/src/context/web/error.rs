@@ -22,7 +22,7 @@ pub(crate) fn http_status(code: Code) -> StatusCode {
 }
 
 /// Returns the code under which the metrics count a response.
-pub(super) fn code_of(status: StatusCode) -> Code {
+pub(crate) fn code_of(status: StatusCode) -> Code {
     match status.as_u16() {
         ..=399 => Code::Ok,
         401 => Code::Unauthenticated,

@@ -3,7 +3,7 @@
 use std::task::{Context, Poll};
 
 use futures_util::{FutureExt as _, TryFutureExt as _, future::BoxFuture};
-use http::{HeaderValue, Method, Request, Response};
+use http::{Method, Request, Response};
 
 /// The pattern of the route that has answered, such as `/orders/{id}`. As an extension of a response, it names the request
 /// in metrics, in traces and in the dashboard. [`routes`] sets it.
@@ -19,10 +19,10 @@ impl Route {
     }
 
     /// Returns the name of a series. A client can make verbs up, so those share one.
-    pub(super) fn with_verb(&self, verb: &Method) -> Option<HeaderValue> {
+    pub(super) fn with_verb(&self, verb: &Method) -> String {
         const VERBS: [&str; 7] = ["GET", "HEAD", "POST", "PUT", "PATCH", "DELETE", "OPTIONS"];
         let verb = VERBS.into_iter().find(|known| *known == verb.as_str()).unwrap_or("OTHER");
-        format!("{verb} {}", self.0).try_into().ok()
+        [verb, " ", &self.0].concat()
     }
 }
 

@@ -8,7 +8,7 @@ use tokio::time::Instant;
 use super::executor::Executor;
 use crate::{
     BoxError,
-    context::{CallContext, caller::BaggageGuard, error::CallError, marks::Site, message::Response, web::Page},
+    context::{CallContext, caller::BaggageGuard, error::CallError, marks::Site, message::Response, web},
     host::{gate::Pass, shard::Shard},
 };
 
@@ -17,6 +17,8 @@ pub(crate) struct Crossing {
     executor: Executor,
     site: Site,
     context: CallContext,
+    /// Whether the call leaves the budget once its response begins.
+    is_page: bool,
     guard: CrossingGuard,
 }
 
@@ -40,7 +42,13 @@ impl Crossing {
             deadline: context.deadline,
             _baggage: baggage,
         };
-        Self { executor: executor.clone(), site: shard.module.site.at(path), context, guard }
+        Self {
+            executor: executor.clone(),
+            site: shard.module.site.at(path),
+            context,
+            is_page: web::is_method(path),
+            guard,
+        }
     }
 
     /// Runs a call whose answer is whole when `work` ends.
@@ -48,7 +56,7 @@ impl Crossing {
         self,
         work: impl Future<Output = T> + Send + 'static,
     ) -> BoxFuture<'static, Result<T, CallError>> {
-        let Self { executor, site, context, guard } = self;
+        let Self { executor, site, context, guard, .. } = self;
         Box::pin(executor.run(site, context, async move {
             guard.arrive()?;
             Ok(work.await)
@@ -60,12 +68,12 @@ impl Crossing {
         self,
         work: impl Future<Output = Result<Response, BoxError>> + Send + 'static,
     ) -> BoxFuture<'static, Result<Result<Response, BoxError>, CallError>> {
-        let Self { executor, site, context, mut guard } = self;
+        let Self { executor, site, context, is_page, mut guard } = self;
         // The error is either the service's own, or a refusal.
         let answer = async move {
             guard.arrive().map_err(Err)?;
             let response = work.await.map_err(Ok)?;
-            if Page::of(response.headers()).is_some() {
+            if is_page {
                 guard.pass.leave_budget();
             }
             Ok::<_, Result<BoxError, CallError>>((response, guard))

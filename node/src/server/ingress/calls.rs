@@ -9,7 +9,7 @@ use std::{
 
 use bytes::Bytes;
 use futures_util::{FutureExt as _, future::BoxFuture, stream};
-use http::{HeaderMap, HeaderName, Request, Response, header};
+use http::{HeaderMap, HeaderName, Request, Response, header, uri::PathAndQuery};
 use http_body::Frame;
 use http_body_util::StreamBody;
 use outpost_proto::options::MethodDelivery;
@@ -24,7 +24,7 @@ use super::{
 use crate::{
     call::{
         ending::{CutOff, InFlight, Signal},
-        fast_path,
+        fast_path::{self, page::PageCall},
         incoming::IncomingCall,
         slot::Slot,
         table::Table,
@@ -143,13 +143,41 @@ impl Calls {
         if method.internal {
             return Err(CallDenial::Client { module: slot.module().clone(), why: "this method is internal" }.into());
         }
-        Ok(self.policy.admit(
-            slot.module(),
-            slot.facts().exposed,
-            request.uri().path(),
-            request.headers(),
-            request.extensions().get::<ClientCertificate>(),
-        )?)
+        self.ask_policy(slot, request.uri().path(), request)
+    }
+
+    fn ask_policy(&self, slot: &Slot, path: &str, request: &Request<Body>) -> Result<Option<Arc<Client>>, CallError> {
+        let certificate = request.extensions().get::<ClientCertificate>();
+        Ok(self.policy.admit(slot.module(), slot.facts().exposed, path, request.headers(), certificate)?)
+    }
+
+    /// Admits a request without a body to the fast path of pages. `path` is the method that it has as a call. Returns `None`
+    /// if it has to take the general path, which waits for its module or refuses it.
+    pub(super) fn admit_page<'a>(
+        &'a self,
+        path: &'a PathAndQuery,
+        request: &Request<Body>,
+        peer: &Peer,
+    ) -> Result<Option<PageCall<'a>>, Status> {
+        let slot = self.table.find(path.path())?;
+        let target = request.uri().path_and_query().map_or(0, |target| target.as_str().len());
+        let size = headers::size(request.headers()) + target;
+        if size > self.max_headers || self.refusing.is_given() || !PageCall::is_possible(slot) {
+            return Ok(None);
+        }
+        let Some(reservation) = self.intake.as_ref().and_then(|intake| intake.reserve_head(size)) else {
+            return Ok(None);
+        };
+        let client = self.ask_policy(slot, path.path(), request).map_err(Status::from);
+        let client = client.inspect_err(|status| slot.service.refused_client(path.path(), status.code()))?;
+        Ok(Some(PageCall {
+            slot,
+            path,
+            requester: self.requester(peer.requester, client.as_deref(), request.headers()),
+            client: client.map(BaggageGuard::of),
+            in_flight: InFlight::new(Some(self.in_flight.token()), peer.cut.clone()),
+            _reservation: reservation,
+        }))
     }
 
     /// Serves a call. `streams` is the executor of the connection, if the call has a stream there.

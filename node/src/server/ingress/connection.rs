@@ -3,6 +3,8 @@
 //! A rule about the address of a client belongs here: the address is known before TLS. Rules about names are in
 //! `security::caller_policy`.
 
+mod lifecycle;
+
 use std::{
     future::poll_fn,
     io,
@@ -10,30 +12,24 @@ use std::{
     sync::{Arc, atomic::AtomicUsize},
 };
 
-use futures_util::FutureExt as _;
+use futures_util::{FutureExt as _, StreamExt as _, stream::FuturesUnordered};
 use hyper_util::{
     rt::{TokioIo, TokioTimer},
     server::conn::auto,
 };
 use parking_lot::Mutex;
-use tokio::{
-    io::{AsyncRead, AsyncWrite},
-    time::{Instant, sleep_until},
-};
+use tokio::io::{AsyncRead, AsyncWrite};
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 use tonic::transport::server::Connected;
 
 use super::{
     LogThrottle,
     calls::{Callers, Peer, network},
-    front::{ConnectionService, Ending, Front},
+    front::{ConnectionService, Front},
     idle_stream::WatchedStream,
 };
 use crate::{
-    call::{
-        activity::Activity,
-        ending::{CutOff, LAST_WORDS},
-    },
+    call::activity::Activity,
     config::IngressSettings,
     context::{requester::Requester, web::Remote},
     link::{CONNECTION_WINDOW, MAX_FORGOTTEN, MAX_HEADERS, MAX_IN_A_FRAME, STREAM_WINDOW},
@@ -41,8 +37,9 @@ use crate::{
         CoalescedWrites, ConnectionTask, MovableStream, PollLoop, Relocation, Runtimes, StreamExecutor, TcpStream,
         YieldOnce,
     },
-    security::{Acceptor, ConnectionLifetime, LifetimeEvent, RemoteEnd},
+    security::{Acceptor, ConnectionLifetime, RemoteEnd},
 };
+use lifecycle::{Lifecycle, Step};
 
 /// The largest headers that are read. Headers over the limit of the settings are refused with a status, so they have to be
 /// read first.
@@ -167,44 +164,35 @@ impl Connection {
         RemoteClient { requester, remote }: RemoteClient,
         activity: Arc<Activity>,
         accepted: Option<RemoteEnd>,
-        mut until: ConnectionLifetime,
+        until: ConnectionLifetime,
     ) where
         S: AsyncRead + AsyncWrite + Connected + Unpin + Send + 'static,
     {
-        let ending = Ending::default();
+        let lifetime = accepted.is_some().then(|| Arc::new(until.clone()));
+        let mut lifecycle = Lifecycle::new(&self, Arc::clone(&activity), until);
         let turn = YieldOnce::default();
-        let calls = CutOff::of_connection(Arc::clone(&activity));
         let service = ConnectionService {
             front: self.front.clone(),
             info: stream.connect_info(),
+            lifetime,
             accepted,
-            ending: ending.clone(),
-            peer: Peer { cut: calls.clone(), requester },
+            ending: lifecycle.ending.clone(),
+            peer: Peer { cut: lifecycle.calls.clone(), requester },
             remote,
-            activity: Arc::clone(&activity),
+            activity,
             streams: streams.clone(),
             turn: turn.clone(),
         };
-        let idle = calls.holders();
-        let spoke = CancellationToken::new();
-        let stream = WatchedStream::new(stream, &self.settings, self.moved, spoke.clone());
+        let idle = lifecycle.calls.holders();
+        let stream = WatchedStream::new(stream, &self.settings, self.moved, lifecycle.spoke.clone());
         let stream = TokioIo::new(CoalescedWrites::new(stream, Some(turn.clone())));
         let http = http(&self.settings, &self.front, streams.clone());
         let inward = PollLoop::with(turn);
         let mut connection = ConnectionTask::new(http.serve_connection_with_upgrades(stream, service), streams);
-        // A client that has sent nothing yet is not told to end its connection. The connection would be closed, with a
-        // call that may be on its way.
-        let mut ends = false;
-        let mut told = false;
-        let mut closed_at = None;
-        let cut = self.cut.child_token();
-        let age = self.settings.max_connection_age.map(|age| age.get().mul_f64(rand::random_range(0.9..1.1)));
-        let mut old = false;
-        let mut is_displaced = false;
-        let mut streams_pass = true;
-        let mut old_at = age.map(|age| Instant::now() + age);
         loop {
-            tokio::select! {
+            // The set polls its future only when that was woken, and not with each request.
+            let mut steps = FuturesUnordered::from_iter([lifecycle.next(idle)]);
+            let step = tokio::select! {
                 biased; // what has come is read first
                 ended = poll_fn(|cx| inward.poll(cx, |cx| connection.poll_unpin(cx))) => {
                     if let Err(error) = ended {
@@ -212,49 +200,12 @@ impl Connection {
                     }
                     return;
                 }
-                () = cut.cancelled(), if closed_at.is_none() => {
-                    if calls.holders() <= idle {
-                        return;
-                    }
-                    calls.cut();
-                    closed_at = Some(Instant::now() + LAST_WORDS);
-                }
-                () = sleep_until(closed_at.unwrap_or_else(Instant::now)), if closed_at.is_some() => return,
-                passes = until.passes() => match passes {
-                    LifetimeEvent::Renew | LifetimeEvent::NoMore => {
-                        ending.give();
-                        ends = true;
-                    }
-                    LifetimeEvent::Over => {
-                        tracing::info!("closed a connection, because its certificate is no longer valid");
-                        return;
-                    }
-                },
-                () = sleep_until(old_at.unwrap_or_else(Instant::now)), if old_at.is_some() => {
-                    if std::mem::replace(&mut old, true) {
-                        old_at = None;
-                        cut.cancel();
-                    } else {
-                        old_at = Some(Instant::now() + self.settings.max_connection_age_grace.get());
-                        ends = true;
-                    }
-                }
-                // The client hears of the end first, since it may have a call on its way.
-                () = activity.displaced.cancelled(), if !is_displaced => {
-                    is_displaced = true;
-                    ends = true;
-                    old = true;
-                    old_at = Some(Instant::now() + LAST_WORDS);
-                }
-                () = self.cut_passing.cancelled(), if streams_pass => {
-                    streams_pass = false;
-                    calls.cut_passing();
-                }
-                () = self.port_closed.cancelled(), if !ends => ends = true,
-                () = spoke.cancelled(), if ends && !told => {
-                    told = true;
-                    if let Some(connection) = connection.connection() { connection.graceful_shutdown(); }
-                }
+                step = steps.next() => step,
+            };
+            match (step, connection.connection()) {
+                (Some(Step::Shutdown), Some(connection)) => connection.graceful_shutdown(),
+                (Some(Step::Shutdown), None) => {}
+                (Some(Step::Close) | None, _) => return,
             }
         }
     }

@@ -32,7 +32,8 @@ const DISCARD_TIME: Duration = Duration::from_millis(200);
 /// The progress of a request, which its answer depends on.
 pub(super) struct Progress {
     version: Version,
-    answered: AnswerGuard,
+    /// `None` for a request without a body.
+    answered: Option<AnswerGuard>,
 }
 
 /// Notifies the request when the answer has been sent, or will never be.
@@ -54,25 +55,25 @@ struct Exchange {
 
 /// Returns a request that outlasts its answer.
 pub(super) fn watch(request: Request<ReceivedBody>) -> (Request<Body>, Progress) {
+    let version = request.version();
+    if request.body().is_end_stream() {
+        return (request.map(|_| Body::empty()), Progress { version, answered: None });
+    }
     let shared = Arc::new(Exchange::default());
-    let progress = Progress { version: request.version(), answered: AnswerGuard(Arc::clone(&shared)) };
-    let request = request.map(|body| {
-        shared.read.store(body.is_end_stream(), Ordering::Relaxed);
-        Body::new(WatchedBody { body: Some(body), shared })
-    });
-    (request, progress)
+    let progress = Progress { version, answered: Some(AnswerGuard(Arc::clone(&shared))) };
+    (request.map(|body| Body::new(WatchedBody { body: Some(body), shared })), progress)
 }
 
 impl Progress {
     /// Returns the answer, in a form that reaches the client even if the request goes on.
     pub(super) fn answer(self, mut response: Response<Body>) -> Response<Body> {
-        if self.answered.0.read.load(Ordering::Relaxed) {
+        let Some(answered) = self.answered.filter(|guard| !guard.0.read.load(Ordering::Relaxed)) else {
             return response;
-        }
+        };
         if self.version < Version::HTTP_2 {
             response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
         }
-        response.map(|body| Body::new(AnswerBody { body, _answered: self.answered }))
+        response.map(|body| Body::new(AnswerBody { body, _answered: answered }))
     }
 }
 

@@ -35,7 +35,7 @@ use crate::{
     context::{error::CallError, web::Remote},
     link::{CARRY, cluster_check, received_body::ReceivedBody},
     machine::{StreamExecutor, YieldOnce},
-    security::{CallPolicy, RemoteEnd},
+    security::{CallPolicy, ConnectionLifetime, RemoteEnd},
     server::plain_http::Answer,
 };
 
@@ -238,6 +238,8 @@ pub(super) struct ConnectionService<I> {
     pub(super) info: I,
     /// The identity of the peer, if it is known.
     pub(super) accepted: Option<RemoteEnd>,
+    /// The life of the certificate of a known peer.
+    pub(super) lifetime: Option<Arc<ConnectionLifetime>>,
     /// Tells calls of other nodes that the connection ends.
     pub(super) ending: Ending,
     pub(super) peer: Peer,
@@ -258,7 +260,12 @@ impl<I: Clone + Send + Sync + 'static> hyper::service::Service<Request<Incoming>
             return Box::pin(ready(Ok(Status::from(CallError::OtherCluster).into_http())));
         }
         let version = request.version();
-        let request = request.map(|body| ReceivedBody::new(body, version));
+        let mut request = request.map(|body| ReceivedBody::new(body, version));
+        match &self.accepted {
+            Some(RemoteEnd::Peer(peer)) => drop(request.extensions_mut().insert(peer.clone())),
+            Some(RemoteEnd::Client(certified)) => drop(request.extensions_mut().insert(certified.clone())),
+            None => {}
+        }
         // A node that forwards a call is not its caller.
         if self.front.callers() == Callers::Nodes {
             let mut request = request.map(Body::new);
@@ -272,15 +279,24 @@ impl<I: Clone + Send + Sync + 'static> hyper::service::Service<Request<Incoming>
             }
             return self.answer(request);
         }
+        // With one request at a time, a turn gathers nothing. And a socket outlasts the loop that gives the turns.
+        if version < Version::HTTP_2 {
+            self.turn.skip();
+        }
         let (mut request, progress) = early_answer::watch(request);
-        request.extensions_mut().insert(self.info.clone());
         let connection = Arc::clone(&self.activity);
         let is_head = request.method() == Method::HEAD;
-        let finish = move |response: Response<Body>| match is_head {
-            true => without_body(response),
-            false => response.map(|body| Body::new(CountedBody::new(body, connection))),
+        let finish = move |response: Response<Body>| {
+            progress.answer(match is_head {
+                true => without_body(response),
+                false => response.map(|body| Body::new(CountedBody::new(body, connection))),
+            })
         };
-        self.answer(request).map_ok(|response| progress.answer(finish(response))).boxed()
+        if let Some((door, site)) = self.site(&request) {
+            return Arc::clone(door).serve(site, request, self.visitor()).map(finish).map(Ok).boxed();
+        }
+        request.extensions_mut().insert(self.info.clone());
+        self.answer(request).map_ok(finish).boxed()
     }
 }
 
@@ -291,21 +307,16 @@ impl<I> ConnectionService<I> {
         Some((door, door.find(request).filter(|_| !self.front.is_api(request.uri().path()))?))
     }
 
+    fn visitor(&self) -> Visitor {
+        Visitor {
+            peer: self.peer.clone(),
+            remote: self.remote,
+            activity: Arc::clone(&self.activity),
+            lifetime: self.lifetime.clone(),
+        }
+    }
+
     fn answer(&self, mut request: Request<Body>) -> BoxFuture<'static, Result<Response<Body>, Infallible>> {
-        match &self.accepted {
-            Some(RemoteEnd::Peer(peer)) => drop(request.extensions_mut().insert(peer.clone())),
-            Some(RemoteEnd::Client(certified)) => drop(request.extensions_mut().insert(certified.clone())),
-            None => {}
-        }
-        if let Some((door, site)) = self.site(&request) {
-            // A socket outlasts the loop that polls its connection, and must not wait for a turn of that.
-            if request.headers().contains_key(header::UPGRADE) {
-                self.turn.skip();
-            }
-            let visitor =
-                Visitor { peer: self.peer.clone(), remote: self.remote, activity: Arc::clone(&self.activity) };
-            return Arc::clone(door).serve(site, request, visitor).map(Ok).boxed();
-        }
         // The node that a page has called has judged its origin.
         if let Some(origin) = self.front.origins.foreign(&request).filter(|_| self.front.callers() == Callers::Clients)
         {

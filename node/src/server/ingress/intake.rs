@@ -65,8 +65,17 @@ pub(super) struct Format {
     pub(super) has_envelopes: bool,
     pub(super) encoding: Option<Encoding>,
     pub(super) translator: Option<Translator>,
-    /// Whether the sender owes each next message of a stream, as it does the parts of an upload by HTTP.
-    pub(super) is_steady: bool,
+    pub(super) pace: Pace,
+}
+
+/// The way in which the messages of a stream come.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Pace {
+    /// The sender may pause between two messages.
+    Free,
+    /// The sender owes each next message, as it does the parts of an upload by HTTP. Up to `ahead` bytes of them may be on
+    /// their way to another node, and count as the request's memory.
+    Steady { ahead: usize },
 }
 
 impl Format {
@@ -74,7 +83,7 @@ impl Format {
     pub(super) fn of_grpc(request: &mut Request) -> Result<Self, CallError> {
         let encoding = request.headers_mut().remove("grpc-encoding");
         let encoding = encoding.map(|name| Encoding::parse(name.as_bytes())).transpose()?.flatten();
-        Ok(Self { has_envelopes: true, encoding, translator: None, is_steady: false })
+        Ok(Self { has_envelopes: true, encoding, translator: None, pace: Pace::Free })
     }
 }
 
@@ -105,6 +114,12 @@ impl Intake {
             .then_some(reservation)
     }
 
+    /// Reserves the memory of a request that has only a head, of this size. Returns `None` as [`Intake::reserve`] does.
+    pub(super) fn reserve_head(&self, size: usize) -> Option<Reservation> {
+        let mut reservation = self.memory.reservation(false);
+        reservation.grow_to(CALL_SIZE + size).ok().map(|()| reservation)
+    }
+
     /// Takes over the body of a request. `is_single` says that its method takes exactly one message.
     ///
     /// # Errors
@@ -117,7 +132,7 @@ impl Intake {
         let mut reservation = self.memory.reservation(!is_single);
         reservation.grow_to(head)?;
         request.headers_mut().remove(http::header::CONTENT_LENGTH);
-        let is_due = is_single || format.is_steady;
+        let is_due = is_single || format.pace != Pace::Free;
         let mut messages = Messages {
             body: mem::take(request.body_mut()),
             unread: Bytes::new(),
@@ -125,6 +140,7 @@ impl Intake {
             max_message: self.max_message,
             timeout: self.timeout,
             head,
+            passed: 0,
             reservation,
             is_due,
             wait: None,
@@ -150,6 +166,8 @@ struct Messages {
     timeout: Duration,
     /// The reserved bytes that are no part of a message.
     head: usize,
+    /// The bytes of a steady stream that may still be on their way.
+    passed: usize,
     /// A stream keeps the room for its largest message, as the buffer of its module does.
     reservation: Reservation,
     /// Whether the sender owes a message, or the rest of one. It may pause between two messages of a stream.
@@ -186,7 +204,11 @@ impl Messages {
             let Some(framed) = messages.envelope().await? else { return Ok(None) };
             let message = messages.decode(framed)?;
             shared.begin();
-            messages.is_due = messages.format.is_steady;
+            if let Pace::Steady { ahead } = messages.format.pace {
+                messages.passed = ahead.min(messages.passed + message.len());
+                messages.reservation.grow_to(messages.head + messages.passed).map_err(CallError::from)?;
+            }
+            messages.is_due = messages.format.pace != Pace::Free;
             messages.wait = None;
             if messages.reservation.bytes() > messages.head + LARGE {
                 messages.reservation.lag(Instant::now() + IDLE, shared.evicted.clone());

@@ -1,17 +1,18 @@
 //! Serves the requests that are for web modules.
 //!
 //! ```text
-//! request ─▶ mount ─▶ one form ─▶ policy ─▶ intake ─▶ call, to wherever the module is ─┬─▶ response
-//!                                                                                      └─▶ event stream, socket
+//!                                          ┌─ no body, and its module is here ─▶ router ─┬─▶ response
+//! request ─▶ mount ─▶ one form ─▶ policy ──┤                                             │
+//!                                          └─ intake ─▶ call, to wherever the module is ─┴─▶ event stream, socket
 //! ```
 
 mod form;
-mod frames;
 pub(crate) mod sockets;
 mod tunnel;
 
 use std::{
     cmp::Reverse,
+    mem,
     pin::Pin,
     sync::Arc,
     task::{Context, Poll, ready},
@@ -19,22 +20,24 @@ use std::{
 
 use bytes::{Bytes, BytesMut};
 use futures_util::{FutureExt as _, StreamExt as _, TryStreamExt as _, future::BoxFuture, stream};
-use http::{StatusCode, Uri};
+use http::{StatusCode, header, uri::PathAndQuery};
 use http_body::{Body as _, Frame};
 use http_body_util::{BodyExt as _, StreamBody};
-use outpost_proto::id::ModuleName;
+use outpost_proto::{id::ModuleName, keys::metadata as keys};
 use tonic::{Status, body::Body};
 
 use super::{
     calls::{Calls, Peer},
-    intake::Format,
+    intake::{Format, Pace},
 };
 use crate::{
-    call::{activity::Activity, retry::replay::MAX_REMEMBERED},
+    call::{activity::Activity, fast_path::page::PageCall, retry::replay::MAX_REMEMBERED},
     context::{
         message::{PREFIX, Request, Response, code_in, put_prefix},
-        web::{self, Exchange, Page, Remote, error::error, mount::Mount},
+        web::{self, Exchange, Page, Remote, error::error, mount::Mount, parts::JoinedParts},
     },
+    link::STREAM_WINDOW,
+    security::ConnectionLifetime,
 };
 use form::Upgrade;
 use sockets::Sockets;
@@ -44,7 +47,7 @@ use sockets::Sockets;
 pub(crate) struct Site {
     mount: Mount,
     /// The path of each [`Exchange`].
-    methods: [Uri; 3],
+    methods: [PathAndQuery; 3],
 }
 
 impl Site {
@@ -71,6 +74,8 @@ pub(super) struct Visitor {
     pub(super) peer: Peer,
     pub(super) remote: Remote,
     pub(super) activity: Arc<Activity>,
+    /// The life of the client's certificate, if it has shown one.
+    pub(super) lifetime: Option<Arc<ConnectionLifetime>>,
 }
 
 impl WebIngress {
@@ -94,33 +99,81 @@ impl WebIngress {
 
     async fn respond(&self, site: &Site, request: Request, visitor: Visitor) -> Result<Response, Status> {
         let (mut head, body) = request.into_parts();
+        // The router might take another one than its mount has (RFC 9112, section 3.2).
+        if head.headers.get_all(header::HOST).iter().nth(1).is_some() {
+            return Err(Status::invalid_argument("the request has several fields `host`"));
+        }
         let remote = form::remote(visitor.remote, self.calls.told_address(&head.headers), &head.headers);
         let upgrade = Upgrade::take(&mut head, body.is_end_stream());
         form::normalize(&mut head, upgrade.is_some());
+        let mut request = Request::from_parts(head, body);
+        if upgrade.is_none()
+            && let Some(response) = self.show(site, &mut request, remote, &visitor.peer).await?
+        {
+            return self.page(response, remote);
+        }
+        // The call is boxed, so that other requests do not carry its size.
+        Box::pin(self.call(site, request, upgrade, remote, visitor)).await
+    }
+
+    /// Has a request answered on the fast path. Returns `None`, and leaves the request, if it can't take that.
+    async fn show(
+        &self,
+        site: &Site,
+        request: &mut Request,
+        remote: Remote,
+        peer: &Peer,
+    ) -> Result<Option<Response>, Status> {
+        if !request.body().is_end_stream() {
+            return Ok(None);
+        }
+        let method = &site.methods[Exchange::Request as usize];
+        let Some(call) = self.calls.admit_page(method, request, peer)? else { return Ok(None) };
+        // The router gets only the extension that it would get on another node.
+        let of_connection = mem::take(request.extensions_mut());
+        request.extensions_mut().insert(remote);
+        let response = call.serve(request).await;
+        *request.extensions_mut() = of_connection;
+        response
+    }
+
+    /// Has a request answered as a call.
+    async fn call(
+        &self,
+        site: &Site,
+        request: Request,
+        upgrade: Option<Upgrade>,
+        remote: Remote,
+        visitor: Visitor,
+    ) -> Result<Response, Status> {
+        let (mut head, body) = request.into_parts();
         // A request of this size can be sent again, if a host does not run it.
         let most = (MAX_REMEMBERED - PREFIX).min(self.max_message) as u64;
         let mut tunnel = None;
         let (exchange, body) = match upgrade {
             Some(upgrade) => {
-                let (opening, inbound) = tunnel::prepare(upgrade, self.sockets.seat()?, visitor.activity);
+                let (opening, inbound) =
+                    tunnel::prepare(upgrade, self.sockets.seat(remote.address)?, visitor.activity, visitor.lifetime);
                 tunnel = Some(opening);
                 (Exchange::Upgrade, framed(inbound, self.max_message))
             }
             None if body.size_hint().exact().is_some_and(|size| size <= most) => (Exchange::Request, body),
-            None => (Exchange::Upload, framed(body, self.max_message)),
+            None => (Exchange::Upload, framed(JoinedParts::of(body), self.max_message)),
         };
-        web::wrap_request(&mut head, site.methods[exchange as usize].clone(), remote);
+        web::wrap_request(&mut head, site.methods[exchange as usize].clone().into(), remote);
 
         let mut request = Request::from_parts(head, body);
         let calls = if tunnel.is_some() { &self.upgrades } else { &self.calls };
         let has_envelopes = exchange != Exchange::Request;
-        let format = Format { has_envelopes, encoding: None, translator: None, is_steady: true };
+        let is_here = calls.table.find(request.uri().path()).is_ok_and(|slot| PageCall::is_possible(slot));
+        let ahead = if is_here { 0 } else { STREAM_WINDOW as usize };
+        let format = Format { has_envelopes, encoding: None, translator: None, pace: Pace::Steady { ahead } };
         let admitted = calls.admit(&mut request, |_| Ok(format))?;
         // They would not reach a module on another node.
         request.extensions_mut().clear();
         let (mut head, body) = calls.serve(admitted, request, None, visitor.peer).await.into_parts();
 
-        let Some(Page { status, is_events, .. }) = Page::of(&head.headers) else {
+        let Some(Page { status, .. }) = Page::of(&head.headers) else {
             return Err(Status::from_header_map(&head.headers).unwrap_or_else(|| Status::internal("it is no page")));
         };
         head.status = status;
@@ -128,9 +181,15 @@ impl WebIngress {
         if let Some(tunnel) = tunnel.filter(|_| status == StatusCode::SWITCHING_PROTOCOLS) {
             return Ok(tunnel.open(head, body, &self.sockets));
         }
-        let turn =
-            is_events.then(|| self.sockets.seat()).transpose()?.map(|seat| async move { seat.turn().await }.boxed());
-        Ok(Response::from_parts(head, Body::new(PageBody { body, turn })))
+        self.page(Response::from_parts(head, body), remote)
+    }
+
+    /// Returns a response as its client gets it.
+    fn page(&self, response: Response, remote: Remote) -> Result<Response, Status> {
+        let is_events = web::is_events(response.headers().get(header::CONTENT_TYPE));
+        let seat = is_events.then(|| self.sockets.seat(remote.address)).transpose()?;
+        let turn = seat.map(|seat| async move { seat.turn().await }.boxed());
+        Ok(response.map(|body| Body::new(PageBody { body, turn })))
     }
 }
 
@@ -163,9 +222,11 @@ impl http_body::Body for PageBody {
         }
         let Some(mut frame) = ready!(Pin::new(&mut self.body).poll_frame(cx)?) else { return Poll::Ready(None) };
         Poll::Ready(match frame.trailers_mut() {
-            // A node has cut the call off. A browser opens an event stream again, and must not take half a page for all.
+            // A browser opens an event stream again after a move or a stop. Anything else must not pass for a whole body.
             Some(cut) if code_in(cut).is_some() => {
-                self.turn.is_none().then(|| Err(Status::aborted("the call was cut off")))
+                let is_planned =
+                    cut.get(keys::REASON).is_some_and(|reason| reason == "moved" || reason == "node-stops");
+                (self.turn.is_none() || !is_planned).then(|| Err(Status::aborted("the call was cut off")))
             }
             Some(trailers) => {
                 web::unescape(trailers);

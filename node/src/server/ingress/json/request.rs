@@ -17,6 +17,7 @@ use crate::{
         error::CallError,
         message::{Request, Response},
     },
+    server::ingress::intake::Pace,
     server::ingress::intake::{Format, Translator},
 };
 
@@ -136,7 +137,7 @@ impl Translation {
         grpc_headers(request.headers_mut())?;
         *request.method_mut() = Verb::POST;
         *request.version_mut() = Version::HTTP_2;
-        Ok(Format { has_envelopes, encoding, translator, is_steady: false })
+        Ok(Format { has_envelopes, encoding, translator, pace: Pace::Free })
     }
 
     /// Refuses fields of the request in the URL of a Connect call, which would be dropped.

@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 
 use data_encoding::BASE64;
-use http::{HeaderMap, HeaderValue, Method, Version, header, request};
+use http::{HeaderMap, HeaderValue, Method, Uri, Version, header, request};
 use hyper::{ext::Protocol, upgrade::OnUpgrade};
 
 use crate::context::{message::Request, web::Remote};
@@ -52,14 +52,16 @@ pub(super) fn remote(of_connection: Remote, told: Option<IpAddr>, fields: &Heade
     }
 }
 
-/// Leaves a `host`, one `cookie`, and nothing that belongs to the connection.
+/// Leaves a target without a host, a `host`, one `cookie`, and nothing that belongs to the connection.
 pub(super) fn normalize(head: &mut request::Parts, upgrades: bool) {
     let fields = &mut head.headers;
     if let Some(Ok(host)) =
         head.uri.authority().and_then(|it| it.as_str().rsplit('@').next()).map(HeaderValue::from_str)
     {
         fields.insert(header::HOST, host);
+        head.uri = head.uri.path_and_query().cloned().map(Uri::from).unwrap_or_default();
     }
+    head.version = Version::HTTP_11;
     if fields.get_all(header::COOKIE).iter().nth(1).is_some() {
         let cookies: Vec<&[u8]> = fields.get_all(header::COOKIE).iter().map(HeaderValue::as_bytes).collect();
         if let Ok(joined) = HeaderValue::from_bytes(&cookies.join(&b"; "[..])) {

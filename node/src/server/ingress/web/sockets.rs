@@ -1,6 +1,8 @@
 //! Counts the WebSockets and event streams of a node, and ends them one after the other when it stops.
 
 use std::{
+    collections::{HashMap, hash_map::Entry},
+    net::IpAddr,
     sync::{Arc, OnceLock},
     time::Duration,
 };
@@ -15,22 +17,24 @@ use tokio_util::{
     task::{TaskTracker, task_tracker::TaskTrackerToken},
 };
 
-use crate::{call::ending::LAST_WORDS, context::error::CallError};
+use crate::{call::ending::LAST_WORDS, context::error::CallError, server::ingress::calls::network};
 
 /// The average time between the ends of two sockets, if the stop has that much.
 const PACE: Duration = Duration::from_millis(1);
 
 #[derive(Debug)]
 pub(crate) struct Sockets {
-    open: TaskTracker,
     most: usize,
-    leave: Arc<Leave>,
+    seats: Arc<Occupancy>,
     tasks: Mutex<JoinSet<()>>,
 }
 
 #[derive(Debug, Default)]
-struct Leave {
-    begun: CancellationToken,
+struct Occupancy {
+    taken: TaskTracker,
+    /// The number of seats of each client that has one.
+    of_clients: Mutex<HashMap<u128, usize>>,
+    leaving: CancellationToken,
     /// The time over which the ends are spread.
     spread: OnceLock<Duration>,
 }
@@ -38,22 +42,30 @@ struct Leave {
 /// The place of one socket.
 #[derive(Debug)]
 pub(super) struct Seat {
-    _open: TaskTrackerToken,
-    leave: Arc<Leave>,
+    _taken: TaskTrackerToken,
+    client: u128,
+    seats: Arc<Occupancy>,
 }
 
 impl Sockets {
     pub(crate) fn new(most: usize) -> Arc<Self> {
-        Arc::new(Self { open: TaskTracker::new(), most, leave: Arc::default(), tasks: Mutex::default() })
+        Arc::new(Self { most, seats: Arc::default(), tasks: Mutex::default() })
     }
 
     pub(crate) fn count(&self) -> usize {
-        self.open.len()
+        self.seats.taken.len()
     }
 
-    pub(super) fn seat(&self) -> Result<Seat, CallError> {
-        let seat = Seat { _open: self.open.token(), leave: Arc::clone(&self.leave) };
-        if self.count() > self.most { Err(CallError::TooManySockets { most: self.most }) } else { Ok(seat) }
+    /// Gives a client a seat. One client gets seven eighths of them at most, so that it can't keep all others out.
+    pub(super) fn seat(&self, address: IpAddr) -> Result<Seat, CallError> {
+        let client = network(address);
+        let mut of_clients = self.seats.of_clients.lock();
+        let own = of_clients.get(&client).copied().unwrap_or_default();
+        if self.count() >= self.most || own >= self.most - self.most / 8 {
+            return Err(CallError::TooManySockets { most: self.most });
+        }
+        of_clients.insert(client, own + 1);
+        Ok(Seat { _taken: self.seats.taken.token(), client, seats: Arc::clone(&self.seats) })
     }
 
     /// Runs the task of a socket. It ends with the node at the latest.
@@ -67,20 +79,31 @@ impl Sockets {
     /// that opens later lasts as long at most.
     pub(crate) async fn end_in_turn(&self, limit: Duration) {
         let count = u32::try_from(self.count()).unwrap_or(u32::MAX);
-        let spread = *self.leave.spread.get_or_init(|| limit.min(PACE * count));
-        self.leave.begun.cancel();
-        self.open.close();
+        let spread = *self.seats.spread.get_or_init(|| limit.min(PACE * count));
+        self.seats.leaving.cancel();
+        self.seats.taken.close();
         // The stop cuts off what is left.
-        let _ = timeout(spread + LAST_WORDS, self.open.wait()).await;
+        let _ = timeout(spread + LAST_WORDS, self.seats.taken.wait()).await;
     }
 }
 
 impl Seat {
     /// Waits until it is this socket's turn to end.
     pub(super) async fn turn(&self) {
-        self.leave.begun.cancelled().await;
-        let spread = self.leave.spread.get().copied().unwrap_or_default();
+        self.seats.leaving.cancelled().await;
+        let spread = self.seats.spread.get().copied().unwrap_or_default();
         // The timer is boxed, so that an idle socket does not carry its size.
         Box::pin(sleep(spread.mul_f64(rand::random()))).await;
+    }
+}
+
+impl Drop for Seat {
+    fn drop(&mut self) {
+        if let Entry::Occupied(mut own) = self.seats.of_clients.lock().entry(self.client) {
+            *own.get_mut() -= 1;
+            if *own.get() == 0 {
+                own.remove();
+            }
+        }
     }
 }

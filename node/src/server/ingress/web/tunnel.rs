@@ -3,7 +3,7 @@
 //! Whoever reads the request's body reads the socket itself. A task writes the response's body to the socket, and closes a
 //! WebSocket with code 1012 when its node stops, or its module moves.
 
-use std::{io, sync::Arc};
+use std::{future::pending, io, sync::Arc};
 
 use bytes::Bytes;
 use futures_util::{FutureExt as _, TryFutureExt as _, TryStreamExt as _};
@@ -20,13 +20,16 @@ use tonic::body::Body;
 
 use super::{
     form::Upgrade,
-    frames::{CLOSE, Position},
     sockets::{Seat, Sockets},
 };
 use crate::{
     call::{activity::Activity, ending::LAST_WORDS},
-    context::message::{Response, broken_off},
+    context::{
+        message::{Response, broken_off},
+        web::frames::{CLOSE, Position},
+    },
     machine::ReadBody,
+    security::{ConnectionLifetime, LifetimeEvent},
 };
 
 type Socket = TokioIo<Upgraded>;
@@ -36,15 +39,21 @@ pub(super) struct Opening {
     upgrade: Upgrade,
     seat: Seat,
     connection: Arc<Activity>,
+    lifetime: Option<Arc<ConnectionLifetime>>,
     reader: oneshot::Sender<ReadHalf<Socket>>,
 }
 
 /// Returns the socket, and a body with the bytes that its client will send.
-pub(super) fn prepare(upgrade: Upgrade, seat: Seat, connection: Arc<Activity>) -> (Opening, Body) {
+pub(super) fn prepare(
+    upgrade: Upgrade,
+    seat: Seat,
+    connection: Arc<Activity>,
+    lifetime: Option<Arc<ConnectionLifetime>>,
+) -> (Opening, Body) {
     let (reader, opened) = oneshot::channel();
     let frames = opened.map_err(io::Error::other).map_ok(|reader| BodyStream::new(ReadBody::new(reader)));
     let frames = frames.try_flatten_stream().map_err(|_| broken_off("the client's socket has broken"));
-    (Opening { upgrade, seat, connection, reader }, Body::new(StreamBody::new(frames)))
+    (Opening { upgrade, seat, connection, lifetime, reader }, Body::new(StreamBody::new(frames)))
 }
 
 impl Opening {
@@ -61,7 +70,7 @@ impl Opening {
     }
 
     async fn run(self, outbound: Body) {
-        let Self { upgrade, seat, connection, reader } = self;
+        let Self { upgrade, seat, connection, lifetime, reader } = self;
         let Ok(socket) = upgrade.socket.await else { return };
         let (read_half, socket) = split(TokioIo::new(socket));
         // The call may have ended.
@@ -72,10 +81,20 @@ impl Opening {
             copied = tunnel.copy() => matches!(copied, Ok(End::Cut)),
             () = seat.turn() => true,
             () = connection.displaced.cancelled() => return,
+            () = revoked(lifetime) => return,
         };
         // The client may not read or answer. The wait is boxed, so that an idle socket does not carry its size.
         let _ = Box::pin(timeout(LAST_WORDS, tunnel.close(is_ours && upgrade.is_websocket))).await;
     }
+}
+
+/// Waits until a client's certificate is trusted no more. The task of its connection does not outlast an upgrade.
+async fn revoked(lifetime: Option<Arc<ConnectionLifetime>>) {
+    let Some(mut lifetime) = lifetime.map(|lifetime| Box::new(Arc::unwrap_or_clone(lifetime))) else {
+        return pending().await;
+    };
+    // The wait is boxed, so that other sockets do not carry its size.
+    while Box::pin(lifetime.passes()).await != LifetimeEvent::Over {}
 }
 
 struct Tunnel {

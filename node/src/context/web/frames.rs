@@ -1,11 +1,11 @@
 //! Finds the places between the frames of a WebSocket (RFC 6455, section 5.2), where a node may put one of its own. Pure.
 
 /// A frame that closes a socket with code 1012, "service restart". A client should connect again after it.
-pub(super) const CLOSE: [u8; 4] = [0x88, 2, 0x03, 0xf4];
+pub(crate) const CLOSE: [u8; 4] = [0x88, 2, 0x03, 0xf4];
 
 /// The place in the bytes that a server sends.
 #[derive(Debug, Default)]
-pub(super) struct Position {
+pub(crate) struct Position {
     head: [u8; 14],
     /// The bytes of the current frame's head that have passed, while it is not whole.
     have: usize,
@@ -14,19 +14,25 @@ pub(super) struct Position {
 }
 
 impl Position {
-    pub(super) fn is_between_frames(&self) -> bool {
+    pub(crate) fn is_between_frames(&self) -> bool {
         self.have == 0 && self.payload == 0
     }
 
-    /// Lets all bytes pass.
-    pub(super) fn pass(&mut self, mut bytes: &[u8]) {
-        while !bytes.is_empty() {
-            bytes = &bytes[self.step(bytes)..];
+    /// Lets all bytes pass. Returns how many of them belong to frames that are whole now.
+    pub(crate) fn pass(&mut self, bytes: &[u8]) -> usize {
+        let mut passed = 0;
+        let mut whole = 0;
+        while passed < bytes.len() {
+            passed += self.step(&bytes[passed..]);
+            if self.is_between_frames() {
+                whole = passed;
+            }
         }
+        whole
     }
 
     /// Lets bytes pass until the current frame is whole. Returns their number.
-    pub(super) fn finish_frame(&mut self, bytes: &[u8]) -> usize {
+    pub(crate) fn finish_frame(&mut self, bytes: &[u8]) -> usize {
         let mut passed = 0;
         while passed < bytes.len() && !self.is_between_frames() {
             passed += self.step(&bytes[passed..]);
@@ -83,7 +89,7 @@ mod tests {
         let ends: Vec<usize> = (0..=frames.len()).map(|count| frames[..count].concat().len()).collect();
         for cut in 0..=all.len() {
             let mut position = Position::default();
-            position.pass(&all[..cut]);
+            assert_eq!(Some(&position.pass(&all[..cut])), ends.iter().rfind(|end| **end <= cut));
             assert_eq!(position.is_between_frames(), ends.contains(&cut));
             assert_eq!(Some(&(cut + position.finish_frame(&all[cut..]))), ends.iter().find(|end| **end >= cut));
         }

@@ -1,0 +1,124 @@
+//! Answers with pages, and takes their forms. The templates are in `templates/`.
+
+use std::sync::Arc;
+
+use askama::Template;
+use axum::{
+    Extension, Form,
+    extract::{Path, State},
+    response::{Html, Redirect},
+};
+use serde::Deserialize;
+use tonic::Status;
+
+use super::{PageError, Shop, session::Session};
+use crate::{
+    check,
+    money::BASE_CURRENCY,
+    orders::STATUSES,
+    v1::{
+        Address, Card, CartAddRequest, CartGetRequest, CartLine, CatalogListRequest, Money, Order, OrderStatus,
+        PlaceOrderRequest, Product,
+    },
+};
+
+#[derive(Template)]
+#[template(path = "home.html")]
+struct Home {
+    products: Vec<Product>,
+    lines: Vec<CartLine>,
+    /// The idempotency key of the order that this page may place. So a second click orders nothing more.
+    key: u64,
+}
+
+#[derive(Template)]
+#[template(path = "order.html")]
+struct OrderPage<'a> {
+    order: &'a Order,
+}
+
+/// The part of an order's page that changes.
+#[derive(Template)]
+#[template(path = "progress.html")]
+pub(super) struct Progress<'a> {
+    pub(super) order: &'a Order,
+}
+
+#[derive(Deserialize)]
+pub(super) struct Addition {
+    product_id: String,
+}
+
+#[derive(Deserialize)]
+pub(super) struct Purchase {
+    key: String,
+    recipient: String,
+    street: String,
+    postcode: String,
+    city: String,
+    country_code: String,
+    card: String,
+}
+
+pub(super) async fn home(
+    State(shop): State<Arc<Shop>>,
+    Extension(Session { user_id }): Extension<Session>,
+) -> Result<Html<String>, PageError> {
+    let products = shop.catalog.list(CatalogListRequest::default()).await?.into_inner().products;
+    let lines = shop.cart.get(CartGetRequest { user_id }).await?.into_inner().lines;
+    page(&Home { products, lines, key: rand::random() })
+}
+
+pub(super) async fn add(
+    State(shop): State<Arc<Shop>>,
+    Extension(Session { user_id }): Extension<Session>,
+    Form(Addition { product_id }): Form<Addition>,
+) -> Result<Redirect, PageError> {
+    shop.cart.add(CartAddRequest { user_id, product_id, quantity: 1 }).await?;
+    Ok(Redirect::to("/"))
+}
+
+pub(super) async fn buy(
+    State(shop): State<Arc<Shop>>,
+    Extension(Session { user_id }): Extension<Session>,
+    Form(purchase): Form<Purchase>,
+) -> Result<Redirect, PageError> {
+    let Purchase { key, recipient, street, postcode, city, country_code, card } = purchase;
+    let request = PlaceOrderRequest {
+        user_id,
+        currency_code: BASE_CURRENCY.to_owned(),
+        address: Some(Address { recipient, street, city, postcode, country_code }),
+        card: Some(Card { number: card, expiry_month: 12, expiry_year: 2099 }),
+        idempotency_key: Some(key),
+    };
+    let order = check::answered("order", shop.checkout.place_order(request).await?.into_inner().order)?;
+    Ok(Redirect::to(&format!("/orders/{}", order.id)))
+}
+
+pub(super) async fn order(
+    State(shop): State<Arc<Shop>>,
+    Extension(session): Extension<Session>,
+    Path(id): Path<String>,
+) -> Result<Html<String>, PageError> {
+    page(&OrderPage { order: &shop.order(&session, &id).await? })
+}
+
+fn page(template: &impl Template) -> Result<Html<String>, PageError> {
+    Ok(Html(template.render().map_err(|error| Status::internal(error.to_string()))?))
+}
+
+impl Home {
+    fn name_of<'a>(&'a self, line: &'a CartLine) -> &'a str {
+        self.products.iter().find(|product| product.id == line.product_id).map_or(&line.product_id, |it| &it.name)
+    }
+}
+
+fn dollars(money: &Option<Money>) -> String {
+    let cents = money.as_ref().map_or(0, |money| money.minor_units);
+    format!("${}.{:02}", cents / 100, cents % 100)
+}
+
+/// Returns each status, and whether the order has reached it.
+fn steps(order: &Order) -> [(OrderStatus, bool); STATUSES.len()] {
+    STATUSES.map(|status| (status, status <= order.status()))
+}

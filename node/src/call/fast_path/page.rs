@@ -1,0 +1,145 @@
+//! Serves a client's request for a page by the web module on this node.
+//!
+//! Most requests have no body, and their module is here. Such a request does not take the form of a call: the router gets
+//! it as it is, and the client gets the router's response. It passes the same admission, and is counted in the same way.
+
+use std::{future::poll_fn, mem, pin::pin, sync::Arc, task::Context};
+
+use arc_swap::Guard;
+use http::{Extensions, HeaderMap, uri::PathAndQuery};
+use tonic::{Code, Status, body::Body};
+
+use crate::{
+    call::{dispatch::response::CallBody, ending::InFlight, memory::Reservation, slot::Slot, target::Target},
+    context::{
+        CallContext,
+        call_path::CallPath,
+        caller::BaggageGuard,
+        error::CallError,
+        message::{Request, Response},
+        origin::Origin,
+        requester::Requester,
+        web::{self, Page},
+    },
+    host::{
+        admission::{AdmissionRequest, WaitingRequest},
+        fair_queue::Claim,
+        gate::Pass,
+        local::GrpcService,
+    },
+    observe::{
+        figures::{Locality, Source},
+        observation::{CallStart, Callee},
+        recorder::{CallLocation, CallRecorder},
+    },
+};
+
+/// A request without a body, which the policy allows.
+pub(crate) struct PageCall<'a> {
+    pub(crate) slot: &'a Arc<Slot>,
+    /// The method that the request has as a call.
+    pub(crate) path: &'a PathAndQuery,
+    pub(crate) requester: Requester,
+    pub(crate) client: Option<BaggageGuard>,
+    pub(crate) in_flight: InFlight,
+    /// The request counts against the node's memory until its answer begins.
+    pub(crate) _reservation: Reservation,
+}
+
+impl PageCall<'_> {
+    /// Returns whether the module of a slot is here, and would take a request now.
+    pub(crate) fn is_possible(slot: &Slot) -> bool {
+        matches!(&**slot.target(), Target::Local(local) if !local.gate.is_closing())
+    }
+
+    /// Has the router answer. Returns `None` if it did not run, and the request has to take the general path.
+    ///
+    /// # Errors
+    /// The module has no room, has panicked or was cut off, or a layer has refused the request.
+    /// # Cancel safety
+    /// Dropping the future, or the body of the response, ends the call.
+    pub(crate) async fn serve(mut self, request: &mut Request) -> Result<Option<Response>, Status> {
+        let Self { slot, path, requester, .. } = self;
+        let verb = request.method().clone();
+        let module = &slot.facts().observer;
+        let series = slot.service.series(path.path(), Source::Clients.as_str());
+        let mut recorder = CallRecorder::open(module, Origin::Client, true, Some(series));
+        let baggage = self.client.as_ref().map(BaggageGuard::id);
+        let headers = request.headers_mut();
+        let start = CallStart { module, path: path.path(), origin: Origin::Client, baggage, headers };
+        recorder.own(start.if_needed(|| Callee::Here));
+        let mut context = CallContext::of_carried(0, CallPath::default(), baggage, None)?;
+        if let Some(observation) = &recorder.location().observation {
+            context = observation.context(context);
+        }
+
+        self.in_flight.run();
+        let ended = {
+            let mut running = pin!(run(slot, path.path(), context, requester, recorder.location(), request));
+            let stops = || Err(CallError::NodeStops { module: slot.module().clone() }.into());
+            poll_fn(|cx| match running.as_mut().poll(cx) {
+                ended if ended.is_ready() => ended,
+                _ => self.in_flight.poll_cut(cx).map(|()| stops()),
+            })
+            .await
+        };
+        let Some((response, pass)) = ended.inspect_err(|status| recorder.close(status.code()))? else {
+            recorder.withdraw(Code::Unavailable);
+            return Ok(None);
+        };
+
+        let (mut head, body) = response.into_parts();
+        let route = web::take_route(&mut head, &verb);
+        let page = Page::of_response(&head, route.as_deref());
+        recorder.answered(page, |route| slot.service.route(route));
+        recorder.close(web::error::code_of(page.status));
+        let mut body = CallBody::new(body, Arc::clone(slot), path.clone(), context);
+        body.may_be_endless = page.is_endless();
+        body.pass = Some(pass);
+        body.in_flight = Some(self.in_flight);
+        body.client = self.client;
+        Ok(Some(Response::from_parts(head, Body::new(body))))
+    }
+}
+
+/// Admits the request and runs it. Takes it only then.
+async fn run(
+    slot: &Slot,
+    path: &str,
+    context: CallContext,
+    requester: Requester,
+    location: &CallLocation,
+    request: &mut Request,
+) -> Result<Option<(Response, Pass)>, Status> {
+    let target = Guard::into_inner(slot.target());
+    let Some(local) = target.here() else { return Ok(None) };
+    let Some(router) = local.local_trait::<dyn GrpcService>() else { return Ok(None) };
+    let call = AdmissionRequest {
+        shard: slot.shard(),
+        path,
+        context,
+        origin: Origin::Client,
+        claim: Claim { requester, is_stream: false },
+        locality: Locality::Local,
+        location,
+    };
+    let Some(mut execution) = local.admit(&call, request, || slot.leaves(local)).await? else { return Ok(None) };
+    let response = execution.call(router, mem::take(request)).await?;
+    Ok(Some((response, execution.pass)))
+}
+
+/// A request without a body.
+impl WaitingRequest for Request {
+    fn size(&mut self, _: &mut Context<'_>) -> usize {
+        0
+    }
+
+    fn intercept(
+        &mut self,
+        layers: impl FnOnce(&mut HeaderMap, Extensions) -> Result<Extensions, Status>,
+    ) -> Result<(), Status> {
+        let extensions = mem::take(self.extensions_mut());
+        *self.extensions_mut() = layers(self.headers_mut(), extensions)?;
+        Ok(())
+    }
+}

@@ -1,0 +1,99 @@
+//! A router that was written for `axum::serve` gives the same answers as a module, over every way that a request can take.
+
+use std::{convert::Infallible, net::SocketAddr};
+
+use axum::{
+    body::{Body, Bytes},
+    extract::Request,
+};
+use futures_util::{StreamExt as _, stream};
+use http::Version;
+use http_body_util::BodyExt as _;
+use outpost::{Budget, Module};
+use outpost_testkit::within;
+use outpost_tests::cluster::nodes;
+use tokio::{net::TcpListener, task::JoinSet};
+
+use crate::web::{answer, ask, echoes, plain, router, send, socket, start};
+
+fn requests() -> Vec<Request> {
+    let form =
+        format!("--b\r\ncontent-disposition: form-data; name=\"file\"\r\n\r\n{}\r\n--b--\r\n", "x".repeat(1 << 20));
+    let chunks = stream::repeat(Ok::<_, Infallible>(Bytes::from(vec![0; 50_000]))).take(200);
+    let forged = ask("PUT", "/show").header("grpc-timeout", "1n").header("outpost-hops", "9").header("web-head", "x");
+    let requests = [
+        ask("GET", "/show?a=%20b")
+            .header("cookie", "a=b")
+            .header("origin", "https://other.example")
+            .body(Body::empty()),
+        forged.header("content-type", "text/plain").body(Body::from("text")),
+        ask("POST", "/show").body(Body::from_stream(chunks)),
+        ask("POST", "/parts").header("content-type", "multipart/form-data; boundary=b").body(Body::from(form)),
+        ask("GET", "/large").header("accept-encoding", "gzip").body(Body::empty()),
+        ask("OPTIONS", "/orders/7")
+            .header("origin", "https://other.example")
+            .header("access-control-request-method", "PUT")
+            .body(Body::empty()),
+        ask("POST", "/login").body(Body::empty()),
+        ask("HEAD", "/orders/7").body(Body::empty()),
+        ask("DELETE", "/orders/7").body(Body::empty()),
+    ];
+    let paths = ["/orders/7", "/orders/x", "/nothing", "/large", "/missing", "/echo"];
+    requests.into_iter().map(Result::unwrap).chain(paths.map(plain)).collect()
+}
+
+fn by(version: Version, mut request: Request) -> Request {
+    *request.version_mut() = version;
+    request
+}
+
+/// Goes through what has more than one request, or no end. This holds for `axum::serve` too.
+async fn converse(at: SocketAddr, version: Version) {
+    let mut tasks = JoinSet::new();
+    let first = send(at, by(version, plain("/visits")), &mut tasks).await;
+    let cookie = first.headers()["set-cookie"].to_str().unwrap().split(';').next().unwrap();
+    let second = ask("GET", "/visits").header("cookie", cookie).body(Body::empty()).unwrap();
+    assert!(answer(at, by(version, second)).await.ends_with(" 2"));
+
+    let mut events = send(at, by(version, plain("/events")), &mut tasks).await;
+    let event = within("an event", events.frame()).await.unwrap().unwrap();
+    assert_eq!(event.into_data().unwrap(), "data: a\n\n");
+
+    echoes(&mut socket(at).await.unwrap()).await;
+}
+
+async fn compare(register: fn(Module) -> Module) {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let bare = listener.local_addr().unwrap();
+    let mut tasks = JoinSet::new();
+    tasks.spawn(axum::serve(listener, router()).into_future());
+    let (_cluster, addresses) = start(nodes(1), register).await;
+    for version in [Version::HTTP_11, Version::HTTP_2] {
+        converse(bare, version).await;
+        for at in addresses {
+            converse(at, version).await;
+            for (request, same) in requests().into_iter().zip(requests()) {
+                let asked = format!("{} {} by {version:?}", request.method(), request.uri());
+                // By HTTP/2, only a node gives the router the form of HTTP/1.1.
+                let sees_form = ["/show", "/echo"].contains(&request.uri().path());
+                let same = by(if sees_form { Version::HTTP_11 } else { version }, same);
+                assert_eq!(answer(at, by(version, request)).await, answer(bare, same).await, "{asked}");
+            }
+        }
+    }
+    for at in addresses {
+        let cookies = ask("GET", "/show").version(Version::HTTP_2).header("cookie", "a=b").header("cookie", "c=d");
+        assert!(answer(at, cookies.body(Body::empty()).unwrap()).await.contains(r#"["a=b; c=d"]"#));
+        assert!(answer(at, plain("/who")).await.ends_with("127.0.0.1 false"));
+    }
+}
+
+#[tokio::test]
+async fn router_answers_as_it_does_behind_axum_serve_by_each_protocol_and_node() {
+    compare(|site| site).await;
+}
+
+#[tokio::test]
+async fn router_on_threads_of_its_own_answers_the_same() {
+    compare(|site| site.budget(Budget::new().concurrency(4).threads(1))).await;
+}
