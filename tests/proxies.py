@@ -5,6 +5,7 @@
 
 import argparse
 import collections
+import http.cookiejar
 import itertools
 import re
 import subprocess
@@ -12,12 +13,15 @@ import sys
 import threading
 import time
 import types
+import urllib.parse
+import urllib.request
 import uuid
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import grpc
 from shop_client import Stubs, check, step
+from websockets.sync.client import connect
 
 TIMEOUT_S = 30
 UPLOADS = 20
@@ -103,6 +107,34 @@ def calls(pb, channels):
         check(codes == {"INVALID_ARGUMENT": UPLOADS}, f"{UPLOADS} uploads are refused with {dict(codes)}")
 
 
+class Buyer:
+    """A session of the storefront."""
+
+    def __init__(self, site):
+        self.site, self.cookies = site, http.cookiejar.CookieJar()
+        cookies = urllib.request.HTTPCookieProcessor(self.cookies)
+        self._opener = urllib.request.build_opener(urllib.request.ProxyHandler({}), cookies)
+
+    def post(self, path, **form):
+        """Returns the address and the text of the page that the form leads to."""
+        with self._opener.open(f"http://{self.site}{path}", urllib.parse.urlencode(form).encode(), TIMEOUT_S) as page:
+            return page.url, page.read().decode()
+
+
+def pages(sites):
+    address = {"recipient": "Ada", "street": "A 1", "postcode": "10115", "city": "Berlin", "country_code": "DE"}
+    for name, site in sites.items():
+        step(f"pages through {name}")
+        buyer = Buyer(site)
+        check("1 × Enamel Mug" in buyer.post("/cart", product_id="mug")[1], "a form fills the cart of its session")
+        url, _ = buyer.post("/orders", key="1", card="4111111111111111", **address)
+        (cookie,) = buyer.cookies
+        headers = {"cookie": f"theme=dark; session={cookie.value}"}
+        with connect(f"ws{url[4:]}/live", additional_headers=headers, proxy=None) as socket:
+            check("Placed" in socket.recv(TIMEOUT_S), "a WebSocket has the order")
+            check(socket.ping().wait(TIMEOUT_S), "it answers a ping")
+
+
 def streams(pb, channels, command):
     watch = loop_of_the_page(time)
     some = next(iter(channels.values()))
@@ -130,7 +162,7 @@ def streams(pb, channels, command):
         check(all(messages.result() == [1, 2, 3, 4, 5] for _, messages in of_proxy), "all messages came, each once")
 
 
-def load(pb, channels):
+def load(pb, channels, sites):
     done = threading.Event()
 
     def call(channel):
@@ -143,14 +175,25 @@ def load(pb, channels):
                 codes[f"{error.code().name}: {error.details()}"] += 1
         return codes
 
-    with ThreadPoolExecutor(len(channels) * CALLERS) as threads:
-        callers = {name: [threads.submit(call, channel) for _ in range(CALLERS)] for name, channel in channels.items()}
+    def browse(site):
+        codes = collections.Counter()
+        while not done.wait(0.02):
+            try:
+                page = Buyer(site).post("/cart", product_id="mug")[1]
+                codes["OK" if "1 × Enamel Mug" in page else "another cart"] += 1
+            except OSError as error:
+                codes[str(error)] += 1
+        return codes
+
+    with ThreadPoolExecutor(len(channels) * (CALLERS + 1)) as threads:
+        callers = {f"calls through {name}": [threads.submit(call, it) for _ in range(CALLERS)] for name, it in channels.items()}
+        callers |= {f"forms through {name}": [threads.submit(browse, site)] for name, site in sites.items()}
         step("calling")
         sys.stdin.read()
         done.set()
     for name, of_proxy in callers.items():
         codes = sum((caller.result() for caller in of_proxy), collections.Counter())
-        check(list(codes) == ["OK"], f"calls through {name} ended with {dict(codes)}")
+        check(list(codes) == ["OK"], f"{name} ended with {dict(codes)}")
 
 
 def errors_of_modules(pb, channels):
@@ -183,23 +226,24 @@ def wait_for_route(pb, channel):
 
 def main():
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--proxy", action="append", required=True, help="NAME=HOST:PORT; may be given many times")
+    parser.add_argument("--proxy", action="append", required=True, help="NAME=HOST:PORT[,HOST:PORT of pages]; may be given many times")
     parser.add_argument("--stubs", type=Path, required=True, help="folder for the generated stubs")
     parser.add_argument("what", choices=["calls", "streams", "load"])
     parser.add_argument("command", nargs=argparse.REMAINDER, help="what breaks the streams")
     arguments = parser.parse_args()
     pb = Stubs(arguments.stubs)
-    channels = {}
+    channels, sites = {}, {}
     for proxy in arguments.proxy:
-        name, address = proxy.split("=")
-        channels[name] = grpc.insecure_channel(address)
+        name, *addresses = re.split("[=,]", proxy)
+        channels[name], sites[name] = grpc.insecure_channel(addresses[0]), addresses[-1]
         grpc.channel_ready_future(channels[name]).result(timeout=TIMEOUT_S)
         wait_for_route(pb, channels[name])
     if arguments.what == "calls":
         calls(pb, channels)
         errors_of_modules(pb, channels)
+        pages(sites)
     elif arguments.what == "load":
-        load(pb, channels)
+        load(pb, channels, sites)
     else:
         streams(pb, channels, arguments.command)
 

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Runs three shops as one cluster behind proxies, which are configured as docs/proxies.md says. Calls must work through all,
-# and the gateways must lose none while each node restarts. The loop of docs/errors.md must get whole streams while a module
+# Runs three shops as one cluster behind proxies, which are configured as docs/proxies.md says. Calls, pages and WebSockets must work
+# through all, and the gateways must lose none while each node restarts. The loop of docs/errors.md must get whole streams while a module
 # moves and a node is killed.
 set -euo pipefail
 source "$(dirname "$0")/lib.sh"
@@ -40,7 +40,8 @@ for node in 1 2 3; do serves "$node"; done
 configuration() {
   sed -n "/^\`\`\`$1\$/,/^\`\`\`\$/{/^\`\`\`/!p}" docs/proxies.md | sed -E \
     -e "s/\b10\.0\.0\./127.0.0./g; s/0\.0\.0\.0/127.0.0.1/; s/\b7000\b/$ingress/g; s/\b7003\b/$health/" \
-    -e "s/(listen |bind ):?8080/\1127.0.0.1:8080/; s/\b8080\b/$2/"
+    -e "s/(listen |bind ):?8080/\1127.0.0.1:8080/; s/\b8080\b/$2/" \
+    -e "s/listen 8081/listen 127.0.0.1:$((base + 16))/"
 }
 # proxy NAME COMMAND...: starts a proxy in the folder.
 proxy() {
@@ -56,7 +57,7 @@ configuration "yaml traefik" $((base + 12)) >"$folder/traefik.yml"
 proxy traefik traefik --configFile traefik.yml
 configuration caddyfile $((base + 13)) >"$folder/Caddyfile"
 proxy caddy env HOME="$folder" CADDY_ADMIN="127.0.0.1:$((base + 14))" caddy run
-classic=(--proxy "nginx=127.0.0.1:$((base + 10))" --proxy "haproxy=127.0.0.1:$((base + 11))")
+classic=(--proxy "nginx=127.0.0.1:$((base + 10)),127.0.0.1:$((base + 16))" --proxy "haproxy=127.0.0.1:$((base + 11))")
 gateways=(--proxy "traefik=127.0.0.1:$((base + 12))" --proxy "caddy=127.0.0.1:$((base + 13))")
 if command -v envoy >/dev/null; then
   configuration "yaml envoy" $((base + 15)) >"$folder/envoy.yaml"
