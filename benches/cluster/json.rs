@@ -5,14 +5,11 @@ use std::{net::SocketAddr, sync::Arc};
 use outpost::{App, BoxError, Sources};
 use outpost_tests::measure::{Process, drive, runtime};
 use serde::{Deserialize, Serialize};
-use tokio::{
-    io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader},
-    net::{TcpListener, TcpStream},
-    sync::Mutex,
-};
+use tokio::{net::TcpListener, sync::Mutex};
 use tonic::{Request, Response, Status};
 
 use crate::{
+    http_client::Client,
     plan::Plan,
     report::{Report, hundredths, tenths, whole},
     rounds::{Sample, middle, progress, ratio, turns},
@@ -90,36 +87,6 @@ pub(crate) fn serve(server: &str) {
     });
 }
 
-/// A client of HTTP/1.1 that does so little that the server is the limit.
-struct Client {
-    stream: BufReader<TcpStream>,
-    request: Vec<u8>,
-    body: Vec<u8>,
-}
-
-impl Client {
-    async fn connect(server: SocketAddr, json: &str) -> Self {
-        let stream = TcpStream::connect(server).await.expect("a connection");
-        stream.set_nodelay(true).expect("a socket");
-        let head = format!("POST {PATH} HTTP/1.1\r\nhost: localhost\r\ncontent-type: application/json");
-        let request = format!("{head}\r\ncontent-length: {}\r\n\r\n{json}", json.len()).into_bytes();
-        Self { stream: BufReader::new(stream), request, body: Vec::new() }
-    }
-
-    async fn post(&mut self) -> std::io::Result<&[u8]> {
-        self.stream.write_all(&self.request).await?;
-        let mut head = String::new();
-        while !head.ends_with("\r\n\r\n") {
-            assert!(self.stream.read_line(&mut head).await? > 0, "the server has closed the connection");
-        }
-        assert!(head.starts_with("HTTP/1.1 200"), "{head}");
-        let length = head.lines().find_map(|line| line.strip_prefix("content-length: ")?.parse().ok());
-        self.body.resize(length.expect("a length"), 0);
-        self.stream.read_exact(&mut self.body).await?;
-        Ok(&self.body)
-    }
-}
-
 pub(crate) fn run(plan: &Plan, report: &mut Report) {
     report.part("json", "JSON over HTTP/1.1 to a local module, beside axum with serde");
     let servers = SERVERS.map(|server| Process::serving(&format!("json {server}"), None));
@@ -149,15 +116,16 @@ pub(crate) fn run(plan: &Plan, report: &mut Report) {
 async fn measure(process: &Process, addresses: &[SocketAddr], json: &str, lines: u32, plan: &Plan) -> Sample {
     let mut clients = Vec::new();
     for _ in 0..CONNECTIONS {
-        let mut client = Client::connect(addresses[0], json).await;
-        let answer: Basket = serde_json::from_slice(client.post().await.expect("an answer")).expect("a basket");
+        let mut client =
+            Client::connect(addresses[0], &format!("POST {PATH}"), "content-type: application/json\r\n", json).await;
+        let answer: Basket = serde_json::from_slice(client.ask().await.expect("an answer")).expect("a basket");
         assert_eq!(answer, Basket::of(lines).priced());
         clients.push(Arc::new(Mutex::new(client)));
     }
     let post = move |which: usize| {
         let client = Arc::clone(&clients[which]);
         async move {
-            client.lock().await.post().await.expect("an answer");
+            client.lock().await.ask().await.expect("an answer");
         }
     };
     Sample::of(process.0.id(), drive(CONNECTIONS, plan.time, post)).await

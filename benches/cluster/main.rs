@@ -17,9 +17,11 @@ mod entities;
 mod external;
 mod hop;
 mod hostile;
+mod http_client;
 mod idle;
 mod isolation;
 mod json;
+mod live;
 mod many;
 mod mixed;
 mod moves;
@@ -39,6 +41,7 @@ mod state;
 mod store;
 mod streams;
 mod traces;
+mod web;
 
 use std::{env, fs, path::PathBuf, str::FromStr, time::Duration};
 
@@ -47,7 +50,7 @@ use plan::Plan;
 use report::Report;
 
 /// The parts of the benchmark, in the order in which they run.
-const PARTS: [(&str, &str); 23] = [
+const PARTS: [(&str, &str); 26] = [
     ("remote", "a call from a handle on one node to a module on another, without TLS and by it"),
     ("budget", "the same call, of a module with a budget and of one without"),
     ("mixed", "small calls while large ones are under way between the same two nodes"),
@@ -61,6 +64,9 @@ const PARTS: [(&str, &str); 23] = [
     ("store", "durable entities on SQLite and on PostgreSQL, beside a transaction for each write"),
     ("traces", "calls without traces, and with some or all of them sampled"),
     ("json", "JSON over HTTP to a local module, beside axum with serde"),
+    ("pages", "a small page of a web module, beside bare axum"),
+    ("sockets", "15,000 WebSockets: their memory, one message to all, and faults of their entities"),
+    ("live", "the deliveries of a live topic, beside tokio's broadcast channel and NATS"),
     ("hostile", "the memory of a node under hostile clients, and the times of an honest one"),
     ("external", "a call of an external module, beside a stock tonic client"),
     ("move", "a module moves while it is called"),
@@ -124,6 +130,7 @@ fn main() {
                     Some(("store", setup)) => store::serve(setup),
                     Some(("traces", setup)) => traces::serve(setup),
                     Some(("json", server)) => json::serve(server),
+                    Some(("web", setup)) => web::serve(setup),
                     Some(("external", _)) => external::serve(),
                     Some(("streams", side)) => streams::serve(side),
                     _ => shop::serve(&what),
@@ -191,6 +198,9 @@ fn run(part: &str, sizes: &[usize], plan: &Plan, report: &mut Report) {
         "store" => store::run(plan, report),
         "traces" => traces::run(plan, report),
         "json" => json::run(plan, report),
+        "pages" => web::pages(plan, report),
+        "sockets" => web::sockets::run(plan, report),
+        "live" => live::run(plan, report),
         "hostile" => hostile::run(plan, report),
         "external" => external::run(plan, report),
         "move" => moves::run(report),

@@ -2,7 +2,7 @@
 //! takes part in an order.
 //!
 //! ```text
-//! clients ─▶ one process: ten modules that call each other
+//! clients ─▶ one process: modules that call each other
 //! clients ─▶ three nodes, on which the cluster has placed the modules
 //! clients ─▶ cart, checkout ─▶ catalog, shipping, pricing, payment, orders: a stock tonic server each
 //! ```
@@ -91,7 +91,8 @@ async fn service(name: &str, others: &[&str]) {
         }
         "orders" => {
             let (_node, book) = durable_map().await;
-            listen(shop::orders::new(Config::new(Default::default()), book).await.expect("it is built")).await;
+            let orders = shop::orders::new(Config::new(Default::default()), book, outpost::Broadcast::detached());
+            listen(orders.await.expect("it is built")).await;
         }
         "cart" => {
             let config = Config::new(Default::default());

@@ -1,0 +1,95 @@
+//! Compares a web module with the same router behind `axum::serve`. Each server has one thread.
+
+pub(crate) mod sockets;
+
+use std::{fmt::Write as _, net::SocketAddr, sync::Arc};
+
+use axum::{Router, extract::Path, response::Html, routing::get, serve::ListenerExt as _};
+use outpost::{App, BoxError, Module, Sources};
+use outpost_tests::{
+    live,
+    measure::{Process, drive, runtime},
+};
+use tokio::{net::TcpListener, sync::Mutex};
+
+use crate::{
+    http_client::Client,
+    plan::Plan,
+    report::{Report, hundredths, tenths, whole},
+    rounds::{Sample, middle, progress, ratio, turns},
+    served,
+};
+
+const CONNECTIONS: usize = 32;
+/// The fields of a browser's request, without those that only some browsers send.
+const BROWSER: &str = "user-agent: Mozilla/5.0 (X11; Linux x86_64)\r\naccept: text/html,*/*;q=0.8\r\n\
+    accept-language: en-US,en;q=0.5\r\naccept-encoding: gzip, deflate, br\r\ncookie: session=0123456789abcdef\r\n";
+
+/// Returns a router with a page of about 1 KB.
+fn router() -> Router {
+    let page = async |Path(id): Path<u32>| {
+        let mut page = format!("<!doctype html><title>Order {id}</title><table>");
+        for line in 0..20 {
+            let _ = write!(page, "<tr><td>Enamel Mug<td>{line}<td>{} cents</tr>", line * 1250);
+        }
+        Html(page)
+    };
+    Router::new().route("/orders/{id}", get(page))
+}
+
+/// Runs a server. `setup` is `axum`, or `node` and the address of a seed or `-`.
+pub(crate) fn serve(setup: &str) {
+    runtime(1).block_on(async {
+        let Some(seed) = setup.strip_prefix("node ") else {
+            let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
+            println!("{}", listener.local_addr().expect("it is bound"));
+            let listener = listener.tap_io(|stream| drop(stream.set_nodelay(true)));
+            return axum::serve(listener, router().merge(sockets::router())).await.expect("it serves");
+        };
+        let mut sources = Sources::on_free_ports().set("ingress.max_sockets", "20000");
+        if seed != "-" {
+            sources = sources.set("node.name", &format!("n{}", std::process::id()));
+            sources = sources.set("cluster.seeds", &format!("[\"{seed}\"]"));
+        }
+        let pages = Module::web("pages", async || Ok::<_, BoxError>(router())).at("/orders");
+        let node = App::new("web", "1").add(pages).add(live::site()).start(&sources).await;
+        served::announce(node.expect("it starts")).await;
+    });
+}
+
+pub(crate) fn pages(plan: &Plan, report: &mut Report) {
+    report.part("pages", "a small page of a web module, beside bare axum");
+    let servers = ["web axum", "web node -"].map(|server| Process::serving(server, None));
+    let mut rounds = [const { Vec::new() }; 2];
+    for round in 0..plan.rounds {
+        progress("pages", round, plan.rounds);
+        for turn in turns(servers.len(), round) {
+            let (process, addresses) = &servers[turn];
+            rounds[turn].push(runtime(1).block_on(measure(process, addresses[0], plan)));
+        }
+    }
+    let row = |(server, own): (&str, &Vec<Sample>)| {
+        let rate = |it: &Sample| it.loaded.rate;
+        let cpu = tenths(middle(own, |it| it.server));
+        vec![server.into(), whole(middle(own, rate)), hundredths(ratio(own, &rounds[0], rate)), cpu]
+    };
+    let rows = ["axum", "outpost"].into_iter().zip(&rounds).map(row).collect();
+    let columns = ["server", "requests/s", "times axum", "the server's CPU us a request"];
+    report.table(&format!("{CONNECTIONS} connections of HTTP/1.1"), &columns, rows);
+}
+
+async fn measure(process: &Process, address: SocketAddr, plan: &Plan) -> Sample {
+    let mut clients = Vec::new();
+    for _ in 0..CONNECTIONS {
+        let mut client = Client::connect(address, "GET /orders/17", BROWSER, "").await;
+        assert!(client.ask().await.expect("an answer").starts_with(b"<!doctype html><title>Order 17"));
+        clients.push(Arc::new(Mutex::new(client)));
+    }
+    let get = move |which: usize| {
+        let client = Arc::clone(&clients[which]);
+        async move {
+            client.lock().await.ask().await.expect("an answer");
+        }
+    };
+    Sample::of(process.0.id(), drive(CONNECTIONS, plan.time, get)).await
+}

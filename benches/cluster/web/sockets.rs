@@ -1,0 +1,150 @@
+//! Measures many WebSockets, beside one process of bare axum with a broadcast channel. It needs `ulimit -n 16000`.
+
+use std::net::SocketAddr;
+
+use axum::{
+    Router,
+    extract::{Path, State, WebSocketUpgrade, ws::WebSocket},
+    routing::{any, post},
+};
+use futures_util::{StreamExt as _, stream};
+use outpost_tests::{
+    live::{self, BUFFER, News, Sightings},
+    measure::{Process, median, quantile, runtime},
+};
+use tokio::{
+    sync::{broadcast, mpsc},
+    task::JoinSet,
+    time::Instant,
+};
+
+use crate::{
+    http_client::Client,
+    plan::Plan,
+    report::{Cell, Report, hundredths, tenths, whole},
+    rounds::{middle, progress, ratio, turns},
+};
+
+const SOCKETS: usize = 15_000;
+/// The messages of a round, one after the other.
+const MESSAGES: u64 = 7;
+const SERVERS: [(&str, usize); 3] = [("axum", 0), ("one node", 1), ("three nodes", 3)];
+
+/// Returns the routes of [`live::site`] for bare axum.
+pub(super) fn router() -> Router {
+    let open = async |State(topic): State<broadcast::Sender<u64>>, upgrade: WebSocketUpgrade| {
+        let balances = topic.subscribe();
+        upgrade.read_buffer_size(BUFFER).on_upgrade(|socket| relay(balances, socket))
+    };
+    let send = async |State(topic): State<broadcast::Sender<u64>>, Path((_, free)): Path<(String, u64)>| {
+        // There may be no socket.
+        let _ = topic.send(free);
+    };
+    let router = Router::new().route("/live/{key}", any(open)).route("/send/{key}/{cents}", post(send));
+    router.with_state(broadcast::Sender::new(1024))
+}
+
+async fn relay(mut balances: broadcast::Receiver<u64>, mut socket: WebSocket) {
+    loop {
+        let text = tokio::select! {
+            balance = balances.recv() => balance.expect("no socket is behind").to_string(),
+            message = socket.recv() => match message {
+                Some(Ok(_)) => continue,
+                _ => return,
+            },
+        };
+        if socket.send(text.into()).await.is_err() {
+            return;
+        }
+    }
+}
+
+struct Round {
+    /// The growth of the servers' resident memory for each socket, after the messages.
+    kib: f64,
+    p50_ms: f64,
+    p99_ms: f64,
+}
+
+pub(crate) fn run(plan: &Plan, report: &mut Report) {
+    report.part("sockets", "WebSockets with a subscription, beside bare axum with a broadcast channel");
+    let mut rounds = [const { Vec::new() }; SERVERS.len()];
+    for round in 0..plan.rounds {
+        progress("sockets", round, plan.rounds);
+        for turn in turns(SERVERS.len(), round) {
+            rounds[turn].push(runtime(1).block_on(measure(SERVERS[turn].1)));
+        }
+    }
+    let row = |((server, _), own): (&(&str, usize), &Vec<Round>)| {
+        let p99 = |it: &Round| it.p99_ms;
+        let times =
+            [whole(middle(own, |it| it.p50_ms)), whole(middle(own, p99)), hundredths(ratio(own, &rounds[0], p99))];
+        [Cell::from(*server), tenths(middle(own, |it| it.kib))].into_iter().chain(times).collect()
+    };
+    let columns = ["server", "KiB a socket", "p50 ms", "p99 ms", "p99, times axum"];
+    report.table("one message to 15,000 sockets", &columns, SERVERS.iter().zip(&rounds).map(row).collect());
+
+    eprintln!("sockets: moves and crashes ...");
+    let seen = runtime(2).block_on(live::through_faults(1_000, 100, 10));
+    let parts: [fn(&Sightings) -> u64; 4] =
+        [|it| it.balances, |it| it.told_gaps, |it| it.silent_gaps, |it| it.is_closed.into()];
+    let sums = parts.map(|part| whole(seen.iter().map(part).sum::<u64>() as f64));
+    let columns = ["messages", "gaps that were told", "gaps that were not", "sockets closed"];
+    report.table("100 moves and 10 crashes of the entity behind 1,000 sockets", &columns, vec![sums.into()]);
+}
+
+/// Starts bare axum, or this number of nodes. Returns each process with its address for clients.
+fn start(nodes: usize) -> Vec<(Process, SocketAddr)> {
+    let (first, addresses) = Process::serving(if nodes == 0 { "web axum" } else { "web node -" }, None);
+    let others = (1..nodes).map(|_| Process::serving(&format!("web node {}", addresses[1]), None));
+    others.map(|(process, own)| (process, own[0])).chain([(first, addresses[0])]).collect()
+}
+
+async fn measure(nodes: usize) -> Round {
+    let servers = start(nodes);
+    let send = async |cents: u64| {
+        let mut client = Client::connect(servers[0].1, &format!("POST /send/all/{cents}"), "", "").await;
+        let began = Instant::now();
+        client.ask().await.expect("an answer");
+        began
+    };
+    // A node may have yet to follow the sender. It tells of a gap once it does.
+    for (_, address) in &servers {
+        let mut socket = live::connect(*address, "all").await;
+        send(0).await;
+        while live::news(&mut socket).await == News::Gap {
+            send(0).await;
+        }
+    }
+    let resident = || servers.iter().map(|(process, _)| process.resident_kib()).sum::<u64>();
+    let before = resident();
+    let (arrivals, mut arrived) = mpsc::channel(SOCKETS);
+    let mut readers = JoinSet::new();
+    let addresses = servers.iter().map(|(_, address)| *address).cycle().take(SOCKETS);
+    let mut sockets = stream::iter(addresses).map(|address| live::connect(address, "all")).buffer_unordered(32);
+    while let Some(mut socket) = sockets.next().await {
+        let arrivals = arrivals.clone();
+        readers.spawn(async move {
+            loop {
+                match live::news(&mut socket).await {
+                    News::Balance(1..) => arrivals.try_send(Instant::now()).expect("there is room for each socket"),
+                    News::Balance(0) | News::Gap => {}
+                    News::Closed => panic!("a server has closed a socket"),
+                }
+            }
+        });
+    }
+    let mut messages = Vec::new();
+    for cents in 1..=MESSAGES {
+        let began = send(cents).await;
+        let mut times = Vec::new();
+        while times.len() < SOCKETS {
+            times.push((arrived.recv().await.expect("a reader") - began).as_secs_f64() * 1e3);
+        }
+        messages.push(times);
+    }
+    let part = |part| median(messages.iter().map(|times| quantile(times.iter().copied(), part)));
+    let kib = resident().saturating_sub(before) as f64 / SOCKETS as f64;
+    readers.shutdown().await;
+    Round { kib, p50_ms: part(0.5), p99_ms: part(0.99) }
+}
