@@ -171,6 +171,10 @@ def browse(stack, shop, pictures):
     buyers.terminate()
     check(buyers.wait() == 0, "no call has failed")
 
+    step("the backlog of a subscriber")
+    page.evaluate("location.hash = '#module/orders'")
+    expect(page.locator("section", has_text="one-way calls that it sends")).to_contain_text("shop.v1.Support/Confirm")
+
     step("events with their causes, as text")
     page.keyboard.press("e")
     expect(main).to_contain_text(re.compile("asked for in the dashboard.*<b>the bank</b> asks", re.S))

@@ -9,6 +9,7 @@ pub(crate) mod entities;
 pub(crate) mod look;
 pub(crate) mod moving;
 pub(crate) mod shards;
+pub(crate) mod topics;
 pub(crate) mod traffic;
 pub(crate) mod trust;
 
@@ -26,6 +27,7 @@ use self::{
     },
     moving::{DrainArgs, MoveArgs, MovesArgs},
     shards::{RemindersArgs, SplitArgs, TopArgs, UnparkArgs},
+    topics::{RunArgs, TopicsArgs},
     traffic::{AdviseArgs, DashboardArgs, GraphArgs},
     trust::{CaVerb, ContextVerb, KeyringVerb, TokenVerb},
 };
@@ -89,9 +91,15 @@ pub(crate) enum Verb {
     /// Lists the next reminders of a module's entities.
     #[command(after_help = shards::REMINDERS_EXAMPLES)]
     Reminders(RemindersArgs),
-    /// Retries or cancels parked reminders.
+    /// Shows the events and one-way calls that wait, for each subscriber.
+    #[command(after_help = topics::TOPICS_EXAMPLES)]
+    Topics(TopicsArgs),
+    /// Starts a job of a module now, beside its schedule.
+    #[command(after_help = with_codes(topics::RUN_EXAMPLES))]
+    Run(RunArgs),
+    /// Retries or cancels parked reminders, events and one-way calls.
     ///
-    /// A reminder is parked after its last attempt, and if it may have ended a process or has left half a change.
+    /// A call is parked after its last attempt, and if it may have ended a process or has left half a change.
     #[command(after_help = with_codes(shards::UNPARK_EXAMPLES))]
     Unpark(UnparkArgs),
     /// Lists, shows, deletes, exports and imports the entities of a durable module.

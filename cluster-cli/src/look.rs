@@ -12,5 +12,6 @@ pub(crate) mod nodes;
 pub(crate) mod reminders;
 pub(crate) mod status;
 pub(crate) mod top;
+pub(crate) mod topics;
 pub(crate) mod tree;
 pub(crate) mod why;

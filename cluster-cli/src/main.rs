@@ -113,6 +113,8 @@ async fn run(cli: Cli) -> Result<(), CliError> {
         Verb::Dashboard(args) => dashboard::run(&args, out).await,
         Verb::Top(args) => look::top::run(&args, out).await,
         Verb::Reminders(args) => look::reminders::run(&args, out).await,
+        Verb::Topics(args) => look::topics::run(&args, out).await,
+        Verb::Run(args) => change::run_job::run(&args, out).await,
         Verb::Unpark(args) => change::unpark::run(&args, out).await,
         Verb::Entities(verb) => entities::run(&verb, out).await,
         Verb::Adopt(args) => change::adopt::run(&args, out).await,

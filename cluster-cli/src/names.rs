@@ -1,7 +1,7 @@
 //! Finds what a name refers to: services and methods of a server, modules and nodes of a cluster.
 
 use outpost_proto::{
-    admin::v1::{Cluster, ClusterModule, ClusterNode},
+    admin::v1::{Cluster, ClusterModule, ClusterNode, DescribeResponse},
     shard::abbreviate,
 };
 
@@ -109,6 +109,23 @@ fn list(title: &str, names: &[String]) -> String {
 
 fn quoted(names: &[String], between: &str) -> String {
     names.iter().map(|name| format!("`{name}`")).collect::<Vec<_>>().join(between)
+}
+
+/// Returns the module that delivers the events of a module: itself, unless it has tables of its own.
+pub(crate) fn courier(program: &DescribeResponse, module: &str) -> String {
+    let courier = program.modules.iter().find(|it| it.name == module && !it.courier.is_empty());
+    courier.map_or(module, |it| &it.courier).to_owned()
+}
+
+/// Returns the path of `SERVICE/METHOD`. The package may be left out, if the program has only one such service.
+pub(crate) fn method_path(program: &DescribeResponse, method: &str) -> String {
+    let method = method.trim_start_matches('/');
+    let (short, name) = method.split_once('/').unwrap_or((method, ""));
+    let services = program.modules.iter().flat_map(|module| &module.services);
+    match services.filter(|service| service.rsplit('.').next() == Some(short)).collect::<Vec<_>>().as_slice() {
+        [service] => format!("/{service}/{name}"),
+        _ => format!("/{method}"),
+    }
 }
 
 #[cfg(test)]

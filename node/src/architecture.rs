@@ -29,6 +29,8 @@ pub(crate) struct Structure {
     pub(crate) calls: BTreeMap<ModuleName, BTreeSet<ModuleName>>,
     /// The dependencies for which `callers.policy` refuses each call.
     pub(crate) refused: BTreeSet<(ModuleName, ModuleName)>,
+    /// Each publisher whose events `callers.policy` keeps from a subscriber, with that module and its method.
+    pub(crate) refused_events: Vec<(ModuleName, ModuleName, String)>,
     /// The modules that some client may call.
     pub(crate) open: BTreeSet<ModuleName>,
 }
@@ -144,6 +146,11 @@ impl Rules {
                     add("policy", problem, format!("add \"{from}\" to `modules` under [{to}] in that file"));
                 }
             }
+        }
+        for (from, to, method) in &program.refused_events {
+            let problem = format!("callers.policy keeps the events of {from} from {method}");
+            let remedy = format!("add \"{from}\" to `modules` under [{to}] in that file");
+            found.push(Finding::new("policy", format!("{from} -> {to}"), problem, remedy));
         }
         Ok(found)
     }

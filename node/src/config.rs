@@ -55,6 +55,8 @@ pub(crate) struct Settings {
     pub(crate) metrics: MetricsSettings,
     /// `[store]`
     pub(crate) store: StoreSettings,
+    /// `[outbox]`
+    pub(crate) outbox: OutboxSettings,
     /// `[checkpoints]`
     pub(crate) checkpoints: CheckpointSettings,
     /// `[external.MODULE]`
@@ -476,6 +478,22 @@ impl Default for StoreSettings {
             timeout: Span::seconds(5),
             keep_answers: Span::seconds(3600),
         }
+    }
+}
+
+/// Settings of one-way calls and events.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct OutboxSettings {
+    /// The most calls that wait in one shard for one method. Further ones are refused when they are sent.
+    pub(crate) max_backlog: u64,
+    /// The attempts of a call, after which it is parked. 20 take about an hour.
+    pub(crate) attempts: u32,
+}
+
+impl Default for OutboxSettings {
+    fn default() -> Self {
+        Self { max_backlog: 2_000_000, attempts: 20 }
     }
 }
 

@@ -56,6 +56,7 @@ mod node;
 mod observe;
 #[cfg(feature = "simulation")]
 mod observer;
+mod outbox;
 mod routing;
 mod security;
 mod server;
@@ -76,9 +77,9 @@ pub use context::{caller::Caller, deadline::remaining, trace::Trace};
 pub use host::retryable::retryable;
 pub use module::{
     Arguments, Broadcast, Budget, Config, Context, Durable, DurableMap, Entities, Entity, EntityState, Factory,
-    KeyedService, Module, OwnStore, Parameter, ProgramError, Reminder, Resource, Restart, SerdeState, ServiceSet,
-    Services, Shards, Snapshot, SnapshotError, SnapshotReader, SnapshotWriter, StartError, State, StateClass, Store,
-    StoredEntity, Subscription, Versions, fence, services,
+    KeyedService, Module, Outbox, OwnStore, Parameter, ProgramError, Publication, Reminder, Resource, Restart,
+    SerdeState, ServiceSet, Services, Shards, Snapshot, SnapshotError, SnapshotReader, SnapshotWriter, StartError,
+    State, StateClass, Store, StoredEntity, Subscription, Topic, Versions, fence, services,
 };
 #[doc(hidden)]
 pub use node::testing;
@@ -86,6 +87,10 @@ pub use node::{App, Failure, NoService, Node, StopReport};
 pub use observe::{
     interceptor::{CallInfo, Interceptor},
     own_metrics::Metrics,
+};
+pub use outbox::{
+    call::Call,
+    cron::{BadCron, Cron},
 };
 pub use outpost_proto::{
     id::{BadModuleName, BadNodeId, ModuleName, NodeId},

@@ -16,12 +16,15 @@ mod broadcast;
 mod budget;
 mod checkpoint_requests;
 mod context;
+mod courier;
 mod direct_access;
 mod doubles;
 pub(crate) mod entities;
 pub(crate) mod factory;
 pub mod fence;
+mod jobs;
 mod json;
+mod outbox;
 pub(crate) mod program;
 mod provider;
 mod resource;
@@ -41,8 +44,9 @@ use crate::{call::handle::Handle, context::web::mount::Mount, security::Exposure
 use answer::{Answer, Question};
 pub use broadcast::{Broadcast, Subscription};
 pub use budget::Budget;
-pub(crate) use context::Ownership;
 pub use context::{Config, Context};
+pub(crate) use context::{Ownership, Propose, Proposer};
+pub(crate) use courier::OutboxTerms;
 pub(crate) use direct_access::direct_of;
 pub use direct_access::{Limits, Reach, built};
 pub(crate) use entities::Throttles;
@@ -52,6 +56,7 @@ pub use entities::{
 pub use error::StartError;
 pub(crate) use factory::{BuiltService, ErasedFactory, Needs, Supply};
 pub use factory::{Factory, Parameter, ServiceSet, Services, services};
+pub use outbox::{Outbox, Publication, Topic};
 pub use program::ProgramError;
 pub(crate) use program::{Dependency, Program, Registration};
 pub use provider::Arguments;
@@ -109,6 +114,12 @@ pub struct Module {
     pub(crate) depends_on: Vec<Dependency>,
     /// The type of each resource that the factory takes, with its name.
     pub(crate) resources: Vec<(TypeId, &'static str)>,
+    /// The full names of the events that the module publishes.
+    pub(crate) events: Vec<String>,
+    /// Whether the module makes one-way calls.
+    sends: bool,
+    /// The module whose events this one delivers, if it is the courier of one with tables of its own.
+    pub(crate) delivers_for: Option<String>,
     pub(crate) descriptors: Vec<&'static [u8]>,
     pub(crate) kind: Kind,
     /// The class of the module's state, if the registration declares one.
@@ -136,6 +147,7 @@ impl Module {
     /// - [`Config`], the module's own configuration;
     /// - [`State`], the state that moves with the module, or [`Entities`], a state for each key;
     /// - [`Durable`] or [`DurableMap`], a state in the node's store;
+    /// - [`Outbox`] or [`Topic`], for one-way calls and events that are saved with a change;
     /// - [`Broadcast`], a live topic;
     /// - [`Resource`], a value that all modules of a node share;
     /// - [`Context`], for tasks, shutdown, and the epoch.
@@ -191,6 +203,9 @@ impl Module {
             services,
             resources: needs.resources,
             depends_on: needs.services.into_iter().map(Dependency::Service).collect(),
+            events: needs.events,
+            sends: needs.sends,
+            delivers_for: None,
             descriptors: Vec::new(),
             kind: Kind::Exclusive,
             state: needs.states.first().map(class),
@@ -376,6 +391,20 @@ impl Module {
         self.state == Some(StateClass::Durable) && self.states.iter().any(|state| state.parameter.may_use_store())
     }
 
+    /// Returns whether the module writes entries of the outbox.
+    pub(crate) fn has_outbox(&self) -> bool {
+        self.sends || !self.events.is_empty()
+    }
+
+    /// Returns the module that delivers this one's events, if this one has tables of its own. Whatever the hosts of the
+    /// publisher are, its events then have one owner with a lease and a fence.
+    pub(crate) fn courier(&self) -> Option<Self> {
+        let factory = async |_: DurableMap<()>| Ok::<_, crate::BoxError>(());
+        let courier = || Self::worker(&format!("{}-outbox", self.name), factory);
+        let has_own_tables = !self.events.is_empty() && !self.uses_store();
+        has_own_tables.then(|| Self { delivers_for: Some(self.name.clone()), ..courier() })
+    }
+
     /// Returns the declarations that do not fit the factory's state, each with its problem.
     pub(crate) fn misfits(&self) -> Vec<(&'static str, String)> {
         let state = self.states.first();
@@ -396,6 +425,11 @@ impl Module {
                 "state",
                 format!("the factory takes a `{parameter:?}`, so the module is durable; remove the class"),
             ));
+        }
+        if !self.uses_store() && (self.sends || self.has_outbox() && parameter == Some(StateParameter::Entities)) {
+            let problem = "the factory takes an `Outbox` or a `Topic`, whose calls are saved with a change in the node's \
+                           store; take `Entities` and add `.durable()`, or take a `DurableMap`";
+            misfits.push(("state", problem.to_owned()));
         }
         if parameter == Some(StateParameter::Durable) && self.sharding.is_some() {
             misfits.push((

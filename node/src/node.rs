@@ -12,6 +12,7 @@ mod pools;
 mod start;
 mod store;
 mod stuck;
+pub(crate) mod subscribers;
 pub mod testing;
 mod topics;
 

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! shard ─┬─ raise ─▶ queue ─▶ the fences of many shards ──────────────┐
-//!        ├─ save ──▶ queue ─▶ a batch: number, fences, rows, answers ─┼─▶ engine
+//!        ├─ save ──▶ queue ─▶ a batch: number, fences, rows, outbox ──┼─▶ engine
 //!        └─ load ──▶ queue ─▶ many keys, and the last batch's number ─┘
 //! ```
 //!
@@ -18,11 +18,13 @@ pub(crate) mod condition;
 pub(crate) mod database;
 pub(crate) mod dialect;
 pub(crate) mod engine;
+pub(crate) mod entry;
 mod expiry;
 pub(crate) mod figures;
 pub(crate) mod location;
 mod mark;
 pub(crate) mod node_store;
+pub(crate) mod outbox;
 #[cfg(feature = "postgres")]
 mod postgres;
 mod queue;

@@ -16,7 +16,7 @@ mod problems;
 mod stalls;
 mod supervisor;
 
-pub(crate) use history::{Incident, TaskState};
+pub(crate) use history::{Incident, RunTimes, TaskState};
 pub(crate) use problems::Problem;
 pub(crate) use stalls::{SAMPLE_INTERVAL, Stall, Stalls};
 pub(crate) use supervisor::Supervisor;

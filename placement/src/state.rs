@@ -25,6 +25,7 @@ mod batch;
 mod copy_on_write;
 mod event_draft;
 mod external;
+mod jobs;
 mod nodes;
 mod programs;
 mod split;
@@ -52,6 +53,7 @@ use super::{
 pub use adoption::Claim;
 use copy_on_write::CopyOnWrite;
 use event_draft::EventDraft;
+pub use jobs::{Job, JobChange};
 pub use nodes::Registration;
 pub use programs::PackedState;
 pub use split::Split;
@@ -90,6 +92,8 @@ pub struct State {
     pub store: Option<KnownStore>,
     /// The last loss that a node has reported for each module, apart from those of take-overs.
     pub losses: BTreeMap<ModuleName, Loss>,
+    /// The jobs on a schedule, by their module and their name.
+    pub jobs: CopyOnWrite<BTreeMap<String, BTreeMap<String, Job>>>,
     /// Members that must never come back, since a log may name them.
     pub retired: BTreeSet<RaftId>,
     /// The number of members that an operator wants to vote; 0 leaves it to the cluster.
@@ -301,6 +305,8 @@ pub enum Command {
     Split(Split),
     /// Changes the assignments of many shards. Each change is accepted or refused by itself.
     Batch(Vec<Command>),
+    /// Changes the record of a module's job.
+    Job { module: ModuleName, name: String, change: JobChange },
     /// Adds an event of supervision.
     Notice(Notice),
 }
@@ -446,6 +452,7 @@ impl State {
             Command::ReachStore { by, store } => self.reach_store(by, store),
             Command::AdoptStore { id } => self.adopt_store(id),
             Command::Split(split) => Ok(self.begin_split(proposal, split)?.about(&split.module)),
+            Command::Job { module, name, change } => self.change_job(module, name, change),
             Command::Notice(notice) => Ok(self.note(proposal, notice)),
         }
     }

@@ -44,12 +44,11 @@ mod tests {
 
     fn module(name: &str, calls: &[&str]) -> Module {
         Module {
-            mount: String::new(),
             name: name.to_owned(),
             state: "declared".to_owned(),
             services: vec![format!("shop.v1.{name}")],
             dependencies: calls.iter().map(ToString::to_string).collect(),
-            panics: 0,
+            ..Module::default()
         }
     }
 

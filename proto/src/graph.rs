@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use serde::Serialize;
 
-use crate::admin::v1::DescribeResponse;
+use crate::admin::v1::{DescribeResponse, Subscriber};
 
 /// The caller that stands for all clients.
 pub const CLIENTS: &str = "(clients)";
@@ -36,7 +36,7 @@ pub struct Vertex {
 }
 
 /// A caller and a module that it calls, or may call.
-#[derive(Debug, Clone, Serialize)]
+#[derive(Debug, Clone, Default, Serialize)]
 pub struct Edge {
     /// A module, [`CLIENTS`] or [`PROGRAM`].
     pub from: String,
@@ -44,8 +44,17 @@ pub struct Edge {
     pub to: String,
     /// Whether the caller declares the dependency.
     pub declared: bool,
+    /// The events of the caller that the module subscribes to, by their full names. They make no dependency.
+    pub events: Vec<String>,
     /// The calls, if there were any.
     pub measured: Option<CallFigures>,
+}
+
+impl Edge {
+    /// Returns whether only events go this way.
+    fn is_subscription(&self) -> bool {
+        !self.declared && !self.events.is_empty()
+    }
 }
 
 /// The figures of some calls in a window of time.
@@ -69,22 +78,24 @@ pub struct CallFigures {
 
 impl Graph {
     /// Returns the graph of a program, with the figures of each caller and callee that has some.
-    pub fn new<'a>(program: &'a DescribeResponse, mut measured: BTreeMap<(&'a str, &'a str), CallFigures>) -> Self {
+    pub fn new<'a>(program: &'a DescribeResponse, measured: BTreeMap<(&'a str, &'a str), CallFigures>) -> Self {
         let mut fan_in: BTreeMap<&str, usize> = BTreeMap::new();
-        let mut edges = Vec::new();
-        for (from, to) in program.modules.iter().flat_map(|it| it.dependencies.iter().map(|to| (&it.name, to))) {
-            *fan_in.entry(to).or_default() += 1;
-            edges.push(Edge {
-                from: from.clone(),
-                to: to.clone(),
-                declared: true,
-                measured: measured.remove(&(from, to)),
-            });
+        let mut edges: BTreeMap<(&str, &str), Edge> = BTreeMap::new();
+        let new = |from: &str, to: &str| Edge { from: from.to_owned(), to: to.to_owned(), ..Edge::default() };
+        for module in &program.modules {
+            let from = module.name.as_str();
+            for to in &module.dependencies {
+                *fan_in.entry(to).or_default() += 1;
+                edges.entry((from, to)).or_insert_with(|| new(from, to)).declared = true;
+            }
+            for Subscriber { event, module: to, .. } in &module.subscribers {
+                edges.entry((from, to)).or_insert_with(|| new(from, to)).events.push(event.clone());
+            }
         }
         for ((from, to), measured) in measured {
-            edges.push(Edge { from: from.to_owned(), to: to.to_owned(), declared: false, measured: Some(measured) });
+            edges.entry((from, to)).or_insert_with(|| new(from, to)).measured = Some(measured);
         }
-        edges.sort_by(|a, b| (&a.from, &a.to).cmp(&(&b.from, &b.to)));
+        let edges = edges.into_values().collect();
         let modules = program.modules.iter().map(|it| Vertex {
             name: it.name.clone(),
             fan_in: fan_in.get(&*it.name).copied().unwrap_or(0),
@@ -109,7 +120,8 @@ impl Graph {
                 Ok(self.only(|edge| edge.to == *module || path(&callees, &edge.to, module).is_some(), callee))
             }
             None if cycles => {
-                Ok(self.only(|edge| edge.from != edge.to && path(&callees, &edge.to, &edge.from).is_some(), None))
+                let is_call = |edge: &Edge| edge.from != edge.to && !edge.is_subscription();
+                Ok(self.only(|edge| is_call(edge) && path(&callees, &edge.to, &edge.from).is_some(), None))
             }
             None => Ok(self),
         }
@@ -117,7 +129,7 @@ impl Graph {
 
     fn callees(&self) -> BTreeMap<String, BTreeSet<String>> {
         let mut callees: BTreeMap<_, BTreeSet<_>> = BTreeMap::new();
-        for edge in &self.edges {
+        for edge in self.edges.iter().filter(|edge| !edge.is_subscription()) {
             callees.entry(edge.from.clone()).or_default().insert(edge.to.clone());
         }
         callees

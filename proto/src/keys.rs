@@ -50,6 +50,8 @@ pub mod gossip {
 pub mod metadata {
     /// The prefix of all keys.
     pub const PREFIX: &str = "outpost-";
+    /// The id of an event or a one-way call. It is the same in each attempt.
+    pub const IDEMPOTENCY_KEY: &str = "idempotency-key";
     /// The number of times that nodes have forwarded the call, in decimal.
     pub const HOPS: &str = "outpost-hops";
     /// The epoch of a module. On a call, it is the epoch that the call was routed by. On an answer, it is the epoch that

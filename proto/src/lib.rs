@@ -11,6 +11,7 @@
 
 pub mod audit;
 #[cfg(feature = "grpc")]
+mod backlog;
 pub mod codes;
 pub mod compat;
 pub mod describe;

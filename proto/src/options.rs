@@ -36,6 +36,8 @@ struct Service {
 struct Method {
     #[prost(string, tag = "1")]
     name: String,
+    #[prost(string, tag = "2")]
+    input_type: String,
     #[prost(message, optional, tag = "4")]
     options: Option<MethodOptions>,
     #[prost(bool, tag = "5")]
@@ -52,6 +54,8 @@ struct MethodOptions {
     delivery: Option<i32>,
     #[prost(bool, tag = "52123")]
     internal: bool,
+    #[prost(bool, tag = "52124")]
+    subscribe: bool,
 }
 
 impl MethodOptions {
@@ -81,31 +85,34 @@ pub struct MethodDelivery {
 /// # Errors
 /// Bytes that are no such set.
 pub fn deliveries(descriptors: &[u8], service: &str) -> Result<HashMap<String, MethodDelivery>, DecodeError> {
-    let mut found = HashMap::new();
-    for file in FileSet::decode(descriptors)?.file {
-        for declared in &file.service {
-            let full_name = match file.package.as_str() {
-                "" => declared.name.clone(),
-                package => format!("{package}.{}", declared.name),
-            };
-            if full_name != service {
-                continue;
-            }
-            for method in &declared.method {
-                let unary = !method.client_streaming && !method.server_streaming;
-                let delivery = method.options.as_ref().map(MethodOptions::declared_delivery).unwrap_or_default();
-                // The answers of streams can't be kept. `outpost-build` refuses this option for them, but other compilers
-                // do not.
-                let delivery = if delivery == Delivery::Dedupe && !unary { Delivery::Once } else { delivery };
-                let internal = method.options.as_ref().is_some_and(|options| options.internal);
-                found.insert(
-                    format!("/{full_name}/{}", method.name),
-                    MethodDelivery { delivery, unary, single_request: !method.client_streaming, internal },
-                );
-            }
-        }
-    }
-    Ok(found)
+    let read = |method: Method| {
+        let options = method.options.unwrap_or_default();
+        let unary = !method.client_streaming && !method.server_streaming;
+        // The answers of streams can't be kept. `outpost-build` refuses this option for them, but other compilers do not.
+        let delivery =
+            Some(options.declared_delivery()).filter(|it| unary || *it != Delivery::Dedupe).unwrap_or_default();
+        let internal = options.internal || options.subscribe;
+        let single_request = !method.client_streaming;
+        (format!("/{service}/{}", method.name), MethodDelivery { delivery, unary, single_request, internal })
+    };
+    Ok(methods(descriptors, service)?.into_iter().map(read).collect())
+}
+
+/// Returns each event that a method of a service subscribes to, by its full name, with the path of that method.
+///
+/// # Errors
+/// As for [`deliveries`].
+pub fn subscriptions(descriptors: &[u8], service: &str) -> Result<Vec<(String, String)>, DecodeError> {
+    let mut methods = methods(descriptors, service)?;
+    methods.retain(|method| method.options.as_ref().is_some_and(|options| options.subscribe));
+    let read = |it: Method| (it.input_type.trim_start_matches('.').to_owned(), format!("/{service}/{}", it.name));
+    Ok(methods.into_iter().map(read).collect())
+}
+
+fn methods(descriptors: &[u8], service: &str) -> Result<Vec<Method>, DecodeError> {
+    let (package, name) = service.rsplit_once('.').unwrap_or(("", service));
+    let files = FileSet::decode(descriptors)?.file.into_iter().filter(|file| file.package == package);
+    Ok(files.flat_map(|file| file.service).filter(|it| it.name == name).flat_map(|it| it.method).collect())
 }
 
 #[cfg(test)]
@@ -114,7 +121,7 @@ mod tests {
 
     fn method(name: &str, delivery: Delivery, server_streaming: bool) -> Method {
         let options = Some(MethodOptions { delivery: Some(delivery.into()), ..MethodOptions::default() });
-        Method { name: name.to_owned(), options, client_streaming: false, server_streaming }
+        Method { name: name.to_owned(), options, server_streaming, ..Method::default() }
     }
 
     #[test]
@@ -146,8 +153,12 @@ mod tests {
     #[test]
     fn standard_option_counts_unless_ours_says_otherwise() {
         let of = |level: IdempotencyLevel, delivery: Option<Delivery>| {
-            MethodOptions { idempotency_level: level.into(), delivery: delivery.map(i32::from), internal: false }
-                .declared_delivery()
+            MethodOptions {
+                idempotency_level: level.into(),
+                delivery: delivery.map(i32::from),
+                ..MethodOptions::default()
+            }
+            .declared_delivery()
         };
         assert_eq!(of(IdempotencyLevel::IdempotencyUnknown, None), Delivery::Once);
         assert_eq!(of(IdempotencyLevel::Idempotent, None), Delivery::Idempotent);

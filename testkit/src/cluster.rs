@@ -34,6 +34,8 @@ pub struct TestCluster {
     pub(crate) ports: Vec<Port>,
     pub(crate) store: TestStore,
     pub(crate) folder: TempDir,
+    /// The milliseconds by which the clock was turned ahead.
+    pub(crate) turned: tokio::sync::watch::Sender<u64>,
 }
 
 pub(crate) struct RunningNode {
@@ -154,7 +156,7 @@ impl TestCluster {
     }
 
     /// Returns the first of the nodes that reach most others. Its view is that of the majority.
-    fn observer(&self) -> &str {
+    pub(crate) fn observer(&self) -> &str {
         self.nodes.keys().min_by_key(|node| Reverse(self.peers(node).count())).expect("no node runs")
     }
 }

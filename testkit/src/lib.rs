@@ -23,6 +23,7 @@ mod port;
 mod setup;
 mod start;
 mod store;
+mod time;
 pub mod view;
 mod wait;
 

@@ -47,6 +47,7 @@ impl Setup {
             network: self.is_relayed.then(Network::new),
             ports: Vec::new(),
             store: TestStore::default(),
+            turned: tokio::sync::watch::Sender::default(),
             folder: tempfile::tempdir().expect("a temporary folder for the nodes' data"),
             setup: self,
         };
@@ -143,6 +144,7 @@ impl TestCluster {
             edit(&mut app);
         }
         testing::set_store_faults(&mut app, Arc::clone(&self.store.0));
+        testing::set_clock_turned(&mut app, self.turned.clone());
         if self.setup.encodes {
             testing::encode_all_calls(&mut app);
         }

@@ -14,6 +14,7 @@ mod external;
 mod faults;
 mod faults_state;
 mod ingress;
+mod jobs;
 mod json;
 mod lost_hosts;
 mod majority;

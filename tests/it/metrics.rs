@@ -12,7 +12,7 @@ use outpost_tests::{
         self, Tune,
         v1::{CounterHandle, Step},
     },
-    ports, relay,
+    ports, post, relay,
     scrape::{Scrape, get, scrape, until},
     store::{self, Whole, v1::FillRequest},
     v1::{
@@ -76,6 +76,8 @@ async fn exposed_metrics_match_their_documentation() {
             .add(Module::new("kinds", stalls).stateless())
             .add(Module::new("relay", relay).stateless())
             .add(Module::external::<outpost_tests::v1::EverywhereHandle>("outside"))
+            .add(post::lone_source())
+            .add(post::journal(&Arc::default()))
     };
     let cluster = cluster::secured_nodes(2, &authority)
         .set("external.outside.address", "http://127.0.0.1:1")
@@ -98,6 +100,10 @@ async fn exposed_metrics_match_their_documentation() {
     put(&cluster, "counter", "n1").await;
     cluster.handle::<CounterHandle>("n1").add(Step { key: "ada".to_owned(), ..Step::default() }).await.unwrap();
     until(cluster.node("n1"), "outpost_module_store_seconds_total", &[], |_| true).await;
+    cluster.move_module("source", "n1").await;
+    let note = post::v1::Batch { key: "ada".to_owned(), notes: 1, ..Default::default() };
+    cluster.handle::<post::v1::SourceHandle>("n1").publish(note).await.unwrap();
+    until(cluster.node("n1"), "outpost_outbox_lag_seconds", &[], |_| true).await;
     cluster.apply("[module.relay]\nkind = 'pool'").await;
     until(cluster.node("n1"), "outpost_pool_demand", &[], |_| true).await;
     let target = cluster.host_of("store").await;
@@ -119,7 +125,10 @@ async fn exposed_metrics_match_their_documentation() {
 
     // Nothing that a caller has said, and nothing that has no bound.
     for page in [&n1, &n2] {
-        assert_eq!(page.labels("module"), ["counter", "kinds", "outside", "relay", "store"].into());
+        assert_eq!(
+            page.labels("module"),
+            ["counter", "journal", "kinds", "outside", "relay", "source", "store"].into()
+        );
         assert!(page.labels("peer").is_subset(&["n1", "n2"].into()));
     }
     let soon = |page: &Scrape, whose: &str| {

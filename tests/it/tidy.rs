@@ -31,6 +31,8 @@ fn pure_cores_do_no_io() {
         "node/src/module/program.rs",
         "node/src/module/json.rs",
         "node/src/module/entities/versions.rs",
+        "node/src/outbox/attempts.rs",
+        "node/src/outbox/lanes.rs",
         "node/src/store/batch.rs",
         "node/src/store/condition.rs",
         "node/src/host/dedupe/book.rs",
@@ -128,9 +130,10 @@ fn every_setting_is_documented_with_its_default() {
 /// A block that begins with the name of a file is from there, paragraph by paragraph.
 #[test]
 fn code_quoted_in_docs_exists_in_the_sources() {
-    for (path, count) in [("docs/state.md", 3), ("docs/testing.md", 5), ("docs/shards.md", 1), ("docs/entities.md", 3)]
-    {
-        let page = read(path);
+    let pages = [("state", 3), ("testing", 6), ("shards", 1), ("entities", 3), ("events", 3)];
+    for (name, count) in pages {
+        let path = format!("docs/{name}.md");
+        let page = read(&path);
         let quotes: Vec<&str> = page.split("```rust,ignore\n// ").skip(1).collect();
         assert_eq!(quotes.len(), count, "{path}");
         for quote in quotes {

@@ -99,6 +99,38 @@ async fn an_order_is_one_trace_through_three_nodes() {
 }
 
 #[tokio::test]
+async fn one_trace_leads_from_a_bid_in_the_browser_to_the_invoice() {
+    use auctions::v1::{AuctionHandle, OpenRequest};
+    use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+
+    let collector = Collector::start(Server::builder()).await;
+    let cluster = exporting(2, &collector, "parentbased_always_off").start(auctions::app).await;
+    cluster.move_module("billing", "n2").await;
+    let mug = OpenRequest { id: "mug".into(), title: "A mug".into(), seconds: 3600 };
+    cluster.handle::<AuctionHandle>("n1").open(mug).await.unwrap();
+    let bid = format!(
+        "POST /lots/mug HTTP/1.1\r\nhost: auctions\r\ntraceparent: 00-{TRACE}-{PARENT}-01\r\nconnection: close\r\n\
+         content-type: application/x-www-form-urlencoded\r\ncontent-length: 20\r\n\r\nbidder=ada&cents=500"
+    );
+    let mut browser = tokio::net::TcpStream::connect(cluster.node("n1").ingress_address()).await.unwrap();
+    browser.write_all(bid.as_bytes()).await.unwrap();
+    let mut answer = String::new();
+    browser.read_to_string(&mut answer).await.unwrap();
+    assert!(answer.starts_with("HTTP/1.1 204"), "{answer}");
+    cluster.advance(std::time::Duration::from_secs(3600)).await;
+    stop(cluster).await;
+
+    let spans = collector.spans();
+    let invoice =
+        spans.iter().find(|span| span["name"] == "auctions.v1.Billing/OnSold" && span["outpost.node"] == "n2");
+    let ancestors = std::iter::successors(invoice, |child| spans.iter().find(|span| span["id"] == child["parent"]));
+    let mut names: Vec<&str> = ancestors.map(|span| &*span["name"]).collect();
+    names.dedup();
+    let way = ["auctions.v1.Billing/OnSold", "auctions.v1.Auction/Close", "auctions.v1.Auction/Bid", "POST /lots/{id}"];
+    assert_eq!(names, way, "{}", collector.tree(PARENT, &["name"]));
+}
+
+#[tokio::test]
 async fn trace_leaves_the_program_as_the_edge_has_decided() {
     let echo = |mut request: Request<()>| {
         let seen =

@@ -32,7 +32,7 @@ pub mod v1 {
 
 use v1::{
     Count, CounterHandle, Guest, Later, Owner, Step,
-    counter_server::{CounterReminder, CounterServer, KeyedCounter},
+    counter_server::{CounterCall, CounterServer, KeyedCounter},
     visits_server::{Visits, VisitsServer},
 };
 
@@ -66,7 +66,7 @@ impl Latch {
         );
     }
 
-    async fn pass(&self) {
+    pub(crate) async fn pass(&self) {
         self.arrivals.send_modify(|arrivals| *arrivals += 1);
         drop(self.shut.subscribe().wait_for(|shut| !shut).await);
     }
@@ -157,7 +157,7 @@ impl Rig {
 
 /// The store of one shard. Each row is fenced by the epoch that has read or written it last.
 #[derive(Debug)]
-pub struct Rows(Arc<Rig>, Context);
+pub struct Rows(pub(crate) Arc<Rig>, pub(crate) Context);
 
 impl Rows {
     /// Adds Outpost's own fence, for a module that is whole.
@@ -272,7 +272,7 @@ impl KeyedCounter for Counters {
         self.rig.firings.fetch_add(counter.firing().is_some().into(), SeqCst);
         match later.map(|later| *later) {
             Some(Later { step: Some(step), after_ms, every_ms }) => {
-                let once = CounterReminder::add_once(&step).after(Duration::from_millis(after_ms));
+                let once = CounterCall::add_once(&step).after(Duration::from_millis(after_ms));
                 counter
                     .remind("later", if every_ms > 0 { once.every(Duration::from_millis(every_ms)) } else { once })?;
             }

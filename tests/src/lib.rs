@@ -21,6 +21,7 @@ pub mod network;
 pub mod outside;
 pub mod parts;
 pub mod ports;
+pub mod post;
 pub mod postgres;
 pub mod processes;
 pub mod proxy;

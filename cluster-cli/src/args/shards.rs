@@ -73,7 +73,9 @@ pub(crate) struct RemindersArgs {
 pub(super) const UNPARK_EXAMPLES: &str = "\
 Examples:
   outpost unpark wallets --retry --all                 after the cause is mended
-  outpost unpark wallets --cancel --key ada --name mug";
+  outpost unpark wallets --cancel --key ada --name mug
+  outpost unpark auctions --skip --method mail.v1.Mail/OnSold          the later events of their keys go on
+  outpost unpark auctions --discard --method mail.v1.Mail/OnSold       the backlog of a subscriber that is gone";
 
 #[derive(Debug, Args)]
 #[command(group = ArgGroup::new("action").required(true))]
@@ -81,19 +83,25 @@ Examples:
 pub(crate) struct UnparkArgs {
     /// The module.
     pub(crate) module: String,
-    /// Fires the reminders again, with all of their attempts.
+    /// Makes the calls again, with all of their attempts.
     #[arg(long, group = "action")]
     retry: bool,
-    /// Ends the reminders. A periodic one does not repeat.
-    #[arg(long, group = "action")]
+    /// Deletes the calls. A periodic reminder does not repeat.
+    #[arg(long, visible_alias = "skip", group = "action")]
     pub(crate) cancel: bool,
-    /// Selects the parked reminders of this key.
+    /// Deletes all events and one-way calls for a method, whether they are parked or not.
+    #[arg(long, group = "action", requires = "method")]
+    pub(crate) discard: bool,
+    /// Selects the events and one-way calls for this method.
+    #[arg(long, group = "selection", value_name = "SERVICE/METHOD", conflicts_with_all = ["name", "all"])]
+    pub(crate) method: Option<String>,
+    /// Selects the parked calls of this key.
     #[arg(long, group = "selection", allow_negative_numbers = true, value_parser = NonEmptyStringValueParser::new())]
     pub(crate) key: Option<String>,
     /// Selects the parked reminders of this name.
     #[arg(long, group = "selection", value_parser = NonEmptyStringValueParser::new())]
     pub(crate) name: Option<String>,
-    /// Selects all parked reminders of the module.
+    /// Selects all parked calls of the module.
     #[arg(long, group = "selection", conflicts_with_all = ["key", "name"])]
     all: bool,
     /// The reason, for the audit log.

@@ -1,4 +1,4 @@
-//! `unpark`: retries or cancels parked reminders.
+//! `unpark`: retries or cancels parked reminders, events and one-way calls.
 
 use outpost_proto::admin::v1::{ClusterModule, UnparkRequest};
 use serde_json::json;
@@ -17,12 +17,16 @@ use crate::{
 pub(crate) async fn run(args: &UnparkArgs, out: &mut Output) -> Result<(), CliError> {
     let admin = Admin::connect(&args.change.node).await?;
     let cluster = admin.cluster().await?;
-    let ClusterModule { name: module, state, .. } = names::module(&cluster, &args.module)?.clone();
-    let look = format!("see `outpost reminders {module} --parked`");
+    let program = admin.describe().await?;
+    let sender = names::courier(&program, &names::module(&cluster, &args.module)?.name);
+    let ClusterModule { name: module, state, .. } = names::module(&cluster, &sender)?.clone();
+    let look = format!("see `outpost reminders {module} --parked` and `outpost topics {module}`");
+    let method = args.method.as_ref().map(|method| names::method_path(&program, method));
     let request = UnparkRequest {
         module,
         key: args.key.clone().unwrap_or_default(),
-        name: args.name.clone().unwrap_or_default(),
+        name: method.or_else(|| args.name.clone()).unwrap_or_default(),
+        discard: args.discard,
         cancel: args.cancel,
         by: by(&args.change),
         why: args.why.clone(),
@@ -32,18 +36,18 @@ pub(crate) async fn run(args: &UnparkArgs, out: &mut Output) -> Result<(), CliEr
     if !matches!(&*state, "serving" | "impaired") {
         answer.problems.push(format!("the module is {state}"));
     }
-    let reminders = count(answer.count as usize, "reminder");
+    let calls = count(answer.count as usize, "call");
     match args.change.output {
         DataOutput::Json => out.print_json(&json!(answer)).await?,
-        DataOutput::Table if answer.count == 0 => out.print(&format!("no parked reminder was changed; {look}")).await?,
-        DataOutput::Table if args.cancel => out.print(&format!("cancelled {reminders}")).await?,
-        DataOutput::Table => out.print(&format!("{reminders} will fire again")).await?,
+        DataOutput::Table if answer.count == 0 => out.print(&format!("no parked call was changed; {look}")).await?,
+        DataOutput::Table if args.cancel || args.discard => out.print(&format!("cancelled {calls}")).await?,
+        DataOutput::Table => out.print(&format!("{calls} will be made again")).await?,
     }
     if answer.problems.is_empty() {
         return Ok(());
     }
     Err(CliError::Failed(printable(&format!(
-        "some reminders may still be parked ({look}): {}",
+        "some calls may still be parked ({look}): {}",
         answer.problems.join("; ")
     ))))
 }

@@ -18,7 +18,7 @@ pub(crate) async fn run(args: &RemindersArgs, out: &mut Output) -> Result<(), Cl
     let admin = Admin::connect(&args.list.node).await?;
     let module = names::module(&admin.cluster().await?, &args.module)?.name.clone();
     let key = args.key.clone().unwrap_or_default();
-    let request = RemindersRequest { module, key, limit: args.list.limit.into(), parked: args.parked };
+    let request = RemindersRequest { module, key, limit: args.list.limit.into(), parked: args.parked, outbox: false };
     let next = admin.ask("the question what is due", admin.client().reminders(request)).await?;
     match args.list.output {
         DataOutput::Json => out.print_json(&json!(next)).await,
@@ -28,7 +28,7 @@ pub(crate) async fn run(args: &RemindersArgs, out: &mut Output) -> Result<(), Cl
 
 fn row(reminder: &Reminder) -> [String; 8] {
     let every = Duration::from_millis(reminder.every_ms);
-    let every = if every.is_zero() { String::new() } else { humantime::format_duration(every).to_string() };
+    let every = if every.is_zero() { reminder.cron.clone() } else { humantime::format_duration(every).to_string() };
     let parked = if reminder.parked { ", parked" } else { "" };
     [
         time(reminder.due_ms),

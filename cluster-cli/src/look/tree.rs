@@ -117,10 +117,13 @@ fn module(module: &SupervisedModule, history: bool) -> Branch {
 
 fn task(task: &SupervisedTask) -> Branch {
     let counts = counted([(task.restarts, "restart"), (task.failures, "failure")]);
+    let runs =
+        [("last run", task.last_run_ms), ("next run", task.next_run_ms)].into_iter().filter(|(_, at_ms)| *at_ms > 0);
+    let runs: Vec<String> = runs.map(|(label, at_ms)| format!("{label}: {}", crate::text::time(at_ms))).collect();
     Branch {
         name: task.name.clone(),
         facts: [task.state.clone()].into_iter().chain(counts).chain(labelled("restart", &task.restart)).collect(),
-        notes: labelled("last error", &task.last_error).collect(),
+        notes: runs.into_iter().chain(labelled("last error", &task.last_error)).collect(),
         fails: fails(&task.state),
         children: Vec::new(),
     }

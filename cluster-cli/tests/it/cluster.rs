@@ -151,7 +151,7 @@ async fn adopt_waits_until_the_fence_lets_the_module_in() {
 #[tokio::test]
 async fn unpark_fails_if_a_node_has_not_answered() {
     let ran = Fake::start().await.run(&["unpark", "cart", "--retry", "--all"]).await;
-    assert_eq!(ran.out, "2 reminders will fire again\n");
+    assert_eq!(ran.out, "2 calls will be made again\n");
     let err = ran.failed(1);
     assert!(err.contains("may still be parked") && err.contains("node-3: the node is dead"), "{err}");
 }

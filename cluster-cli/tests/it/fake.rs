@@ -269,6 +269,10 @@ impl Admin for Operators {
         Ok(Response::new(v1::UnparkResponse { count: 2, problems: vec!["node-3: the node is dead".to_owned()] }))
     }
 
+    async fn run_job(&self, _: Request<v1::RunJobRequest>) -> Result<Response<v1::Changed>, Status> {
+        Err(Status::unimplemented("a real node answers this in tests"))
+    }
+
     async fn adopt_store(&self, request: Request<v1::AdoptStoreRequest>) -> Result<Response<v1::Changed>, Status> {
         self.log(format!("adopt store {}", request.get_ref().id));
         self.commit(|_| {})
@@ -314,7 +318,7 @@ impl Admin for Operators {
     }
 
     async fn describe(&self, _: Request<DescribeRequest>) -> Result<Response<DescribeResponse>, Status> {
-        Err(Status::unimplemented("the tests of this are run against a node"))
+        Ok(Response::new(DescribeResponse::default()))
     }
 
     type WatchStream = BoxStream<Cluster>;

@@ -10,4 +10,5 @@ mod fake;
 mod json;
 mod moving;
 mod tool;
+mod topics;
 mod traffic;

@@ -10,7 +10,7 @@ use futures_util::{
     future::try_join_all,
     stream::{self, BoxStream},
 };
-use outpost::{BoxError, Broadcast, Config, DurableMap};
+use outpost::{BoxError, Broadcast, Config, DurableMap, Entity, Topic};
 use prost::Message as _;
 use serde::{Deserialize, Serialize};
 use tokio::time::sleep;
@@ -19,8 +19,8 @@ use tonic::{Request, Response, Status};
 use crate::{
     check, clock, ids,
     v1::{
-        Order, OrderStatus, OrdersCreateRequest, OrdersCreateResponse, OrdersGetRequest, OrdersGetResponse,
-        OrdersListRequest, OrdersListResponse, OrdersReportRequest, WatchRequest, WatchResponse,
+        Order, OrderPlaced, OrderStatus, OrdersCreateRequest, OrdersCreateResponse, OrdersGetRequest,
+        OrdersGetResponse, OrdersListRequest, OrdersListResponse, OrdersReportRequest, WatchRequest, WatchResponse,
         orders_get_request::Selector,
         orders_server::{self, OrdersServer},
     },
@@ -58,12 +58,13 @@ impl Default for OrdersConfig {
 pub async fn new(
     config: Config<OrdersConfig>,
     book: DurableMap<Entry>,
+    placed: Topic<OrderPlaced>,
     changes: Broadcast<Order>,
 ) -> Result<OrdersServer<Orders>, BoxError> {
     if config.step_ms == 0 {
         return Err("step_ms must be at least 1".into());
     }
-    Ok(OrdersServer::new(Orders { step_ms: config.step_ms.into(), book, changes }))
+    Ok(OrdersServer::new(Orders { step_ms: config.step_ms.into(), book, placed, changes }))
 }
 
 /// The module. The store has each order under its id, and the list of each user under `user/ID`.
@@ -71,6 +72,7 @@ pub async fn new(
 pub struct Orders {
     step_ms: i64,
     book: DurableMap<Entry>,
+    placed: Topic<OrderPlaced>,
     changes: Broadcast<Order>,
 }
 
@@ -113,7 +115,14 @@ impl orders_server::Orders for Orders {
             created_at_unix_ms: clock::unix_ms(),
             notes: Vec::new(),
         };
-        let order = self.book.change(&id, |entry| entry.order.get_or_insert(new).clone()).await?;
+        let place = |entry: &mut Entity<Entry>| {
+            if entry.order.is_none() {
+                // The event is saved with the order, or not at all.
+                self.placed.publish(entry, &OrderPlaced { order: Some(new.clone()) })?;
+            }
+            Ok(entry.order.get_or_insert(new).clone())
+        };
+        let order = self.book.change_entity(&id, place).await?;
         Ok(Response::new(OrdersCreateResponse { order: Some(as_of(order, clock::unix_ms(), self.step_ms)) }))
     }
 

@@ -1,11 +1,11 @@
-//! Answers support requests from a script.
+//! Answers support requests from a script, and confirms orders.
 
 use futures_util::{StreamExt as _, stream::BoxStream};
 use outpost::BoxError;
 use tonic::{Code, Request, Response, Status, Streaming};
 
 use crate::v1::{
-    ChatRequest, ChatResponse, Order, OrderStatus, OrdersGetRequest, OrdersHandle,
+    ChatRequest, ChatResponse, Order, OrderPlaced, OrderStatus, OrdersGetRequest, OrdersHandle,
     chat_response::Attachment,
     orders_get_request::Selector,
     support_server::{self, SupportServer},
@@ -37,6 +37,13 @@ impl support_server::Support for Support {
             async move { Ok::<_, Status>(answer(&orders, message?).await) }
         });
         Ok(Response::new(answers.boxed()))
+    }
+
+    async fn confirm(&self, request: Request<OrderPlaced>) -> Result<Response<()>, Status> {
+        let Order { id, user_id, .. } = crate::check::present("order", request.into_inner().order)?;
+        // Nothing real is mailed.
+        tracing::debug!(order_id = id, user_id, "confirmed an order");
+        Ok(Response::new(()))
     }
 }
 

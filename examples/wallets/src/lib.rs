@@ -8,13 +8,13 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use outpost::{App, BoxError, Broadcast, Entities, Entity, KeyedService, Module, Shards};
+use outpost::{App, BoxError, Broadcast, Entities, Entity, KeyedService, Module, Outbox, Shards};
 use serde::{Deserialize, Serialize};
 use tonic::Status;
 
 use v1::{
-    Balance, DepositRequest, GetRequest, HoldId, HoldRequest,
-    wallet_server::{KeyedWallet, WalletReminder, WalletServer},
+    Balance, DepositRequest, GetRequest, HoldId, HoldRequest, TransferRequest,
+    wallet_server::{KeyedWallet, WalletCall, WalletServer},
 };
 
 /// The wire contract: messages, servers, clients and handles.
@@ -39,8 +39,8 @@ pub fn app() -> App {
 
 type Server = WalletServer<KeyedService<Wallets, Money>>;
 
-async fn new(wallets: Entities<Money>, balances: Broadcast<Balance>) -> Result<Server, BoxError> {
-    Ok(WalletServer::new(wallets.serve(Wallets { balances })))
+async fn new(wallets: Entities<Money>, outbox: Outbox, balances: Broadcast<Balance>) -> Result<Server, BoxError> {
+    Ok(WalletServer::new(wallets.serve(Wallets { outbox, balances })))
 }
 
 /// The state of one wallet, in cents.
@@ -59,6 +59,7 @@ impl Money {
 
 /// The methods of all wallets of a shard. Handles of other modules would be its fields.
 struct Wallets {
+    outbox: Outbox,
     balances: Broadcast<Balance>,
 }
 
@@ -85,10 +86,19 @@ impl KeyedWallet for Wallets {
         self.changed(wallet)
     }
 
+    async fn transfer(&self, wallet: &mut Entity<Money>, request: TransferRequest) -> Result<Balance, Status> {
+        let TransferRequest { to, cents, .. } = request;
+        let left =
+            wallet.free.checked_sub(cents.into()).ok_or_else(|| Status::failed_precondition("too little is free"))?;
+        self.outbox.send(wallet, WalletCall::deposit(&DepositRequest { owner: to, cents }))?;
+        wallet.free = left;
+        self.changed(wallet)
+    }
+
     async fn hold(&self, wallet: &mut Entity<Money>, request: HoldRequest) -> Result<Balance, Status> {
         let HoldRequest { owner, hold, cents, seconds } = request;
         may_hold(wallet, &hold, cents.into())?;
-        let release = WalletReminder::release(&HoldId { owner, hold: hold.clone() });
+        let release = WalletCall::release(&HoldId { owner, hold: hold.clone() });
         wallet.remind(&hold, release.after(Duration::from_secs(seconds.into())))?;
         wallet.free -= u64::from(cents);
         wallet.holds.insert(hold, cents.into());

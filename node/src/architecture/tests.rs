@@ -39,6 +39,10 @@ fn each_rule_finds_its_violation() {
         (program("ad bd cd"), "max_fan_in d"),
         (Structure { open: [name("b"), name("c")].into(), ..program("") }, "internal c"),
         (Structure { refused: [(name("a"), name("b"))].into(), ..program("ab") }, "policy a -> b"),
+        (
+            Structure { refused_events: vec![(name("b"), name("a"), "/a.A/On".into())], ..program("ab") },
+            "policy b -> a",
+        ),
     ] {
         assert_eq!(check(RULES, &program, "2030-01-01", None), expected);
     }

@@ -31,6 +31,8 @@ use crate::{
 pub struct Channel {
     table: Arc<Table>,
     from: Option<Arc<DeclaredCalls>>,
+    /// Whether its calls wait only for a moment for a module that no node serves.
+    is_impatient: bool,
 }
 
 /// A module, and the dependencies that it declares.
@@ -42,12 +44,22 @@ pub(crate) struct DeclaredCalls {
 
 impl Channel {
     pub(crate) fn new(table: Arc<Table>) -> Self {
-        Self { table, from: None }
+        Self { table, from: None, is_impatient: false }
     }
 
     /// Returns the channel of a module.
     pub(crate) fn of_module(from: Arc<DeclaredCalls>, table: Arc<Table>) -> Self {
-        Self { table, from: Some(from) }
+        Self { from: Some(from), ..Self::new(table) }
+    }
+
+    /// Returns a channel for calls that can wait elsewhere.
+    pub(crate) fn impatient(self) -> Self {
+        Self { is_impatient: true, ..self }
+    }
+
+    /// Checks whether the program has a method, and the channel's owner may call it.
+    pub(crate) fn check(&self, path: &str) -> Result<(), CallError> {
+        self.may_call(self.table.find(path)?, path)
     }
 
     /// Checks whether the channel's owner may call a method.
@@ -79,9 +91,10 @@ impl tower::Service<http::Request<Body>> for Channel {
             };
             self.may_call(slot, path).map(|()| Arc::clone(slot)).map_err(Status::from).inspect_err(count)
         });
+        let is_impatient = self.is_impatient;
         match found {
             Ok(slot) => Box::pin(async move {
-                let call = IncomingCall { source: Some(source), ..IncomingCall::new(slot, request) };
+                let call = IncomingCall { source: Some(source), is_impatient, ..IncomingCall::new(slot, request) };
                 Ok(incoming::serve_local(call).await)
             }),
             Err(status) => Box::pin(async move { Ok(status.into_http()) }),

@@ -52,6 +52,8 @@ pub(crate) struct Dispatch<'a> {
     pub(crate) location: &'a CallLocation,
     /// The shards that the call is for, if its module has keys.
     pub(crate) address: Option<Address>,
+    /// Whether the call waits for its module only for a [`MOMENT`].
+    pub(crate) is_impatient: bool,
 }
 
 /// The pause before the hosts of a module are tried again. A host that can't be reached may be about to be replaced.
@@ -59,6 +61,9 @@ const RETRY_PAUSE: Duration = Duration::from_millis(25);
 
 /// The time that a call from another node waits for this node to learn what the other node knows.
 const CATCH_UP: Duration = Duration::from_secs(2);
+
+/// A time that most moves end in.
+const MOMENT: Duration = Duration::from_millis(200);
 
 /// The progress of a call that looks for its module.
 struct Search<'a> {
@@ -108,7 +113,7 @@ impl<'a> Dispatch<'a> {
 
     /// Makes attempts until one is answered, for as long as the call may wait.
     async fn find(&self, mut search: Search<'a>) -> Result<Answer, Status> {
-        let is_forwarded = self.arrival.hops > 0;
+        let patience = if self.arrival.hops > 0 { Some(CATCH_UP) } else { self.is_impatient.then_some(MOMENT) };
         let arrived = Instant::now();
         loop {
             // Taken before the target is read, so that no change is missed.
@@ -118,7 +123,7 @@ impl<'a> Dispatch<'a> {
                 Err(Retry::AtOnce) => continue,
                 Err(retry) => retry,
             };
-            if is_forwarded && arrived.elapsed() >= CATCH_UP {
+            if patience.is_some_and(|patience| arrived.elapsed() >= patience) {
                 return Err(self.nowhere(&search).into());
             }
             let Search { request, nodes, why, wait } = &mut search;
@@ -126,7 +131,7 @@ impl<'a> Dispatch<'a> {
                 Some(wait) => wait,
                 None => wait.insert(ModuleWait::begin(self.slot, self.context)?),
             };
-            let pause = if retry == Retry::AfterPause { Some(RETRY_PAUSE) } else { is_forwarded.then_some(CATCH_UP) };
+            let pause = if retry == Retry::AfterPause { Some(RETRY_PAUSE) } else { patience };
             wait.wait(changed, pause, retry == Retry::AfterStart, request.remember(), || why.to_string()).await?;
             nodes.clear();
         }

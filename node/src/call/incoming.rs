@@ -73,6 +73,7 @@ pub(crate) struct IncomingCall {
     /// The streams of the call's connection, if the call runs in the connection's task.
     pub(crate) streams: Option<StreamExecutor>,
     pub(crate) first_attempt: Option<Box<FirstAttempt>>,
+    pub(crate) is_impatient: bool,
 }
 
 /// An attempt that a handle has made on the fast path, and that has not ended the call.
@@ -109,6 +110,7 @@ impl IncomingCall {
             in_flight: None,
             streams: None,
             first_attempt: None,
+            is_impatient: false,
         }
     }
 
@@ -177,6 +179,7 @@ impl IncomingCall {
                         arrival: self.arrival,
                         location: recorder.location(),
                         address,
+                        is_impatient: self.is_impatient,
                     };
                     deadline::within(deadline, pin!(call.answer(request, first.map(Box::new)))).await
                 }

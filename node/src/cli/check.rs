@@ -7,6 +7,7 @@ use std::{
 };
 
 use clap::{Args, ValueEnum};
+use outpost_proto::{admin::v1::Subscriber, id::ModuleName};
 
 use super::{exit, json, print};
 use crate::{
@@ -14,7 +15,7 @@ use crate::{
     config::{CallersMode, Settings, UnmarkedModules},
     machine::clock,
     module::program::Program,
-    node::app::App,
+    node::{app::App, subscribers},
     security::{Exposure, caller_policy::Policy, callers::fits},
 };
 
@@ -74,10 +75,14 @@ pub(super) fn run(args: &CheckArgs, app: &App, program: &Program, settings: &Set
     let policy = settings.callers.policy.as_ref().map(|path| path.display().to_string());
     let modules = program.calls.len();
     let exceptions = rules.exceptions();
+    let events = events(app, program);
     let printed = print(&match args.output {
-        Output::Json => json(&serde_json::json!({"findings": findings, "exceptions": exceptions, "policy": policy})),
+        Output::Json => json(
+            &serde_json::json!({"findings": findings, "exceptions": exceptions, "policy": policy, "events": events}),
+        ),
         Output::Text => format!(
-            "{}{}: {modules} modules against {file}{}; findings: {}, exceptions: {exceptions}\n",
+            "{}{}{}: {modules} modules against {file}{}; findings: {}, exceptions: {exceptions}\n",
+            events.iter().map(|event| format!("event: {event}\n")).collect::<String>(),
             findings.iter().map(text).collect::<String>(),
             if findings.is_empty() { "ok" } else { "failed" },
             policy.map_or(", without a callers.policy".to_owned(), |policy| format!(" and {policy}")),
@@ -85,6 +90,16 @@ pub(super) fn run(args: &CheckArgs, app: &App, program: &Program, settings: &Set
         ),
     });
     Ok(if findings.is_empty() { printed } else { ExitCode::from(exit::FAILED) })
+}
+
+/// Returns the way of each event. Only the policy is about it, since a publisher does not depend on its subscribers.
+fn events(app: &App, program: &Program) -> Vec<String> {
+    let mut events = Vec::new();
+    for module in crate::node::modules::describe(app, program).modules {
+        events.extend(module.subscribers.iter().map(|it| format!("{} -> {}: {}", module.name, it.module, it.event)));
+    }
+    events.extend(subscribers::loose_ends(app));
+    events
 }
 
 fn text(Finding { rule, at, problem, remedy, .. }: &Finding) -> String {
@@ -111,7 +126,15 @@ pub(super) fn structure(app: &App, program: &Program, settings: &Settings) -> Re
         module.exposed != Exposure::Internal
             && (policy.admits_some_client(name, by_default) || is_audited && by_default)
     });
+    let mut refused_events = Vec::new();
+    for (module, from) in app.modules.iter().zip(&program.names) {
+        for Subscriber { module: to, method, .. } in subscribers::of(module, app) {
+            let to = ModuleName::parse(&to).ok().filter(|to| !policy.admits(from, to, &method));
+            refused_events.extend(to.map(|to| (from.clone(), to, method)));
+        }
+    }
     Ok(Structure {
+        refused_events,
         calls: program.calls.clone(),
         refused: edges.filter(|(from, to)| !policy.admits_to_some(from, to)).collect(),
         open: open.map(|(_, name)| name.clone()).collect(),

@@ -18,6 +18,10 @@ const OUTCOME: HeaderName = HeaderName::from_static(keys::OUTCOME);
 const REASON: HeaderName = HeaderName::from_static(keys::REASON);
 const REPEAT: HeaderName = HeaderName::from_static(keys::REPEAT);
 pub(crate) const CALL_ID: HeaderName = HeaderName::from_static(keys::CALL_ID);
+/// The name of the outbox's entry that makes a call. It lacks our prefix, since it must reach the method's generated code.
+pub(crate) const ENTRY: &str = "outbox-entry-bin";
+/// In an answer, the nonce of the entry that the receiver has deleted.
+pub(crate) const TAKEN: &str = "outbox-taken";
 
 /// Returns the size of header fields in bytes, as HTTP/2 counts it (RFC 9113, section 10.5.1).
 pub(crate) fn size(headers: &HeaderMap) -> usize {

@@ -12,6 +12,8 @@ pub(crate) trait Census: fmt::Debug + Send + Sync {
     fn parked(&self) -> u64;
     /// Returns the next reminders of a selection, without their shard, and the number of all that it has.
     fn reminders(&self, selection: &Selection, limit: usize) -> (Vec<admin::Reminder>, u64);
+    /// Returns the backlog of each method that the entities have sent calls to.
+    fn backlogs(&self) -> Vec<admin::Backlog>;
     /// Returns whether the entities save the answers of their `DEDUPE` methods, if they have a store.
     fn keeps_answers(&self) -> bool;
     /// Leaves an order for the shard's own task.
@@ -35,22 +37,32 @@ pub(crate) trait Catalog: fmt::Debug + Send + Sync {
         key: Option<&Key>,
         limit: usize,
     ) -> Result<(Vec<admin::Reminder>, u64), String>;
+    /// Returns the one-way calls and events that have failed, without their shards, and their number.
+    async fn failed_calls(
+        &self,
+        recorded: Option<&str>,
+        selection: &Selection,
+        limit: usize,
+    ) -> Result<(Vec<admin::Reminder>, u64), String>;
 }
 
-/// The reminders that an operator asks about. The default is all.
+/// The saved calls that an operator asks about. The default is all.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Selection {
     pub(crate) key: Option<Key>,
+    /// The name of a reminder, or the path of the method of any other call.
     pub(crate) name: Option<String>,
     pub(crate) only_parked: bool,
 }
 
-/// The ways in which an operator ends the parking of a reminder.
+/// The ways in which an operator ends the parking of a saved call.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Unpark {
-    /// The reminder gets all of its attempts anew.
+    /// The call gets all of its attempts anew.
     Retry,
     Cancel,
+    /// Deletes one-way calls and events, whether they are parked or not.
+    Discard,
 }
 
 /// An operator's order for a shard.

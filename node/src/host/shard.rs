@@ -75,6 +75,10 @@ impl Usage {
         self.census.as_ref().map_or(0, |census| census.parked())
     }
 
+    pub(crate) fn backlogs(&self) -> Vec<outpost_proto::admin::v1::Backlog> {
+        self.census.as_ref().map(|census| census.backlogs()).unwrap_or_default()
+    }
+
     pub(crate) fn is_here(&self) -> bool {
         self.gate.is_some()
     }

@@ -3,18 +3,23 @@
 //! A clock is described by its *origin*: its time minus this machine's boot clock, which nobody can set. An origin changes
 //! only when its clock jumps or drifts. So each reading shows a jump since the last comparison, and needs no message.
 
-use std::sync::{
-    Arc,
-    atomic::{AtomicI64, Ordering},
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicI64, Ordering},
+    },
+    time::Duration,
 };
 
 use outpost_proto::id::Timestamp;
-use tokio::sync::watch;
+use tokio::{sync::watch, time::timeout};
 
 use super::clock;
 
 /// A clock has jumped if its origin has changed by more than this, in milliseconds.
 const JUMP_MS: u64 = 2_000;
+/// The longest sleep, since the clock may jump meanwhile.
+const MAX_SLEEP: Duration = Duration::from_secs(10);
 
 /// The result of a comparison of this node's clock with those of other nodes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -31,11 +36,39 @@ pub(crate) struct ClusterClock {
     verdict: watch::Sender<Option<ClockVerdict>>,
     /// The milliseconds by which a test sets this node's clock ahead.
     error: Arc<AtomicI64>,
+    /// The milliseconds by which a test has turned the time of the whole cluster ahead. Nodes compare their clocks without it.
+    turned: watch::Sender<u64>,
 }
 
 impl ClusterClock {
     pub(crate) fn with_error(error: Arc<AtomicI64>) -> Self {
         Self { error, ..Self::default() }
+    }
+
+    pub(crate) fn turned_by(self, turned: watch::Sender<u64>) -> Self {
+        Self { turned, ..self }
+    }
+
+    fn turn(&self, time: Timestamp) -> Timestamp {
+        Timestamp(time.0.saturating_add(*self.turned.borrow()))
+    }
+
+    /// Returns the time by which a test has turned the clock ahead.
+    pub(crate) fn turned(&self) -> Duration {
+        Duration::from_millis(*self.turned.borrow())
+    }
+
+    /// Waits for a time, or for [`MAX_SLEEP`], or until a test turns the clock. Cancel safe.
+    pub(crate) fn sleep(&self, time: Duration) -> impl Future<Output = ()> + use<> {
+        let mut turns = self.turned.subscribe();
+        async move { drop(timeout(time.min(MAX_SLEEP), turns.changed()).await) }
+    }
+
+    /// Waits until the cluster's time is at least this many milliseconds since 1970. Cancel safe.
+    pub(crate) async fn reaches(&self, time_ms: u64) {
+        while let left_ms @ 1.. = time_ms.saturating_sub(self.now().0) {
+            self.sleep(Duration::from_millis(left_ms)).await;
+        }
     }
 
     /// Returns the time by this node's own clock, right or wrong.
@@ -47,7 +80,7 @@ impl ClusterClock {
     pub(crate) fn trusted(&self) -> Option<Timestamp> {
         let verdict = (*self.verdict.borrow())?;
         let now = self.own();
-        (verdict.is_trusted && origin_of(now).abs_diff(verdict.origin) <= JUMP_MS).then_some(now)
+        (verdict.is_trusted && origin_of(now).abs_diff(verdict.origin) <= JUMP_MS).then(|| self.turn(now))
     }
 
     /// Waits until this node's clock is trusted, and returns its time. Cancel safe.
@@ -66,12 +99,12 @@ impl ClusterClock {
     pub(crate) fn agreed(&self) -> Option<Timestamp> {
         let verdict = (*self.verdict.borrow())?;
         let estimate = || Timestamp(boot_ms().saturating_add(verdict.origin).try_into().unwrap_or_default());
-        Some(self.trusted().unwrap_or_else(estimate))
+        Some(self.trusted().unwrap_or_else(|| self.turn(estimate())))
     }
 
     /// Returns the cluster's time, or this node's own before the first comparison.
     pub(crate) fn now(&self) -> Timestamp {
-        self.agreed().unwrap_or_else(|| self.own())
+        self.agreed().unwrap_or_else(|| self.turn(self.own()))
     }
 
     pub(crate) fn set(&self, verdict: ClockVerdict) {

@@ -54,6 +54,10 @@ pub enum Rule {
     WriterRunsOn,
     /// A store refuses the writes of another cluster.
     FenceKnowsItsCluster,
+    /// The change of a durable entity deletes the entry that has made its call, or is left out.
+    ReceiverTakesTheEntry,
+    /// The later entries of a key wait for one that has failed.
+    KeyKeepsItsOrder,
 }
 
 #[cfg(not(feature = "simulation"))]

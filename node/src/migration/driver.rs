@@ -63,12 +63,13 @@ use crate::{
     },
     membership::{CallsInside, InstanceReport, Members, Membership, Stage},
     module::{
-        BuiltService, Context, ErasedFactory, Limits, Ownership, StartError, StateMaker, Supply, Throttles, start,
+        BuiltService, Context, ErasedFactory, Limits, OutboxTerms, Ownership, Propose, Proposer, StartError,
+        StateMaker, Supply, Throttles, start,
     },
     observe::counters::Durations,
     routing::{ClusterView, Routes},
     security::NodeTls,
-    store::node_store::NodeStore,
+    store::{node_store::NodeStore, shard_store::ShardStore},
     supervision::Supervisor,
 };
 use instance::{FactoryRun, Instance, Opening, finish_calls};
@@ -105,6 +106,8 @@ pub(crate) struct Runnable {
     pub(crate) state: Option<StateMaker>,
     /// The node's store, if the module keeps its state there.
     pub(crate) store: Option<Arc<NodeStore>>,
+    /// The terms of the module's outbox, if it sends or delivers entries.
+    pub(crate) outbox: Option<Arc<OutboxTerms>>,
     pub(crate) class: StateClass,
     /// The interval between checkpoints, if the state is checkpointed.
     pub(crate) checkpoint_every: Duration,
@@ -156,6 +159,8 @@ pub(crate) struct Deps {
 /// The driver of this node's modules: see [`crate::migration`].
 pub(crate) struct Driver {
     deps: Deps,
+    /// The way of the modules' jobs to the log.
+    propose: Arc<Propose>,
     core: Core,
     modules: BTreeMap<ModuleName, Runnable>,
     instances: HashMap<InstanceId, Instance>,
@@ -248,6 +253,7 @@ impl Driver {
             deps.membership.clone(),
         );
         Self {
+            propose: propose_to(deps.log.clone()),
             core: Core::new(deps.me.clone(), classes, deps.handover_timeout)
                 .serving_copies(probes::is_broken(Rule::CopyIsNamed)),
             state: deps.log.state(),
@@ -607,19 +613,28 @@ impl Driver {
             StartError::FactoryPanicked { module: module.clone(), message }
         })?;
         let gate = Gate::closed(Arc::clone(&self.deps.lease_end), Arc::clone(&self.sealing));
-        let ownership = Ownership::new(module, &self.deps.me, self.deps.log.state());
+        let proposer = Proposer { me: self.deps.me.clone(), propose: Arc::downgrade(&self.propose) };
+        let ownership = Ownership::new(module, Some(proposer), self.deps.log.state());
         let running = FactoryRun::new(module, &runnable.supervisor, state, gate, ownership);
         let channel = Channel::of_module(Arc::clone(&runnable.declared), Arc::clone(&self.deps.table));
-        let context = Context::new(module.clone(), range, channel, running.tasks.clone(), running.ownership.clone());
+        let clock = self.deps.log.clock().clone();
         let supply = Supply {
-            context,
+            context: Context::new(
+                module.clone(),
+                range,
+                channel,
+                running.tasks.clone(),
+                running.ownership.clone(),
+                clock,
+            ),
             table: Arc::clone(&self.deps.table),
             config: runnable.config.clone(),
             state: running.state.clone(),
             class: runnable.class,
             throttles: Arc::clone(&runnable.throttles),
-            clock: self.deps.log.clock().clone(),
-            store: runnable.store.clone(),
+            rows: runnable.store.clone().map(|store| Arc::new(ShardStore::new(store, module.clone()))),
+            outbox: runnable.outbox.clone(),
+            courier: None,
             resources: self.deps.resources.clone(),
             topics: Arc::clone(&self.deps.topics),
         };
@@ -767,6 +782,13 @@ impl Driver {
         }
         left
     }
+}
+
+fn propose_to(log: Log) -> Arc<Propose> {
+    Arc::new(move |command| {
+        let log = log.clone();
+        Box::pin(async move { log.propose_own(command).await.ok()?.ok() })
+    })
 }
 
 impl Drop for Driver {

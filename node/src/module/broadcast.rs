@@ -19,7 +19,7 @@ use tokio::time::sleep;
 use tonic::{Response, Status};
 use twox_hash::XxHash3_64;
 
-use super::{Context, Needs, Parameter, Supply};
+use super::Context;
 use crate::{
     context::{chain, error::may_pass},
     topics::{
@@ -77,6 +77,10 @@ fn key_of(key: &(impl AsKey + ?Sized)) -> Key {
 impl<M: Name + Default + 'static> Broadcast<M> {
     pub(crate) fn of(hub: &Arc<Hub>) -> Self {
         Self { hub: Arc::clone(hub), topic: hub.open::<M>(), owner: None, _messages: PhantomData }
+    }
+
+    pub(super) fn owned_by(self, owner: Option<Context>) -> Self {
+        Self { owner, ..self }
     }
 
     /// Creates a topic outside of any node, for a module's own tests. Only its clones share it.
@@ -254,14 +258,6 @@ impl<M: Send + Sync + 'static, R: FnMut() -> F, F: Future<Output = Result<Respon
             sleep(pause.mul_f64(0.5 + rand::random::<f64>())).await;
             pause = MAX_PAUSE.min(pause * 2);
         }
-    }
-}
-
-impl<M: Name + Default + 'static> Parameter for Broadcast<M> {
-    fn declare(_: &mut Needs) {}
-
-    fn take(supply: &mut Supply) -> Self {
-        Self { owner: supply.class.is_some().then(|| supply.context.clone()), ..Self::of(&supply.topics) }
     }
 }
 

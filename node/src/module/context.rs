@@ -11,7 +11,7 @@ use std::{
 };
 
 use futures_util::{FutureExt as _, future::BoxFuture};
-use outpost_placement::{Claim, State};
+use outpost_placement::{Claim, Command, State};
 use outpost_proto::{
     id::{Epoch, Incarnation, ModuleName},
     shard::HashRange,
@@ -25,7 +25,7 @@ use tokio::{
 use tokio_util::sync::WaitForCancellationFuture;
 
 use super::{Restart, Tasks, checkpoint_requests::CheckpointRequests, fence::Fence};
-use crate::{BoxError, call::channel::Channel, context::trace::root, supervision::Supervisor};
+use crate::{BoxError, call::channel::Channel, context::trace::root, machine::ClusterClock, supervision::Supervisor};
 
 /// The failed health checks in a row that fail a module. Kubernetes' probes have the same default.
 const FAILED_CHECKS: u32 = 3;
@@ -68,6 +68,7 @@ pub struct Context {
     channel: Channel,
     pub(super) tasks: Tasks,
     pub(super) ownership: Ownership,
+    pub(super) clock: ClusterClock,
 }
 
 impl Context {
@@ -77,8 +78,9 @@ impl Context {
         channel: Channel,
         tasks: Tasks,
         ownership: Ownership,
+        clock: ClusterClock,
     ) -> Self {
-        Self { module, range, channel, tasks, ownership }
+        Self { module, range, channel, tasks, ownership, clock }
     }
 
     /// Creates a context outside of any node, for a module's own tests. Its channel knows no service, its epoch is 1, its
@@ -89,7 +91,7 @@ impl Context {
         ownership.set(Epoch(1));
         let tasks = Tasks::new(module.clone(), Supervisor::detached(module.clone()), Arc::default());
         tasks.serve();
-        Self::new(module, HashRange::ALL, Channel::new(Arc::default()), tasks, ownership)
+        Self::new(module, HashRange::ALL, Channel::new(Arc::default()), tasks, ownership, ClusterClock::default())
     }
 
     /// Returns the epoch at which this instance serves the module, or 0 before it has served.
@@ -237,40 +239,6 @@ impl Context {
         });
     }
 
-    /// Runs `work` again and again on the node that serves the module, with a pause before each run.
-    ///
-    /// The work is like a call of the module: only the owner runs it, through moves and crashes. A move waits until the
-    /// work has ended, for `cluster.seal_timeout` at most, and then drops it. Each host of a replicated module runs the
-    /// work. A panic in the work is the failure of a [supervised](Context::supervise) task, which starts again.
-    ///
-    /// ```
-    /// # use std::{sync::{Arc, Mutex}, time::Duration};
-    /// # use outpost::Context;
-    /// # fn new(ctx: Context, links: Arc<Mutex<Vec<u32>>>) {
-    /// ctx.every("expire", Duration::from_secs(60), move || {
-    ///     let links = Arc::clone(&links);
-    ///     async move { links.lock().unwrap().clear() }
-    /// });
-    /// # }
-    /// ```
-    pub fn every<F>(&self, name: &'static str, pause: Duration, work: impl FnMut() -> F + Send + 'static)
-    where
-        F: Future<Output = ()> + Send + 'static,
-    {
-        let context = self.clone();
-        let work = shared(work);
-        self.supervise(name, Restart::Always, move || {
-            let context = context.clone();
-            let work = work.clone();
-            async move {
-                while timeout(pause, context.draining()).await.is_err() {
-                    context.trace(name, work()).await;
-                }
-                Ok(())
-            }
-        });
-    }
-
     /// Runs `work` in a span of this name. The span begins a trace, unless the current call has one. The calls and the
     /// `tracing` spans of the work are parts of it.
     ///
@@ -320,7 +288,7 @@ impl Context {
 }
 
 /// Lets each run of a task call the same function, even after the function has panicked.
-fn shared<T>(function: impl FnMut() -> T + Send) -> impl Fn() -> T + Clone + Send {
+pub(super) fn shared<T>(function: impl FnMut() -> T + Send) -> impl Fn() -> T + Clone + Send {
     let function = Arc::new(Mutex::new(function));
     move || function.lock()()
 }
@@ -341,11 +309,26 @@ struct OwnershipState {
     /// The name of this process in a fence.
     holder: String,
     state: watch::Receiver<Arc<State>>,
+    /// `None` outside of any node.
+    proposer: Option<Proposer>,
     hooks: Mutex<InstanceHooks>,
+    /// The names of the instance's jobs.
+    jobs: Mutex<Vec<&'static str>>,
     checkpoints: CheckpointRequests,
 }
 
 debug_fields!(OwnershipState { epoch });
+
+/// A process as a member of its cluster.
+#[derive(Clone)]
+pub(crate) struct Proposer {
+    pub(crate) me: Incarnation,
+    /// A context may outlive its node, and must not keep the log's file open.
+    pub(crate) propose: std::sync::Weak<Propose>,
+}
+
+/// Proposes a command to the log. Returns the index of its entry, if it is known to have made its change.
+pub(crate) type Propose = dyn Fn(Command) -> BoxFuture<'static, Option<u64>> + Send + Sync;
 
 #[derive(Default)]
 struct InstanceHooks {
@@ -367,16 +350,14 @@ impl InstanceHooks {
 impl Default for Ownership {
     fn default() -> Self {
         let state = State { cluster: "detached".to_owned(), ..State::default() };
-        Self::held_by(&ModuleName::node(), "detached".to_owned(), watch::channel(Arc::new(state)).1)
+        Self::new(&ModuleName::node(), None, watch::channel(Arc::new(state)).1)
     }
 }
 
 impl Ownership {
-    pub(crate) fn new(module: &ModuleName, me: &Incarnation, state: watch::Receiver<Arc<State>>) -> Self {
-        Self::held_by(module, format!("{}@{}", me.node, me.generation), state)
-    }
-
-    fn held_by(module: &ModuleName, holder: String, state: watch::Receiver<Arc<State>>) -> Self {
+    pub(crate) fn new(module: &ModuleName, proposer: Option<Proposer>, state: watch::Receiver<Arc<State>>) -> Self {
+        let holder = |Proposer { me, .. }: &Proposer| format!("{}@{}", me.node, me.generation);
+        let holder = proposer.as_ref().map_or("detached".to_owned(), holder);
         let claim = Mutex::new(state.borrow().claim(module));
         Self(Arc::new(OwnershipState {
             module: module.clone(),
@@ -384,9 +365,27 @@ impl Ownership {
             claim,
             holder,
             state,
+            proposer,
             hooks: Mutex::default(),
+            jobs: Mutex::default(),
             checkpoints: CheckpointRequests::default(),
         }))
+    }
+
+    pub(super) fn proposer(&self) -> Option<Proposer> {
+        self.0.proposer.clone()
+    }
+
+    /// Returns whether the instance has had no job of this name.
+    pub(super) fn add_job(&self, name: &'static str) -> bool {
+        let mut jobs = self.0.jobs.lock();
+        let is_new = !jobs.contains(&name);
+        jobs.push(name);
+        is_new
+    }
+
+    pub(super) fn states(&self) -> watch::Receiver<Arc<State>> {
+        self.0.state.clone()
     }
 
     pub(crate) fn checkpoints(&self) -> &CheckpointRequests {

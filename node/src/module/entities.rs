@@ -45,7 +45,9 @@ use outpost_placement::StateClass;
 use outpost_proto::id::Timestamp;
 use tokio::sync::{Mutex, Semaphore};
 
-use super::{Context, ErasedState, Needs, Parameter, Restart, State, StateMaker, StateParameter, Supply};
+use super::{
+    Context, ErasedState, Needs, Parameter, Restart, State, StateMaker, StateParameter, Supply, courier::Courier,
+};
 use crate::machine::ClusterClock;
 use alarm::Pace;
 pub(crate) use catalog::StoreCatalog;
@@ -74,6 +76,8 @@ pub struct Entities<T> {
     context: Context,
     class: StateClass,
     store: Option<Backing<T>>,
+    /// The courier of the entities' calls, if the module sends some.
+    courier: Option<Arc<Courier>>,
     store_timeout: Duration,
     health: StoreHealth,
     doubts: Doubts,
@@ -121,7 +125,9 @@ impl<T: EntityState> Parameter for Entities<T> {
 
     fn take(supply: &mut Supply) -> Self {
         let table: State<Table<T>> = State::take(supply);
-        let store = supply.store.clone().map(|store| Backing::Node(NodeRows::new(store, supply.context.module())));
+        let store = supply.rows.clone().map(|rows| Backing::Node(NodeRows(rows)));
+        let courier = supply.courier();
+        table.set_courier(courier.as_ref());
         if store.is_some() {
             table.become_cache();
         }
@@ -131,6 +137,7 @@ impl<T: EntityState> Parameter for Entities<T> {
             class: supply.class,
             idle: store.is_some().then_some(IDLE),
             store,
+            courier,
             store_timeout: Duration::from_secs(10),
             health: StoreHealth::new(supply.context.clone()),
             doubts: Doubts::default(),
@@ -140,8 +147,8 @@ impl<T: EntityState> Parameter for Entities<T> {
             reminder_rate: 1000,
             reminder_attempts: 20,
             throttles: Arc::clone(&supply.throttles),
-            clock: supply.clock.clone(),
-            began: supply.clock.now(),
+            clock: supply.context.clock.clone(),
+            began: supply.context.clock.now(),
             evicting: Mutex::default(),
         }
     }

@@ -14,18 +14,19 @@ use serde::{Serialize, de::DeserializeOwned};
 use tonic::{body::Body, server::NamedService};
 
 use super::{
-    Config, Context, Throttles, direct_of,
+    Broadcast, Config, Context, Throttles,
+    courier::{Courier, OutboxTerms},
+    direct_of,
     resource::{Resource, Resources},
     snapshot::{ErasedState, Snapshot, State},
     state_maker::StateMaker,
 };
 use crate::{
     BoxError,
-    call::{handle::Handle, route::Route, table::Table},
+    call::{channel::Channel, handle::Handle, route::Route, table::Table},
     config::ModuleConfig,
     host::local::{Local, Tonic},
-    machine::ClusterClock,
-    store::node_store::NodeStore,
+    store::shard_store::ShardStore,
     topics::hub::Hub,
 };
 
@@ -40,6 +41,10 @@ pub struct Needs {
     pub(crate) states: Vec<StateMaker>,
     /// The type of each resource that the module takes, with its name.
     pub(crate) resources: Vec<(TypeId, &'static str)>,
+    /// The full names of the events that the module publishes.
+    pub(crate) events: Vec<String>,
+    /// Whether the module makes one-way calls.
+    pub(crate) sends: bool,
 }
 
 /// The source of the parameters for one instance of a module.
@@ -54,16 +59,32 @@ pub struct Supply {
     pub(crate) class: StateClass,
     /// The limits that the entities of all shards of the module share on this node.
     pub(crate) throttles: Arc<OnceLock<Throttles>>,
-    pub(crate) clock: ClusterClock,
-    /// The node's store, if the module keeps its state there.
-    pub(crate) store: Option<Arc<NodeStore>>,
+    /// The instance's rows in the node's store, if the module keeps its state there.
+    pub(crate) rows: Option<Arc<ShardStore>>,
+    pub(crate) outbox: Option<Arc<OutboxTerms>>,
+    /// The courier of the instance, once a parameter has asked for it.
+    pub(crate) courier: Option<Arc<Courier>>,
     pub(crate) resources: Resources,
     pub(crate) topics: Arc<Hub>,
 }
 
+impl Supply {
+    /// Returns the courier of the instance, if its module delivers entries.
+    pub(super) fn courier(&mut self) -> Option<Arc<Courier>> {
+        if self.courier.is_none() {
+            let terms = self.outbox.clone()?;
+            let channel = Channel::of_module(Arc::clone(&terms.sender), Arc::clone(&self.table));
+            let written = Broadcast::of(&self.topics);
+            self.courier = Some(Courier::start(self.context.clone(), self.rows.clone()?, terms, channel, written));
+        }
+        self.courier.clone()
+    }
+}
+
 /// A type that a factory may take as a parameter: a generated handle, [`Config`], [`State`],
 /// [`Entities`](super::Entities), [`Durable`](super::Durable), [`DurableMap`](super::DurableMap),
-/// [`OwnStore`](super::OwnStore), [`Broadcast`](super::Broadcast), [`Resource`] or [`Context`].
+/// [`OwnStore`](super::OwnStore), [`Outbox`](super::Outbox), [`Topic`](super::Topic), [`Broadcast`],
+/// [`Resource`] or [`Context`].
 ///
 /// `S` supplies the parameter. The functions of [`App::provide`](crate::App::provide) and
 /// [`App::command`](crate::App::command) belong to no module, and have other parameters.
@@ -71,7 +92,8 @@ pub struct Supply {
     message = "`{Self}` can't be a parameter here",
     note = "a module's factory takes generated handles (`CartHandle`), `outpost::Config<T>` where T: Serialize + \
             Deserialize + Clone, `outpost::State<T>` where T: Snapshot, `outpost::Entities<T>`, `outpost::Durable<T>`, \
-            `outpost::DurableMap<T>`, `outpost::OwnStore<T>`, `outpost::Broadcast<M>`, `outpost::Resource<T>`, and `outpost::Context`"
+            `outpost::DurableMap<T>`, `outpost::OwnStore<T>`, `outpost::Outbox`, `outpost::Topic<M>`, \
+            `outpost::Broadcast<M>`, `outpost::Resource<T>`, and `outpost::Context`"
 )]
 pub trait Parameter<S = Supply>: Sized + Send {
     #[doc(hidden)]
@@ -126,6 +148,14 @@ impl<T: Send + Sync + 'static> Parameter for Resource<T> {
     }
 }
 
+impl<M: prost::Name + Default + 'static> Parameter for Broadcast<M> {
+    fn declare(_: &mut Needs) {}
+
+    fn take(supply: &mut Supply) -> Self {
+        Self::of(&supply.topics).owned_by(supply.class.is_some().then(|| supply.context.clone()))
+    }
+}
+
 impl<T: Snapshot> Parameter for State<T> {
     fn declare(needs: &mut Needs) {
         needs.states.push(StateMaker::of::<T>());
@@ -143,8 +173,8 @@ impl<T: Snapshot> Parameter for State<T> {
     message = "this is not a factory",
     note = "a factory is `async fn(..) -> Result<S, E>` with `E: Into<outpost::BoxError>`, and 12 parameters at the most",
     note = "that of a module takes handles, `Config<T>`, `State<T>`, `Entities<T>`, `Durable<T>`, `DurableMap<T>`, \
-            `OwnStore<T>`, `Broadcast<M>`, `Resource<T>` or `Context`; a stored `T` needs `Default` and serde's traits, \
-            and `M` is a protobuf message with `prost::Name`",
+            `OwnStore<T>`, `Outbox`, `Topic<M>`, `Broadcast<M>`, `Resource<T>` or `Context`; a stored `T` needs `Default` \
+            and serde's traits, and `M` is a protobuf message with `prost::Name`",
     note = "that of a resource takes `Config<T>`, `Resource<T>` or `Metrics`; a command takes `Resource<T>` or `Arguments`"
 )]
 pub trait Factory<P, S = Supply>: Send + Sync + 'static {

@@ -39,6 +39,8 @@ pub struct App {
     pub(crate) switch: Option<Arc<dyn Switch>>,
     /// The milliseconds by which a test sets the node's clock ahead.
     pub(crate) clock_error: Arc<AtomicI64>,
+    /// The milliseconds by which a test has turned the time of the cluster ahead.
+    pub(crate) clock_turned: tokio::sync::watch::Sender<u64>,
     pub(crate) store_faults: Arc<Mutex<StoreFaults>>,
 }
 
@@ -55,6 +57,7 @@ impl App {
             interceptors: Vec::new(),
             switch: None,
             clock_error: Arc::default(),
+            clock_turned: tokio::sync::watch::Sender::default(),
             store_faults: Arc::default(),
         }
     }
@@ -72,7 +75,9 @@ impl App {
     #[must_use]
     #[expect(clippy::should_implement_trait, reason = "`app + module` would not chain")]
     pub fn add(mut self, module: Module) -> Self {
+        let courier = module.courier();
         self.modules.push(module);
+        self.modules.extend(courier);
         self
     }
 

@@ -14,7 +14,7 @@ use parking_lot::Mutex;
 use tokio::sync::{Notify, Semaphore, mpsc};
 use tonic_health::server::HealthReporter;
 
-use super::{app::App, cluster::join::Declaration};
+use super::{app::App, cluster::join::Declaration, subscribers};
 use crate::{
     call::{
         channel::DeclaredCalls,
@@ -118,6 +118,10 @@ fn runnables(
     settings: &Settings,
     store: Option<&Arc<NodeStore>>,
 ) -> BTreeMap<ModuleName, Runnable> {
+    for text in subscribers::loose_ends(app) {
+        tracing::warn!("{text}");
+    }
+    let dialect = store.map(|store| store.database.dialect());
     let modules = app.modules.iter().zip(&program.names).zip(&facts.modules).enumerate();
     let runnable = modules.map(|(index, ((module, name), entry))| {
         let slots = module.services.iter().map(|service| {
@@ -132,6 +136,7 @@ fn runnables(
             config: configs.remove(name.as_str()).map(|config| Arc::new(Mutex::new(config))),
             state: module.states.first().cloned(),
             store: store.filter(|_| module.uses_store()).cloned(),
+            outbox: subscribers::terms(module, app, program, &settings.outbox, dialect),
             class: module.class(),
             checkpoint_every: module.checkpoint_every(),
             supervisor: Arc::clone(&entry.supervisor),
@@ -309,6 +314,8 @@ fn facts(
         services: module.services.clone(),
         mount: module.mount.as_ref().map(ToString::to_string),
         calls: program.calls[name].iter().map(ToString::to_string).collect(),
+        subscribers: subscribers::of(module, app),
+        courier: module.courier().map(|courier| courier.name),
         catalog: None,
     });
     Facts::new(app.name.clone(), app.version.clone(), modules.collect(), program.cycles())

@@ -252,7 +252,7 @@ impl<'a> Startup<'a> {
             topics: Arc::clone(&self.topics),
             runtimes: self.runtimes.clone(),
             obeyed: Arc::clone(&self.obeyed),
-            clock: ClusterClock::with_error(Arc::clone(&self.app.clock_error)),
+            clock: ClusterClock::with_error(Arc::clone(&self.app.clock_error)).turned_by(self.app.clock_turned.clone()),
         };
         let (waiting, waits_for_cluster) = oneshot::channel();
         let mut joining = Box::pin(applicant.join(listener, waiting));

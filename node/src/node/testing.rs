@@ -21,6 +21,11 @@ pub fn set_clock_error(app: &mut App, error: Arc<AtomicI64>) {
     app.clock_error = error;
 }
 
+/// Turns the time of the cluster ahead, by a number of milliseconds that may grow. All nodes must get the same value.
+pub fn set_clock_turned(app: &mut App, turned: tokio::sync::watch::Sender<u64>) {
+    app.clock_turned = turned;
+}
+
 /// Puts faults, which may change, between the node and its store.
 pub fn set_store_faults(app: &mut App, faults: Arc<Mutex<StoreFaults>>) {
     app.store_faults = faults;

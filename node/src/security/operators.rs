@@ -59,7 +59,7 @@ impl Scope {
             }
             // These two show keys, which are the data of the application.
             "Top" | "Reminders" => Self::Operate,
-            "Move" | "AbortMove" | "Scale" | "Pin" | "Unpin" | "Drain" | "Cordon" => Self::Operate,
+            "Move" | "AbortMove" | "Scale" | "Pin" | "Unpin" | "Drain" | "Cordon" | "RunJob" => Self::Operate,
             _ => Self::Admin,
         }
     }

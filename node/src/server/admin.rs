@@ -17,9 +17,9 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use futures_util::{StreamExt as _, stream};
 use outpost_placement::{
-    Assignment, AssignmentChange, Claim, Command, Count, Declarations, Document, Format, Hosting, Kind, KindName,
-    ModuleDeclaration, Move, MoveCause, Notice, OperatorRequest, Pin, Proposal, Rejection, Spec, State, StateClass,
-    document, scheduler,
+    Assignment, AssignmentChange, Claim, Command, Count, Declarations, Document, Format, Hosting, JobChange, Kind,
+    KindName, ModuleDeclaration, Move, MoveCause, Notice, OperatorRequest, Pin, Proposal, Rejection, Spec, State,
+    StateClass, document, scheduler,
 };
 use outpost_proto::{
     admin::v1::{
@@ -27,9 +27,9 @@ use outpost_proto::{
         Changed, CordonRequest, DescribeRequest, DescribeResponse, DrainRequest, EntitiesRequest, EntitiesResponse,
         EventsRequest, ExplainRequest, ExplainResponse, ForgetRequest, HistoryRequest, HistoryResponse, MoveRequest,
         PinRequest, PlanRequest, PlanResponse, PutEntitiesRequest, PutEntitiesResponse, RemindersRequest,
-        RemindersResponse, RollbackRequest, ScaleRequest, SetVotersRequest, SplitRequest, SplitResponse, TopRequest,
-        TopResponse, TrafficRequest, TrafficResponse, TreeRequest, TreeResponse, UnparkRequest, UnparkResponse,
-        UnpinRequest, WatchRequest,
+        RemindersResponse, RollbackRequest, RunJobRequest, ScaleRequest, SetVotersRequest, SplitRequest, SplitResponse,
+        TopRequest, TopResponse, TrafficRequest, TrafficResponse, TreeRequest, TreeResponse, UnparkRequest,
+        UnparkResponse, UnpinRequest, WatchRequest,
         admin_server::{Admin, AdminServer},
     },
     external::TARGET,
@@ -307,6 +307,7 @@ fn told(command: &Command) -> (&'static str, String) {
         Command::Cordon { node, cordoned } => (if *cordoned { "cordon" } else { "uncordon" }, node.to_string()),
         Command::Adopt { module, from } => ("adopt", format!("{module} from cluster {from}")),
         Command::AdoptStore { id } => ("adopt", format!("store {id}")),
+        Command::Job { module, name, .. } => ("run", format!("job {name} of {module}")),
         Command::Forget(node) => ("forget", node.to_string()),
         Command::SetVoters { count: 0 } => ("voters", "as many as the cluster chooses".to_owned()),
         Command::SetVoters { count } => ("voters", format!("{count} nodes vote")),
@@ -764,13 +765,16 @@ impl Admin for Operators {
         let asker = asker(&request)?;
         let request = request.into_inner();
         let module = self.module_for(&asker, &self.state(), &request.module)?;
-        let (kind, verb) =
-            if request.cancel { ("reminders-cancelled", "cancel") } else { ("reminders-retried", "retry") };
+        let (kind, what) = match &request {
+            UnparkRequest { discard: true, .. } => ("calls-discarded", "delete all saved calls"),
+            UnparkRequest { cancel: true, .. } => ("calls-cancelled", "cancel the parked calls"),
+            _ => ("calls-retried", "retry the parked calls"),
+        };
         let part =
             |words: &str, value: &str| if value.is_empty() { String::new() } else { format!(" {words} {value:?}") };
         let name = part("named", &request.name);
         let key = part("of entity", &request.key);
-        let text = format!("an operator asks to {verb} the parked reminders{name}{key} in {module}");
+        let text = format!("an operator asks to {what}{name}{key} in {module}");
         let text = with_reason(text, &request.why);
         let notice = Proposal::of_notice(
             self.now(),
@@ -779,6 +783,13 @@ impl Admin for Operators {
         );
         self.record(&asker, kind, text, Proposal { by: request.by.clone(), ..notice }).await?;
         Ok(Response::new(reports::unpark(&self.facts, &self.view, &request).await))
+    }
+
+    async fn run_job(&self, request: Request<RunJobRequest>) -> Result<Response<Changed>, Status> {
+        let asker = asker(&request)?;
+        let RunJobRequest { module, name, by } = request.into_inner();
+        let module = self.module_for(&asker, &self.state(), &module)?;
+        self.carry_out(&asker, by, Command::Job { module, name, change: JobChange::Request }).await
     }
 
     async fn audit(&self, _: Request<AuditRequest>) -> Result<Response<AuditResponse>, Status> {

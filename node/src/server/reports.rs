@@ -11,7 +11,7 @@ use std::{
 use futures_util::future::join_all;
 use outpost_proto::{
     admin::v1::{
-        BusyKey, BusyShard, MethodTraffic, NodeTraffic, PutEntitiesRequest, Reminder, RemindersRequest,
+        Backlog, BusyKey, BusyShard, MethodTraffic, NodeTraffic, PutEntitiesRequest, Reminder, RemindersRequest,
         RemindersResponse, SupervisedNode, TopRequest, TopResponse, TrafficResponse, TreeResponse, UnparkRequest,
         UnparkResponse,
     },
@@ -310,10 +310,15 @@ async fn own_unpark(facts: &Facts, request: &UnparkRequest) -> UnparkResponse {
         name: (!request.name.is_empty()).then(|| request.name.clone()),
         only_parked: true,
     };
-    let action = if request.cancel { Unpark::Cancel } else { Unpark::Retry };
+    let action = match request {
+        UnparkRequest { discard: true, .. } => Unpark::Discard,
+        UnparkRequest { cancel: true, .. } => Unpark::Cancel,
+        _ => Unpark::Retry,
+    };
     let order = |shard: Arc<Shard>| {
-        let has_parked = shard.usage().parked_reminders() > 0;
-        has_parked.then(|| give_order(&shard, Action::Unpark(selection.clone(), action)))?
+        let is_meant = |backlog: &Backlog| backlog.parked > 0 || request.discard && backlog.waiting > 0;
+        let has_some = shard.usage().parked_reminders() > 0 || shard.usage().backlogs().iter().any(is_meant);
+        has_some.then(|| give_order(&shard, Action::Unpark(selection.clone(), action)))?
     };
     let shards = facts.module(&request.module).into_iter().flat_map(|module| module.whole.leaves());
     let orders: Vec<_> = shards.cloned().filter_map(order).collect();

@@ -55,6 +55,10 @@ pub(crate) struct ModuleEntry {
     pub(crate) mount: Option<String>,
     /// The modules that it declares as its dependencies.
     pub(crate) calls: Vec<String>,
+    /// The subscribers of its events.
+    pub(crate) subscribers: Vec<admin::Subscriber>,
+    /// The module that delivers its events, if that is another one.
+    pub(crate) courier: Option<String>,
     /// The rows of the module, if they are in this node's store.
     pub(crate) catalog: Option<Arc<dyn Catalog>>,
 }
@@ -201,6 +205,8 @@ impl Facts {
                 services: module.services.clone(),
                 mount: module.mount.clone().unwrap_or_default(),
                 dependencies: module.calls.clone(),
+                subscribers: module.subscribers.clone(),
+                courier: module.courier.clone().unwrap_or_default(),
                 panics: module.supervisor.facts.observer.metrics.panics.load(Ordering::Relaxed),
             })
             .collect();

@@ -11,6 +11,8 @@ use std::sync::Arc;
 use outpost_proto::{id::ModuleName, shard::Key};
 use serde::{Deserialize, Serialize};
 
+use super::entry::{Entry, EntryId, Report};
+
 /// The place of a batch among all that a node has ever sent.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) struct Position {
@@ -60,6 +62,10 @@ pub(crate) struct Change {
     /// The time from which the owner must know the entity's reminders, in milliseconds since 1970.
     pub(crate) due_ms: Option<i64>,
     pub(crate) answer: Option<Answer>,
+    /// The calls that the entity has sent.
+    pub(crate) sent: Vec<Arc<Entry>>,
+    /// The entry that has made the call. The change deletes it, and is left out if it has gone (INV-13).
+    pub(crate) taken: Option<EntryId>,
 }
 
 impl Change {
@@ -67,7 +73,8 @@ impl Change {
     pub(crate) fn size(&self) -> usize {
         let row = self.row.as_ref().map_or(0, |row| row.state.len() + row.reminders.len());
         let answer = self.answer.as_ref().and_then(|answer| answer.response.as_ref()).map_or(0, Vec::len);
-        self.key.as_bytes().len() + row + answer
+        let sent: usize = self.sent.iter().map(|entry| entry.size()).sum();
+        self.key.as_bytes().len() + row + answer + sent
     }
 }
 
@@ -78,6 +85,7 @@ pub(crate) struct Write {
     pub(crate) tenure: Option<Arc<Tenure>>,
     /// `None` only checks the fence.
     pub(crate) change: Option<Arc<Change>>,
+    pub(crate) reports: Option<Arc<[Report]>>,
 }
 
 /// The changes that a node sends in one statement.
@@ -92,18 +100,38 @@ pub(crate) struct Batch {
     pub(crate) tenures: Vec<Arc<Tenure>>,
     /// Each change, with the index of its tenure.
     pub(crate) changes: Vec<(usize, Arc<Change>)>,
+    /// Reports, with the index of their tenure.
+    pub(crate) reports: Vec<(usize, Arc<[Report]>)>,
+}
+
+/// The result of a batch that the store has taken.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(crate) struct Committed {
+    /// Whether the fence of each tenure has let the batch pass.
+    pub(crate) held: Vec<bool>,
+    /// The indexes of the changes that were left out, since their entries had gone.
+    pub(crate) repeats: Vec<usize>,
+}
+
+/// The place of a write in its batch.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Seat {
+    pub(crate) tenure: usize,
+    pub(crate) change: Option<usize>,
 }
 
 impl Batch {
-    /// Adds a write, and returns the index of its tenure.
-    pub(crate) fn add(&mut self, tenure: &Arc<Tenure>, change: Option<&Arc<Change>>) -> usize {
+    /// Adds a write that has this tenure.
+    pub(crate) fn add(&mut self, tenure: &Arc<Tenure>, Write { change, reports, .. }: &Write) -> Seat {
         let known = self.tenures.iter().position(|known| Arc::ptr_eq(known, tenure));
         let index = known.unwrap_or_else(|| {
             self.tenures.push(Arc::clone(tenure));
             self.tenures.len() - 1
         });
-        self.changes.extend(change.map(|change| (index, Arc::clone(change))));
-        index
+        let seat = Seat { tenure: index, change: change.as_ref().map(|_| self.changes.len()) };
+        self.changes.extend(change.clone().map(|change| (index, change)));
+        self.reports.extend(reports.clone().map(|reports| (index, reports)));
+        seat
     }
 }
 
@@ -146,6 +174,6 @@ mod tests {
         let former = tenure("blue 4 n1@1");
         let present = tenure("blue 5 n1@1");
         let mut batch = Batch::default();
-        assert_eq!([&former, &present, &former].map(|tenure| batch.add(tenure, None)), [0, 1, 0]);
+        assert_eq!([&former, &present, &former].map(|tenure| batch.add(tenure, &Write::default()).tenure), [0, 1, 0]);
     }
 }

@@ -6,7 +6,7 @@ use parking_lot::Mutex;
 use tokio::{sync::watch, time::Instant};
 
 use super::{
-    batch::{Batch, Mark, Position, Tenure, Write},
+    batch::{Batch, Committed, Mark, Position, Seat, Tenure, Write},
     condition::Condition,
     database::Database,
     engine::StoreError,
@@ -59,7 +59,8 @@ impl Committer {
         is_current.then_some(()).ok_or_else(|| StoreError::Refused("it was restored or replaced".to_owned()))
     }
 
-    pub(super) async fn attempt(&self, writes: Vec<Write>) -> Results<()> {
+    /// The result of a write says whether the store has applied it. It leaves out a change whose entry has gone.
+    pub(super) async fn attempt(&self, writes: Vec<Write>) -> Results<bool> {
         let confirmed = match self.confirmed() {
             Some(confirmed) => confirmed,
             // No write is to blame for a failure here.
@@ -73,22 +74,26 @@ impl Committer {
             now_ms: self.clock.now().0.cast_signed(),
             ..Batch::default()
         };
-        let mut place = |Write { tenure, change }: &Write| {
-            tenure.as_ref().map(|tenure| self.check(tenure).map(|()| batch.add(tenure, change.as_ref()))).transpose()
+        let seat = |write: &Write| {
+            write.tenure.as_ref().map(|tenure| self.check(tenure).map(|()| batch.add(tenure, write))).transpose()
         };
-        let places: Vec<Result<Option<usize>, StoreError>> = writes.iter().map(&mut place).collect();
+        let seats: Vec<Result<Option<Seat>, StoreError>> = writes.iter().map(seat).collect();
         let changes = batch.changes.len();
         let began = Instant::now();
-        let Some(held) = self.database.bounded(self.database.engine.commit(Arc::new(batch))).await? else {
+        let committed = self.database.bounded(self.database.engine.commit(Arc::new(batch))).await?;
+        let Some(Committed { held, repeats }) = committed else {
             self.distrust();
             return Err(StoreError::Away("it lacks the node's last batch".to_owned()));
         };
         self.database.figures.commits.count(began.elapsed());
         self.database.figures.count_batch(changes);
         self.numbers.lock().confirmed = Some(Mark { position, ..confirmed });
-        let passed =
-            |place: Option<usize>| place.is_none_or(|place| held[place]).then_some(()).ok_or(StoreError::Fenced);
-        Ok(places.into_iter().map(|place| passed(place?)).collect())
+        let result = |seat: Option<Seat>| match seat {
+            Some(seat) if !held[seat.tenure] => Err(StoreError::Fenced),
+            Some(Seat { change: Some(change), .. }) => Ok(!repeats.contains(&change)),
+            _ => Ok(true),
+        };
+        Ok(seats.into_iter().map(|seat| result(seat?)).collect())
     }
 
     /// Notes that the store is not as the node has left it. The next attempt finds out what it is.

@@ -5,7 +5,7 @@ use std::{fmt, sync::Arc};
 use outpost_proto::shard::Key;
 
 use super::{
-    batch::{Answer, Batch, CallDigest, Position, Row, Tenure},
+    batch::{Answer, Batch, CallDigest, Committed, Position, Row, Tenure},
     dialect::Dialect,
 };
 
@@ -115,8 +115,8 @@ pub(crate) trait Engine: fmt::Debug + Send + Sync {
     /// Runs a statement that writes, and returns the number of changed rows.
     async fn update(&self, statement: &'static str, values: Vec<Value>) -> Result<u64, StoreError>;
 
-    /// Commits a batch. Returns whether each of its fences has let it pass, or `None` if the batch is out of its order.
-    async fn commit(&self, batch: Arc<Batch>) -> Result<Option<Vec<bool>>, StoreError>;
+    /// Commits a batch. Returns `None` if the batch is out of its order.
+    async fn commit(&self, batch: Arc<Batch>) -> Result<Option<Committed>, StoreError>;
 
     /// Answers at least one lookup.
     async fn load(&self, writer: String, lookups: Vec<Lookup>) -> Result<Loaded, StoreError>;

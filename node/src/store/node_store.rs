@@ -30,7 +30,7 @@ const WATCH_INTERVAL: Duration = Duration::from_secs(1);
 pub(crate) struct NodeStore {
     pub(crate) database: Arc<Database>,
     condition: watch::Sender<Condition>,
-    pub(super) commits: Queue<Write, ()>,
+    pub(super) commits: Queue<Write, bool>,
     pub(super) loads: Queue<Lookup, Found>,
     /// The statements that raise the fence of one shard each.
     pub(super) raises: Queue<String, ()>,

@@ -3,16 +3,17 @@
 //! Each request is one message of the client, without a named statement or an open transaction. So it works behind
 //! PgBouncer in transaction mode, and a node that freezes holds no lock.
 
+mod commit;
 mod server;
 mod session;
 
-use std::{borrow::Cow, sync::Arc};
+use std::sync::Arc;
 
 use outpost_proto::shard::AsKey as _;
 use tokio_postgres::types::{ToSql, Type};
 
 use super::{
-    batch::{Answer, Batch, Change, Position, Row},
+    batch::{Answer, Batch, Committed, Position, Row},
     dialect::Dialect,
     engine::{Columns, Engine, Found, Loaded, Lookup, StoreError, Value},
 };
@@ -90,18 +91,17 @@ impl Engine for Postgres {
         turn.end(changed)
     }
 
-    async fn commit(&self, batch: Arc<Batch>) -> Result<Option<Vec<bool>>, StoreError> {
+    async fn commit(&self, batch: Arc<Batch>) -> Result<Option<Committed>, StoreError> {
         let turn = self.commits.turn(&self.server).await?;
         let client = turn.client();
         let committed = async {
             if turn.is_new() {
                 end_earlier_session(client, &batch).await?;
             }
-            commit(client, &batch).await
+            commit::run(client, &batch).await
         };
-        let held = committed.await;
-        let held = turn.end(held)?;
-        Ok(held.map(|held| (1..).zip(&batch.tenures).map(|(place, _)| held.contains(&place)).collect()))
+        let committed = committed.await;
+        turn.end(committed)
     }
 
     async fn load(&self, writer: String, lookups: Vec<Lookup>) -> Result<Loaded, StoreError> {
@@ -117,44 +117,6 @@ async fn end_earlier_session(client: &tokio_postgres::Client, batch: &Batch) -> 
     const END: &str = "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE usename = session_user \
                        AND backend_xid = (SELECT xmax FROM outpost_writers WHERE writer = $1 AND generation <= $2)";
     client.query_typed(END, &[(&batch.writer, Type::TEXT), (&batch.position.generation, Type::INT8)]).await.map(drop)
-}
-
-async fn commit(client: &tokio_postgres::Client, batch: &Batch) -> Result<Option<Vec<i64>>, tokio_postgres::Error> {
-    const COMMIT: &str =
-        "SELECT outpost_commit($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13, $14, $15, $16, $17, $18, $19)";
-    fn each<'a, T>(batch: &'a Batch, column: impl Fn(&'a Change) -> T) -> Vec<T> {
-        batch.changes.iter().map(|(_, change)| column(change)).collect()
-    }
-    let Batch { writer, least, position, now_ms, tenures, changes } = batch;
-    let shards: Vec<&str> = tenures.iter().map(|tenure| tenure.shard.as_str()).collect();
-    let tokens: Vec<&str> = tenures.iter().map(|tenure| &*tenure.token).collect();
-    // SQL counts from 1.
-    let places: Vec<i64> = changes.iter().map(|(place, _)| *place as i64 + 1).collect();
-    let modules: Vec<&str> = changes.iter().map(|(place, _)| tenures[*place].shard.module()).collect();
-    let states: Vec<Option<Cow<'_, str>>> = each(batch, |it| Some(String::from_utf8_lossy(&it.row.as_ref()?.state)));
-    let parameters: [Parameter<'_>; 19] = [
-        (writer, Type::TEXT),
-        (&least.generation, Type::INT8),
-        (&least.batch, Type::INT8),
-        (&position.generation, Type::INT8),
-        (&position.batch, Type::INT8),
-        (now_ms, Type::INT8),
-        (&shards, Type::TEXT_ARRAY),
-        (&tokens, Type::TEXT_ARRAY),
-        (&places, Type::INT8_ARRAY),
-        (&modules, Type::TEXT_ARRAY),
-        (&each(batch, |it| i64::from(it.key.key_hash())), Type::INT8_ARRAY),
-        (&each(batch, |it| it.key.as_bytes()), Type::BYTEA_ARRAY),
-        (&each(batch, |it| Some(it.row.as_ref()?.version)), Type::INT8_ARRAY),
-        (&states, Type::TEXT_ARRAY),
-        (&each(batch, |it| Some(&it.row.as_ref()?.reminders)), Type::BYTEA_ARRAY),
-        (&each(batch, |it| it.reminder_count), Type::INT8_ARRAY),
-        (&each(batch, |it| it.due_ms), Type::INT8_ARRAY),
-        (&each(batch, |it| Some(&it.answer.as_ref()?.call[..])), Type::BYTEA_ARRAY),
-        (&each(batch, |it| it.answer.as_ref()?.response.as_ref()), Type::BYTEA_ARRAY),
-    ];
-    // The row comes before the commit. This call also waits for the end of the answer, and so for the commit.
-    client.query_typed_one(COMMIT, &parameters).await?.try_get(0)
 }
 
 async fn load(

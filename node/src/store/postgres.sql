@@ -37,6 +37,25 @@ CREATE TABLE IF NOT EXISTS outpost_answers (
 );
 CREATE INDEX IF NOT EXISTS outpost_answers_age ON outpost_answers (at_ms);
 
+-- Most rows last for milliseconds, so the table needs a vacuum far more often than its size would say.
+CREATE TABLE IF NOT EXISTS outpost_outbox (
+    module text COLLATE "C" NOT NULL,
+    hash bigint NOT NULL,
+    method text COLLATE "C" NOT NULL,
+    key bytea NOT NULL,
+    number bigint NOT NULL,
+    nonce bigint NOT NULL,
+    at_ms bigint NOT NULL,
+    request bytea NOT NULL,
+    trace text NOT NULL,
+    attempts bytea NOT NULL,
+    due_ms bigint NOT NULL,
+    PRIMARY KEY (module, hash, method, key, number)
+) WITH (autovacuum_vacuum_scale_factor = 0.01);
+CREATE INDEX IF NOT EXISTS outpost_outbox_failed ON outpost_outbox (module, hash) WHERE due_ms <> 0;
+-- Numbers the events of modules with tables of their own.
+CREATE SEQUENCE IF NOT EXISTS outpost_outbox_numbers;
+
 CREATE TABLE IF NOT EXISTS outpost_checkpoints (
     folder text COLLATE "C" NOT NULL,
     name text COLLATE "C" NOT NULL,
@@ -50,27 +69,36 @@ CREATE TABLE IF NOT EXISTS outpost_checkpoints (
 -- Functions keep their plans, also behind a pooler, where a client can't keep a prepared statement. A plan may have been
 -- made while a table was empty, so the settings ask for the indexes.
 
--- Commits a batch. Returns the places of the shards whose fences let it pass, or NULL if the batch is out of its order.
+-- Commits a batch. Returns the places of the shards whose fences let it pass, or NULL if the batch is out of its order. Also
+-- returns the changes that it has left out, since their entries had gone.
 CREATE OR REPLACE FUNCTION outpost_commit(
     _writer text, _least_generation bigint, _least_batch bigint, _generation bigint, _batch bigint, _now_ms bigint,
     -- One element for each shard.
     _shards text[], _tokens text[],
     -- One element for each change. A change without a state deletes its entity.
     _places bigint[], _modules text[], _hashes bigint[], _keys bytea[], _versions bigint[], _states text[],
-    _reminders bytea[], _reminder_counts bigint[], _dues_ms bigint[], _calls bytea[], _responses bytea[]
-) RETURNS bigint[] LANGUAGE plpgsql
+    _reminders bytea[], _reminder_counts bigint[], _dues_ms bigint[], _calls bytea[], _responses bytea[],
+    -- One element for each entry that a change sends.
+    _sent_changes bigint[], _sent_modules text[], _sent_hashes bigint[], _sent_methods text[], _sent_keys bytea[],
+    _sent_numbers bigint[], _sent_nonces bigint[], _sent_ats_ms bigint[], _sent_requests bytea[], _sent_traces text[],
+    -- One element for each entry that a change takes, and for each report, whose change is NULL. An entry without attempts goes.
+    _edit_places bigint[], _edit_changes bigint[], _edit_modules text[], _edit_hashes bigint[], _edit_methods text[],
+    _edit_keys bytea[], _edit_numbers bigint[], _edit_nonces bigint[], _edit_attempts bytea[], _edit_dues_ms bigint[],
+    OUT _held bigint[], OUT _repeats bigint[]
+) LANGUAGE plpgsql
 SET plan_cache_mode = force_generic_plan SET enable_seqscan = off SET enable_hashjoin = off SET enable_mergejoin = off
 SET jit = off SET lock_timeout = '500ms'
 AS $$
 DECLARE
-    _held bigint[];
+    _repeat bigint;
 BEGIN
+    _repeats := '{}';
     UPDATE outpost_writers SET generation = _generation, batch = _batch
     WHERE writer = _writer
         AND (generation, batch) >= (_least_generation, _least_batch)
         AND (generation, batch) < (_generation, _batch);
     IF NOT FOUND THEN
-        RETURN NULL;
+        RETURN;
     END IF;
 
     _held := ARRAY(
@@ -84,6 +112,53 @@ BEGIN
 
     -- The node's other changes wait behind this batch. So it gives up at once, and the node sends the locked row alone.
     PERFORM set_config('lock_timeout', '5ms', true);
+
+    IF array_remove(_edit_changes, NULL) <> '{}' THEN
+        WITH taker AS (
+            SELECT * FROM unnest(
+                _edit_places, _edit_changes, _edit_modules, _edit_hashes, _edit_methods, _edit_keys, _edit_numbers, _edit_nonces
+            ) AS edit(place, change, module, hash, method, key, number, nonce)
+            WHERE change IS NOT NULL AND place = ANY (_held)
+        ), taken AS (
+            DELETE FROM outpost_outbox AS entry USING taker
+            WHERE (entry.module, entry.hash, entry.method, entry.key, entry.number, entry.nonce)
+                = (taker.module, taker.hash, taker.method, taker.key, taker.number, taker.nonce)
+            RETURNING taker.change
+        )
+        SELECT ARRAY(SELECT change FROM taker EXCEPT SELECT change FROM taken) INTO _repeats;
+        -- No shard has the place 0, so the statements below leave these changes out.
+        FOREACH _repeat IN ARRAY _repeats LOOP
+            _places[_repeat] := 0;
+        END LOOP;
+    END IF;
+
+    IF array_position(_edit_changes, NULL) IS NOT NULL THEN
+        WITH report AS (
+            SELECT * FROM unnest(
+                _edit_places, _edit_changes, _edit_modules, _edit_hashes, _edit_methods, _edit_keys, _edit_numbers, _edit_nonces,
+                _edit_attempts, _edit_dues_ms
+            ) AS edit(place, change, module, hash, method, key, number, nonce, attempts, due_ms)
+            WHERE change IS NULL AND place = ANY (_held)
+        ), delivered AS (
+            DELETE FROM outpost_outbox AS entry USING report
+            WHERE report.attempts IS NULL AND (entry.module, entry.hash, entry.method, entry.key, entry.number, entry.nonce)
+                = (report.module, report.hash, report.method, report.key, report.number, report.nonce)
+        )
+        UPDATE outpost_outbox AS entry SET attempts = report.attempts, due_ms = report.due_ms FROM report
+        WHERE report.attempts IS NOT NULL AND (entry.module, entry.hash, entry.method, entry.key, entry.number, entry.nonce)
+            = (report.module, report.hash, report.method, report.key, report.number, report.nonce);
+    END IF;
+
+    IF cardinality(_sent_changes) > 0 THEN
+        INSERT INTO outpost_outbox
+        SELECT module, hash, method, key, number, nonce, at_ms, request, trace, '', 0
+        FROM unnest(
+            _sent_changes, _sent_modules, _sent_hashes, _sent_methods, _sent_keys, _sent_numbers, _sent_nonces, _sent_ats_ms,
+            _sent_requests, _sent_traces
+        ) AS sent(change, module, hash, method, key, number, nonce, at_ms, request, trace)
+        WHERE _places[change] = ANY (_held)
+        ON CONFLICT DO NOTHING;
+    END IF;
 
     INSERT INTO outpost_entities (module, hash, key, version, state, changed_ms, reminders, reminder_count, due_ms)
     SELECT module, hash, key, version, state, _now_ms, reminders, reminder_count, due_ms
@@ -108,8 +183,6 @@ BEGIN
         WHERE place = ANY (_held) AND call IS NOT NULL
         ON CONFLICT DO NOTHING;
     END IF;
-
-    RETURN _held;
 END
 $$;
 

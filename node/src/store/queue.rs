@@ -3,12 +3,16 @@
 //!
 //! **Invariant:** a request is sent for the last time before any later request is answered. So a later batch settles it.
 
-use std::{collections::VecDeque, time::Duration};
+use std::{
+    collections::VecDeque,
+    sync::atomic::{AtomicBool, Ordering::SeqCst},
+    time::Duration,
+};
 
 use parking_lot::Mutex;
 use tokio::{
     sync::{Notify, oneshot},
-    time::{Instant, sleep},
+    time::{Instant, sleep, timeout},
 };
 
 use super::engine::StoreError;
@@ -27,7 +31,9 @@ pub(super) type Results<A> = Result<Vec<Result<A, StoreError>>, StoreError>;
 #[derive(Debug)]
 pub(super) struct Queue<Q, A> {
     waiting: Mutex<VecDeque<Job<Q, A>>>,
-    added: Notify,
+    /// Whether a request asks for a group. One that lingers only joins the next group.
+    is_due: AtomicBool,
+    became_due: Notify,
     outage: Mutex<Option<Outage>>,
     /// The length of an outage from which a request has only one attempt, and the longest wait for a lock.
     patience: Duration,
@@ -51,14 +57,25 @@ struct Outage {
 
 impl<Q: Clone, A> Queue<Q, A> {
     pub(super) fn new(patience: Duration) -> Self {
-        Self { waiting: Mutex::default(), added: Notify::new(), outage: Mutex::default(), patience }
+        Self {
+            waiting: Mutex::default(),
+            is_due: AtomicBool::new(false),
+            became_due: Notify::new(),
+            outage: Mutex::default(),
+            patience,
+        }
     }
 
     /// Waits for the answer to a request of about this many bytes. If the future is dropped, no new attempt has the request.
     pub(super) async fn ask(&self, request: Q, bytes: usize) -> Result<A, StoreError> {
+        self.ask_within(Duration::ZERO, request, bytes).await
+    }
+
+    /// Asks like [`Queue::ask`], but lets the request wait this long for a group that is sent anyway.
+    pub(super) async fn ask_within(&self, linger: Duration, request: Q, bytes: usize) -> Result<A, StoreError> {
         let began = Instant::now();
         loop {
-            match self.ask_once(request.clone(), bytes).await {
+            match self.ask_once(linger, request.clone(), bytes).await {
                 // The request waits outside the queue, so the others pass it.
                 Err(StoreError::Locked(_)) if began.elapsed() < self.patience => sleep(pause(began.elapsed())).await,
                 result => return result,
@@ -66,11 +83,19 @@ impl<Q: Clone, A> Queue<Q, A> {
         }
     }
 
-    async fn ask_once(&self, request: Q, bytes: usize) -> Result<A, StoreError> {
-        let (answer, answered) = oneshot::channel();
+    async fn ask_once(&self, linger: Duration, request: Q, bytes: usize) -> Result<A, StoreError> {
+        let (answer, mut answered) = oneshot::channel();
         self.waiting.lock().push_back(Job { request, bytes, is_in_doubt: false, answer });
-        self.added.notify_one();
-        answered.await.unwrap_or_else(|_| Err(StoreError::Away("the node stops".to_owned())))
+        let early = if linger.is_zero() { None } else { timeout(linger, &mut answered).await.ok() };
+        let answer = match early {
+            Some(answer) => answer,
+            None => {
+                self.is_due.store(true, SeqCst);
+                self.became_due.notify_one();
+                answered.await
+            }
+        };
+        answer.unwrap_or_else(|_| Err(StoreError::Away("the node stops".to_owned())))
     }
 
     /// Returns the last error, if no attempt has got an answer for this long.
@@ -126,8 +151,8 @@ impl<Q: Clone, A> Queue<Q, A> {
     }
 
     async fn next_group(&self) -> Vec<Job<Q, A>> {
-        while self.waiting.lock().is_empty() {
-            self.added.notified().await;
+        while !self.is_due.swap(false, SeqCst) {
+            self.became_due.notified().await;
         }
         let mut waiting = self.waiting.lock();
         let mut group = Vec::new();
@@ -136,6 +161,7 @@ impl<Q: Clone, A> Queue<Q, A> {
             bytes += job.bytes;
             group.push(job);
         }
+        self.is_due.fetch_or(!waiting.is_empty(), SeqCst);
         group
     }
 
@@ -176,7 +202,6 @@ fn fail<Q, A>(group: Vec<Job<Q, A>>, error: &StoreError) {
 #[cfg(test)]
 mod tests {
     use futures_util::future::join_all;
-    use tokio::time::timeout;
 
     use super::*;
 
@@ -213,6 +238,22 @@ mod tests {
             assert_eq!(results, [Ok(1), Err(StoreError::Refused("bad".to_owned())), Ok(3), Ok(4)]);
         });
         assert_eq!(groups.await, [&[1, 2, 3, 4][..], &[1, 2], &[1], &[2], &[3, 4]]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn request_that_lingers_joins_the_next_group_or_goes_alone_in_the_end() {
+        let groups = sent(
+            |_, _| None,
+            async |queue| {
+                let later = async {
+                    sleep(PATIENCE / 2).await;
+                    queue.ask(2, 0).await
+                };
+                assert_eq!(tokio::join!(queue.ask_within(PATIENCE, 1, 0), later), (Ok(1), Ok(2)));
+                assert_eq!(queue.ask_within(PATIENCE, 3, 0).await, Ok(3));
+            },
+        );
+        assert_eq!(groups.await, [&[1, 2][..], &[3]]);
     }
 
     #[tokio::test(start_paused = true)]

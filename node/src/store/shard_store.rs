@@ -2,9 +2,12 @@
 //!
 //! **Invariant:** after a save without a sure end, the shard loads nothing until a later batch has settled that save.
 
-use std::sync::{
-    Arc,
-    atomic::{AtomicU64, Ordering::SeqCst},
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering::SeqCst},
+    },
+    time::Duration,
 };
 
 use arc_swap::ArcSwapOption;
@@ -13,8 +16,12 @@ use outpost_proto::{id::ModuleName, shard::Key};
 use super::{
     batch::{Answer, CallDigest, Change, Row, Tenure, Write},
     engine::{Found, Lookup, StoreError},
+    entry::Report,
     node_store::NodeStore,
 };
+
+/// About the bytes of a report.
+const REPORT_SIZE: usize = 256;
 
 #[derive(Debug)]
 pub(crate) struct ShardStore {
@@ -44,7 +51,7 @@ impl ShardStore {
         let tenure = Arc::new(Tenure { shard: self.shard.clone(), token, era: self.node.era_of(recorded)? });
         self.node.raises.ask(statements, 0).await?;
         // The batch checks the token. It also has a number, so the node notices if the store loses the raise.
-        self.node.commits.ask(Write { tenure: Some(Arc::clone(&tenure)), change: None }, 0).await?;
+        self.node.commits.ask(Write { tenure: Some(Arc::clone(&tenure)), ..Write::default() }, 0).await?;
         self.tenure.store(Some(tenure));
         Ok(())
     }
@@ -70,12 +77,34 @@ impl ShardStore {
         Ok(self.look_up(key, Some(call)).await?.answer)
     }
 
-    /// Commits a change. After [`StoreError::Away`], or if the future is dropped, the next load tells whether it has arrived.
-    pub(crate) async fn save(&self, change: Change) -> Result<(), StoreError> {
+    /// Commits a change. Returns `false` if the entry that has made its call has gone, so that the store has left it out.
+    ///
+    /// After [`StoreError::Away`], or if the future is dropped, the next load tells whether it has arrived.
+    pub(crate) async fn save(&self, change: Change) -> Result<bool, StoreError> {
         let bytes = change.size();
-        let write = Write { tenure: Some(self.tenure()?), change: Some(Arc::new(change)) };
+        self.write(Duration::ZERO, Write { change: Some(Arc::new(change)), ..Write::default() }, bytes).await
+    }
+
+    /// Commits news of entries of the outbox. They wait for `linger` to join a commit that is made anyway.
+    pub(crate) async fn report(&self, reports: Arc<[Report]>, linger: Duration) -> Result<(), StoreError> {
+        let bytes = reports.len() * REPORT_SIZE;
+        self.write(linger, Write { reports: Some(reports), ..Write::default() }, bytes).await.map(drop)
+    }
+
+    /// Waits until each earlier write has arrived, or never will. Cancel safe.
+    pub(crate) async fn settle(&self) -> Result<(), StoreError> {
+        let doubts = self.doubts.load(SeqCst);
+        if doubts > self.settled.load(SeqCst) {
+            self.node.commits.ask(Write::default(), 0).await?;
+            self.settled.fetch_max(doubts, SeqCst);
+        }
+        Ok(())
+    }
+
+    async fn write(&self, linger: Duration, write: Write, bytes: usize) -> Result<bool, StoreError> {
+        let write = Write { tenure: Some(self.tenure()?), ..write };
         let mut doubt = Doubt(Some(&self.doubts));
-        let saved = self.node.commits.ask(write, bytes).await;
+        let saved = self.node.commits.ask_within(linger, write, bytes).await;
         if !matches!(saved, Err(StoreError::Away(_))) {
             doubt.0 = None;
         }
@@ -84,11 +113,7 @@ impl ShardStore {
 
     async fn look_up(&self, key: &Key, call: Option<CallDigest>) -> Result<Found, StoreError> {
         let tenure = self.tenure()?;
-        let doubts = self.doubts.load(SeqCst);
-        if doubts > self.settled.load(SeqCst) {
-            self.node.commits.ask(Write::default(), 0).await?;
-            self.settled.fetch_max(doubts, SeqCst);
-        }
+        self.settle().await?;
         self.node.loads.ask(Lookup { tenure, key: key.clone(), call }, 0).await
     }
 

@@ -10,9 +10,10 @@ use outpost_proto::shard::Key;
 use tokio::time::sleep;
 
 use super::{
-    batch::Batch,
+    batch::{Batch, Committed},
     dialect::Dialect,
     engine::{Columns, Engine, Loaded, Lookup, StoreError, Value},
+    entry::PARKED,
     sqlite::Sqlite,
 };
 use crate::machine::simulated::machine;
@@ -37,6 +38,25 @@ pub fn disturb_store(is_disturbed: bool) {
 pub fn stored_entity(module: &str, key: &Key) -> Option<(Vec<u8>, Vec<u8>)> {
     const READ: &str = "SELECT state, reminders FROM outpost_entities WHERE module = ?1 AND key = ?2";
     let read = |row: &rusqlite::Row<'_>| Ok((row.get::<_, String>(0)?.into_bytes(), row.get(1)?));
+    DATABASE.with(|database| database.peek(|sql| sql.query_one(READ, (module, key.as_bytes()), read).ok()))?
+}
+
+/// The state of the oldest call that an entity has sent.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum FirstEntry {
+    /// It will be made.
+    Due,
+    /// It waits for an operator.
+    Parked,
+}
+
+/// Returns the state of an entity's first entry in the outbox. No node may run meanwhile.
+#[must_use]
+pub fn first_entry(module: &str, key: &Key) -> Option<FirstEntry> {
+    const READ: &str = "SELECT due_ms FROM outpost_outbox WHERE module = ?1 AND key = ?2 ORDER BY number LIMIT 1";
+    let read = |row: &rusqlite::Row<'_>| {
+        Ok(if row.get::<_, i64>(0)? == PARKED { FirstEntry::Parked } else { FirstEntry::Due })
+    };
     DATABASE.with(|database| database.peek(|sql| sql.query_one(READ, (module, key.as_bytes()), read).ok()))?
 }
 
@@ -90,7 +110,7 @@ impl Engine for Distant {
         self.send(self.0.update(statement, values)).await
     }
 
-    async fn commit(&self, batch: Arc<Batch>) -> Result<Option<Vec<bool>>, StoreError> {
+    async fn commit(&self, batch: Arc<Batch>) -> Result<Option<Committed>, StoreError> {
         if !strikes() {
             return self.send(self.0.commit(batch)).await;
         }

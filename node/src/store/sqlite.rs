@@ -19,9 +19,10 @@ use rusqlite::{
 use tokio::sync::Mutex;
 
 use super::{
-    batch::{Answer, Batch, Change, Position, Row},
+    batch::{Answer, Batch, Change, Committed, Position, Row},
     dialect::Dialect,
     engine::{Columns, Engine, Found, Loaded, Lookup, StoreError, Value},
+    entry::{Entry, EntryId, Report},
 };
 use crate::machine::disk;
 
@@ -241,7 +242,7 @@ impl Engine for Sqlite {
         Ok(self.transact(&self.writes, TransactionBehavior::Immediate, update).await? as u64)
     }
 
-    async fn commit(&self, batch: Arc<Batch>) -> Result<Option<Vec<bool>>, StoreError> {
+    async fn commit(&self, batch: Arc<Batch>) -> Result<Option<Committed>, StoreError> {
         self.transact(&self.writes, TransactionBehavior::Immediate, move |sql| commit(sql, &batch)).await
     }
 
@@ -256,11 +257,11 @@ impl Engine for Sqlite {
     }
 }
 
-fn commit(sql: &Connection, batch: &Batch) -> rusqlite::Result<Option<Vec<bool>>> {
+fn commit(sql: &Connection, batch: &Batch) -> rusqlite::Result<Option<Committed>> {
     const COUNT: &str = "UPDATE outpost_writers SET generation = ?4, batch = ?5 \
                          WHERE writer = ?1 AND (generation, batch) >= (?2, ?3) AND (generation, batch) < (?4, ?5)";
     const FENCE: &str = "SELECT 1 FROM outpost_fence WHERE shard = ?1 AND owner || ' ' || epoch || ' ' || holder = ?2";
-    let Batch { writer, least, position, now_ms, tenures, changes } = batch;
+    let Batch { writer, least, position, now_ms, tenures, changes, reports } = batch;
     let positions = params![writer, least.generation, least.batch, position.generation, position.batch];
     if sql.prepare_cached(COUNT)?.execute(positions)? == 0 {
         return Ok(None);
@@ -268,10 +269,33 @@ fn commit(sql: &Connection, batch: &Batch) -> rusqlite::Result<Option<Vec<bool>>
     let mut fence = sql.prepare_cached(FENCE)?;
     let held = tenures.iter().map(|tenure| fence.exists([tenure.shard.as_str(), &tenure.token]));
     let held: Vec<bool> = held.collect::<Result<_, _>>()?;
-    for (place, change) in changes.iter().filter(|(place, _)| held[*place]) {
-        write(sql, tenures[*place].shard.module(), change, *now_ms)?;
+    let mut repeats = Vec::new();
+    for (index, (place, change)) in changes.iter().enumerate().filter(|(_, (place, _))| held[*place]) {
+        match &change.taken {
+            Some(id) if !delete_entry(sql, id)? => repeats.push(index),
+            _ => write(sql, tenures[*place].shard.module(), change, *now_ms)?,
+        }
     }
-    Ok(Some(held))
+    for news in reports.iter().filter(|(place, _)| held[*place]).flat_map(|(_, reports)| &**reports) {
+        report(sql, news)?;
+    }
+    Ok(Some(Committed { held, repeats }))
+}
+
+/// Returns whether the entry was there.
+fn delete_entry(sql: &Connection, id: &EntryId) -> rusqlite::Result<bool> {
+    const DELETE: &str = "DELETE FROM outpost_outbox \
+                          WHERE module = ?1 AND hash = ?2 AND method = ?3 AND key = ?4 AND number = ?5 AND nonce = ?6";
+    let values = params![id.module, id.hash(), id.method, id.key, id.number, id.nonce];
+    Ok(sql.prepare_cached(DELETE)?.execute(values)? > 0)
+}
+
+fn report(sql: &Connection, Report { id, attempts, due_ms }: &Report) -> rusqlite::Result<()> {
+    const UPDATE: &str = "UPDATE outpost_outbox SET attempts = ?7, due_ms = ?8 \
+                          WHERE module = ?1 AND hash = ?2 AND method = ?3 AND key = ?4 AND number = ?5 AND nonce = ?6";
+    let Some(attempts) = attempts else { return delete_entry(sql, id).map(drop) };
+    let values = params![id.module, id.hash(), id.method, id.key, id.number, id.nonce, attempts, due_ms];
+    sql.prepare_cached(UPDATE)?.execute(values).map(drop)
 }
 
 fn write(sql: &Connection, module: &str, change: &Change, now_ms: i64) -> rusqlite::Result<()> {
@@ -279,7 +303,9 @@ fn write(sql: &Connection, module: &str, change: &Change, now_ms: i64) -> rusqli
                          version = ?4, state = ?5, changed_ms = ?6, reminders = ?7, reminder_count = ?8, due_ms = ?9";
     const DELETE: &str = "DELETE FROM outpost_entities WHERE module = ?1 AND hash = ?2 AND key = ?3";
     const ANSWER: &str = "INSERT INTO outpost_answers VALUES (?1, ?2, ?3, ?4, ?5) ON CONFLICT DO NOTHING";
-    let Change { key, row, reminder_count, due_ms, answer } = change;
+    const SEND: &str =
+        "INSERT INTO outpost_outbox VALUES (?1, ?2, ?3, ?4, ?5, ?6, ?7, ?8, ?9, x'', 0) ON CONFLICT DO NOTHING";
+    let Change { key, row, reminder_count, due_ms, answer, sent, .. } = change;
     let hash = key.key_hash();
     let key = key.as_bytes();
     match row {
@@ -292,6 +318,10 @@ fn write(sql: &Connection, module: &str, change: &Change, now_ms: i64) -> rusqli
     };
     if let Some(Answer { call, response }) = answer {
         sql.prepare_cached(ANSWER)?.execute(params![module, key, call, now_ms, response])?;
+    }
+    for Entry { id, at_ms, request, trace, .. } in sent.iter().map(Arc::as_ref) {
+        let values = params![module, hash, id.method, key, id.number, id.nonce, at_ms, &request[..], trace];
+        sql.prepare_cached(SEND)?.execute(values)?;
     }
     Ok(())
 }

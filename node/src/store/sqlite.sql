@@ -35,6 +35,22 @@ CREATE TABLE IF NOT EXISTS outpost_answers (
 ) STRICT, WITHOUT ROWID;
 CREATE INDEX IF NOT EXISTS outpost_answers_age ON outpost_answers (at_ms);
 
+CREATE TABLE IF NOT EXISTS outpost_outbox (
+    module TEXT NOT NULL,
+    hash INTEGER NOT NULL,
+    method TEXT NOT NULL,
+    key BLOB NOT NULL,
+    number INTEGER NOT NULL,
+    nonce INTEGER NOT NULL,
+    at_ms INTEGER NOT NULL,
+    request BLOB NOT NULL,
+    trace TEXT NOT NULL,
+    attempts BLOB NOT NULL,
+    due_ms INTEGER NOT NULL,
+    PRIMARY KEY (module, hash, method, key, number)
+) STRICT, WITHOUT ROWID;
+CREATE INDEX IF NOT EXISTS outpost_outbox_failed ON outpost_outbox (module, hash) WHERE due_ms <> 0;
+
 CREATE TABLE IF NOT EXISTS outpost_checkpoints (
     folder TEXT NOT NULL,
     name TEXT NOT NULL,

@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use super::{
-    batch::{Batch, Change, Row},
+    batch::{Batch, Change, Committed, Row},
     checkpoints::CheckpointTable,
     database::Database,
     dialect::Dialect,
@@ -48,7 +48,7 @@ impl Engine for Withholding {
         self.sqlite.update(statement, values).await
     }
 
-    async fn commit(&self, batch: Arc<Batch>) -> Result<Option<Vec<bool>>, StoreError> {
+    async fn commit(&self, batch: Arc<Batch>) -> Result<Option<Committed>, StoreError> {
         if !batch.changes.iter().any(|(_, change)| change.row == row("late")) {
             return self.sqlite.commit(batch).await;
         }
@@ -67,7 +67,15 @@ fn row(state: &str) -> Option<Row> {
 }
 
 fn change(state: &str) -> Change {
-    Change { key: Key::new("ada"), row: row(state), reminder_count: 0, due_ms: None, answer: None }
+    Change {
+        key: Key::new("ada"),
+        row: row(state),
+        reminder_count: 0,
+        due_ms: None,
+        answer: None,
+        sent: Vec::new(),
+        taken: None,
+    }
 }
 
 fn database(engine: Arc<dyn Engine>) -> Arc<Database> {
@@ -121,7 +129,7 @@ async fn former_owner_writes_nothing_in_a_batch_that_it_shares_with_its_successo
         let former = owner(node, 1).await;
         let present = owner(node, 2).await;
         let saved = tokio::join!(present.save(change("present")), former.save(change("former")));
-        assert_eq!(saved, (Ok(()), Err(StoreError::Fenced)));
+        assert_eq!(saved, (Ok(true), Err(StoreError::Fenced)));
         assert_eq!(present.load(&Key::new("ada")).await.unwrap(), row("present"));
     })
     .await;

@@ -87,11 +87,21 @@ impl TaskState {
     }
 }
 
+/// The runs of a task on a schedule, in milliseconds since 1970. 0 stands for none.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct RunTimes {
+    pub(crate) last_ms: u64,
+    pub(crate) next_ms: u64,
+    /// Whether the runs are those of a calendar.
+    pub(crate) is_job: bool,
+}
+
 /// The tasks of one name.
 #[derive(Debug, Default)]
 pub(super) struct Task {
     /// The restart rule; empty for a task of `Context::spawn`.
     pub(super) rule: &'static str,
+    pub(super) times: RunTimes,
     /// The number of live tasks in each state.
     pub(super) live: BTreeMap<TaskState, u64>,
     /// The worst final state of a task of the present instance.
@@ -200,6 +210,9 @@ impl History {
             restarts: task.restarts,
             failures: task.failures,
             last_error: task.last_error.as_ref().map(|(_, error)| error.clone()).unwrap_or_default(),
+            last_run_ms: task.times.last_ms,
+            next_run_ms: task.times.next_ms,
+            is_job: task.times.is_job,
         });
         let stalls = self.stalls.iter().map(|(by, stalled)| admin::Stall {
             by: by.clone(),

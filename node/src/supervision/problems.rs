@@ -29,6 +29,10 @@ pub(crate) enum Problem {
     DamagedEntity,
     /// Reminders wait for an operator.
     ParkedReminders,
+    /// One-way calls or events wait for an operator.
+    ParkedCalls,
+    /// One-way calls or events wait for too long, or are too many.
+    Backlog,
     /// The health checks of a module fail, and the module may not restart.
     Health,
 }
@@ -42,6 +46,8 @@ impl Problem {
         Self::Checkpoint,
         Self::DamagedEntity,
         Self::ParkedReminders,
+        Self::ParkedCalls,
+        Self::Backlog,
         Self::Health,
     ];
 
@@ -55,6 +61,8 @@ impl Problem {
             Self::Checkpoint => "checkpoint",
             Self::DamagedEntity => "damaged-entity",
             Self::ParkedReminders => "parked-reminders",
+            Self::ParkedCalls => "parked-calls",
+            Self::Backlog => "backlog",
             Self::Health => "health",
         }
     }

@@ -248,6 +248,10 @@ impl Supervisor {
         }
     }
 
+    pub(crate) fn task_timed(&self, name: &'static str, times: super::history::RunTimes) {
+        self.record().0.history.tasks.entry(name).or_default().times = times;
+    }
+
     /// Counts a failure of a task.
     pub(crate) fn task_failed(&self, name: &'static str, error: &str) {
         tracing::error!(module = %self.module(), task = name, error, "a task failed");
@@ -529,6 +533,7 @@ impl Supervisor {
     ) -> admin::SupervisedModule {
         let terms = self.terms.borrow().clone();
         let parked_reminders = self.facts.whole.leaves().iter().map(|shard| shard.usage().parked_reminders()).sum();
+        let backlogs = self.facts.whole.leaves().iter().flat_map(|shard| shard.usage().backlogs()).collect();
         let limit = self.limit();
         let (record, now) = self.record();
         let worst = record.standings.values().map(|it| (it.down, it.escalation.is_exhausted(now, limit))).max();
@@ -559,6 +564,7 @@ impl Supervisor {
             refused: self.facts.observer.metrics.over_budget.load(Ordering::Relaxed),
             shed: self.facts.observer.metrics.shed.load(Ordering::Relaxed),
             parked_reminders,
+            backlogs: admin::Backlog::merged(backlogs),
             problems: record.problems.report(self.class.is_some()),
             ..record.history.report()
         }

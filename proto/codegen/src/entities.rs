@@ -8,15 +8,13 @@ use crate::handle::{Method, key_of};
 /// Returns the items for the server's module. All methods must be unary, and have a key.
 pub(crate) fn items(service: &str, service_trait: &Ident, methods: &[Method]) -> Vec<Item> {
     let keyed = format_ident!("Keyed{service_trait}");
-    let reminder = format_ident!("{service_trait}Reminder");
     let mut names = Vec::new();
     let mut declared = Vec::new();
     let mut served = Vec::new();
-    let mut reminders = Vec::new();
     for (index, method) in (0_u16..).zip(methods) {
         let Method { ident, path, docs, request, response, options, takes_arc, .. } = method;
         let name = path.rsplit('/').next();
-        let (field, key) = key_of(&options.key, &quote!(request));
+        let (field, key) = key_of(&options.key, &quote!(request.get_ref()));
         names.push(quote! { (#name, #field) });
         let mutable = (!options.reads).then(|| quote!(mut));
         declared.push(quote! {
@@ -28,8 +26,7 @@ pub(crate) fn items(service: &str, service_trait: &Ident, methods: &[Method]) ->
             ) -> impl ::std::future::Future<Output = ::std::result::Result<#response, ::tonic::Status>> + ::std::marker::Send;
         });
         let receiver = if *takes_arc { quote!(self: ::std::sync::Arc<Self>) } else { quote!(&self) };
-        let (_, wrapped_key) = key_of(&options.key, &quote!(request.get_ref()));
-        let visit = quote! { let visit = keyed.visit(&OUTPOST_ENTITIES, #index, #wrapped_key).await?; };
+        let visit = quote! { let visit = keyed.visit(&OUTPOST_ENTITIES, #index, #key).await?; };
         let run = |entity| {
             quote! { visit.run(::std::pin::pin!(<M as #keyed>::#ident(keyed.methods(), #entity, request.into_inner()))).await }
         };
@@ -55,10 +52,13 @@ pub(crate) fn items(service: &str, service_trait: &Ident, methods: &[Method]) ->
                 ::outpost::KeyedService::run_to_end(&self, async move {
                     #visit
                     let mut turn = visit.write(request.metadata()).await?;
+                    if turn.is_repeat() {
+                        return ::std::result::Result::Ok(::tonic::Response::new(::std::default::Default::default()));
+                    }
                     #recall
                     let answer = #write;
-                    turn.end(answer.as_ref().ok()).await?;
-                    answer.map(::tonic::Response::new)
+                    let receipt = turn.end(answer.as_ref().ok()).await?;
+                    answer.map(|message| receipt.with(message))
                 })
                 .await
             }
@@ -68,14 +68,6 @@ pub(crate) fn items(service: &str, service_trait: &Ident, methods: &[Method]) ->
                 #body
             }
         });
-        reminders.extend((!options.reads).then(|| {
-            quote! {
-                /// Returns a reminder that calls this method. The request must have the entity's own key.
-                pub fn #ident(request: &#request) -> ::outpost::Reminder {
-                    ::outpost::Reminder::new(#path, #key, request)
-                }
-            }
-        }));
     }
     let file: File = parse_quote! {
         /// The methods of the service, each with the entity of its key. One method at a time gets `&mut` of an entity,
@@ -87,17 +79,9 @@ pub(crate) fn items(service: &str, service_trait: &Ident, methods: &[Method]) ->
             #(#declared)*
         }
 
-        /// The methods that an entity can be reminded by.
-        #[derive(Debug)]
-        pub struct #reminder;
-
-        impl #reminder {
-            #(#reminders)*
-        }
-
         const OUTPOST_ENTITIES: ::outpost::codegen::EntityService = ::outpost::codegen::EntityService { name: #service, methods: &[#(#names),*] };
 
-        #[allow(clippy::needless_borrow)]
+        #[allow(clippy::needless_borrow, clippy::unit_arg)]
         #[async_trait]
         impl<T: ::outpost::EntityState, M: #keyed<State = T>> #service_trait for ::outpost::KeyedService<M, T> {
             #(#served)*

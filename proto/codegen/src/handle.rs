@@ -13,7 +13,7 @@ use syn::{
 };
 
 use crate::{
-    entities, names,
+    calls, entities, names,
     options::{MethodOptions, Options, Place, Resume},
 };
 
@@ -85,6 +85,9 @@ fn add_handle(file: &mut File, service: &Service, options: &Options, suffix: &st
     server.announce_when_built();
     let carried = codec.as_ref().is_some_and(is_prost) && methods.iter().any(Method::is_unary);
     server.items().extend([reach(&names, carried), local(&names, &methods, carried)].into_iter().flatten());
+    if carried {
+        server.items().extend(calls::items(&names.service_trait, &methods));
+    }
     if methods.iter().any(|method| method.options.entity) {
         server.items().extend(entities::items(&names.service, &names.service_trait, &methods));
     }
@@ -289,7 +292,7 @@ impl Method {
         }
     }
 
-    fn is_unary(&self) -> bool {
+    pub(crate) fn is_unary(&self) -> bool {
         !self.client_streams && !self.server_streams
     }
 

@@ -20,6 +20,7 @@
 //! `import "outpost/v1/options.proto"` works without a copy of that file. Its options declare what happens to a call
 //! whose answer was lost.
 
+mod calls;
 mod entities;
 mod handle;
 mod names;

@@ -15,6 +15,7 @@ const SOURCE: &str = include_str!("../options.proto");
 
 const DELIVERY: &str = "outpost.v1.delivery";
 const RESUME: &str = "outpost.v1.resume";
+const SUBSCRIBE: &str = "outpost.v1.subscribe";
 
 /// Resolves the import of the options file without a folder that contains it.
 pub(crate) struct Resolver;
@@ -83,6 +84,9 @@ pub(crate) fn read(pool: &DescriptorPool) -> Result<Options, Vec<Fault>> {
             faults.push(fault(pool, &method, DELIVERY, problem));
             String::new()
         });
+        if let Err(problem) = check_subscriber(&method) {
+            faults.push(fault(pool, &method, SUBSCRIBE, problem));
+        }
         let entity =
             routing::option(&method.parent_service().options(), "outpost.v1.entities") == Some(Value::Bool(true));
         let level = method.method_descriptor_proto().options.as_ref().map(|options| options.idempotency_level());
@@ -104,6 +108,14 @@ pub(crate) fn read(pool: &DescriptorPool) -> Result<Options, Vec<Fault>> {
         }
     }
     if faults.is_empty() { Ok(options) } else { Err(faults) }
+}
+
+fn check_subscriber(method: &MethodDescriptor) -> Result<(), String> {
+    let subscribes = routing::option(&method.options(), SUBSCRIBE) == Some(Value::Bool(true));
+    if subscribes && (method.is_client_streaming() || method.is_server_streaming()) {
+        return Err(format!("method `{}` streams, and a subscriber takes one event; remove `stream`", method.name()));
+    }
+    Ok(())
 }
 
 /// Returns the fields that lead to a method's key.

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use super::{CallFigures, Graph};
+use super::{CallFigures, Edge, Graph};
 use crate::text::{rate, seconds, table};
 
 impl CallFigures {
@@ -25,6 +25,24 @@ impl CallFigures {
     }
 }
 
+impl Edge {
+    /// Returns the events, without their packages.
+    fn event_names(&self) -> Option<String> {
+        let names: Vec<&str> = self.events.iter().filter_map(|event| event.rsplit('.').next()).collect();
+        (!names.is_empty()).then(|| format!("event {}", names.join(", ")))
+    }
+
+    fn label(&self) -> Option<String> {
+        let parts: Vec<String> =
+            self.event_names().into_iter().chain(self.measured.as_ref().map(CallFigures::label)).collect();
+        (!parts.is_empty()).then(|| parts.join(": "))
+    }
+
+    fn is_remote(&self) -> bool {
+        self.measured.as_ref().is_some_and(|it| it.remote_per_second > 0.0)
+    }
+}
+
 impl Graph {
     /// Renders the edges and the modules as tables for a terminal, with the circles below.
     pub fn table(&self) -> String {
@@ -39,7 +57,7 @@ impl Graph {
             let errors = cell(|it| Some(rate(it.errors_per_second)));
             [
                 edge.from.clone(),
-                edge.to.clone(),
+                edge.event_names().map_or(edge.to.clone(), |events| format!("{} ({events})", edge.to)),
                 calls,
                 errors,
                 cell(|it| it.p99_seconds.map(seconds)),
@@ -66,15 +84,13 @@ impl Graph {
         let idle = if self.is_measured() { "-.->" } else { "-->" };
         text.extend(self.names().iter().map(|name| format!("    {}[\"{name}\"]\n", id(name))));
         text.extend(self.edges.iter().map(|edge| {
-            let arrow = |it: &CallFigures| {
-                format!("{}|\"{}\"|", if it.remote_per_second > 0.0 { "==>" } else { "-->" }, it.label())
+            let arrow = match &edge.measured {
+                None => idle,
+                Some(_) if edge.is_remote() => "==>",
+                Some(_) => "-->",
             };
-            format!(
-                "    {} {} {}\n",
-                id(&edge.from),
-                edge.measured.as_ref().map_or(idle.to_owned(), arrow),
-                id(&edge.to)
-            )
+            let label = edge.label().map(|label| format!("|\"{label}\"|")).unwrap_or_default();
+            format!("    {} {arrow}{label} {}\n", id(&edge.from), id(&edge.to))
         }));
         text
     }
@@ -82,18 +98,13 @@ impl Graph {
     /// Renders the graph for [Graphviz](https://graphviz.org), with the lines of [`Graph::mermaid`].
     pub fn dot(&self) -> String {
         let mut text = "digraph calls {\n    rankdir=LR\n    node [shape=box]\n".to_owned();
-        let idle = if self.is_measured() { " [style=dotted]" } else { "" };
         text.extend(self.names().iter().map(|name| format!("    \"{name}\"\n")));
         text.extend(self.edges.iter().map(|edge| {
-            let line = |it: &CallFigures| {
-                format!(" [label=\"{}\"{}]", it.label(), if it.remote_per_second > 0.0 { ", style=bold" } else { "" })
-            };
-            format!(
-                "    \"{}\" -> \"{}\"{}\n",
-                edge.from,
-                edge.to,
-                edge.measured.as_ref().map_or(idle.to_owned(), line)
-            )
+            let mut looks = Vec::from_iter(edge.label().map(|label| format!("label=\"{label}\"")));
+            looks.extend(edge.is_remote().then(|| "style=bold".to_owned()));
+            looks.extend((self.is_measured() && edge.measured.is_none()).then(|| "style=dotted".to_owned()));
+            let looks = if looks.is_empty() { String::new() } else { format!(" [{}]", looks.join(", ")) };
+            format!("    \"{}\" -> \"{}\"{looks}\n", edge.from, edge.to)
         }));
         text + "}\n"
     }

@@ -1,5 +1,6 @@
 //! Durable modules in the node's store. Each test here runs on both engines.
 
+mod events;
 mod histories;
 mod servers;
 mod values;

@@ -5,6 +5,7 @@
 //! - `library`: these two, and a module with each type of field and with HTTP rules;
 //! - `resources`: resources, a command, and modules without a service;
 //! - `wallets`: the example;
+//! - `post`: a publisher of events, and two subscribers;
 //! - `counter`: a durable number for each key, in four shards;
 //! - `whole`, `precopied`, `checkpointed`, or the address of a database: module `store` with that kind of state.
 //!   With `TEST_SHARDED`, a `whole` store is registered as sharded.
@@ -29,6 +30,7 @@ fn main() -> ExitCode {
         "kinds" => return app(Obedient::default()).main(),
         "library" => return outpost_tests::library::app(Obedient::default()).main(),
         "resources" => return outpost_tests::resources::app().main(),
+        "post" => return outpost_tests::post::app(&Arc::default()).main(),
         "wallets" => return wallets::app().main(),
         "counter" => counter(&Arc::default(), Tune::Plain(|it| it)).durable().sharded(Shards::new(4)),
         "whole" if std::env::var_os("TEST_SHARDED").is_some() => store::<Whole>(&process).sharded(shards(8)),

@@ -61,7 +61,7 @@ function arrow(edge, way) {
   return svg(
     "g",
     { class: !measured ? "idle" : measured.remote_per_second ? "remote" : "local" },
-    svg("title", {}, `${edge.from} → ${edge.to}`),
+    svg("title", {}, [`${edge.from} → ${edge.to}`, ...edge.events].join(", event ")),
     svg("path", { d, "stroke-width": 1 + Math.log10(1 + load(edge)) / 2 }),
     svg("polygon", { points: `${last.x},${y} ${last.x - 8},${y - 4} ${last.x - 8},${y + 4}` }),
     measured && svg("text", label, `${calls(measured)}/s`, measured.mean_seconds != null && `, ${seconds(measured.mean_seconds)}`),

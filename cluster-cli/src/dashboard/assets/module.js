@@ -1,7 +1,7 @@
 // The page of a module: its time, its calls, why it is where it is, its supervision and its events.
 
 import { offerMove } from "./move.js";
-import { bar, byName, count, events, figures, h, hosts, legend, link, problems, quiet, rate, state, table, time } from "./view.js";
+import { bar, byName, count, events, figures, h, hosts, legend, link, problems, quiet, rate, seconds, state, table, time } from "./view.js";
 
 // The most nodes in the table of the placement. The tables below it must stay within reach.
 const NODES = 10;
@@ -48,6 +48,19 @@ function supervision(all) {
   return table(columns, all.map(([node, module]) => ({ node, ...module })));
 }
 
+function backlogs(all) {
+  const rows = all.flatMap(([node, module]) => module.backlogs.map((it) => ({ node, ...it })));
+  const columns = [
+    ["Method", (it) => it.method.slice(1)],
+    ["Node", (it) => it.node],
+    ["Waiting", (it) => rate(it.waiting), "number"],
+    ["Parked", (it) => (it.parked > 0 ? state("failed", it.parked) : 0), "number"],
+    ["Lag", (it) => seconds(it.lag_ms == null ? null : it.lag_ms / 1000), "number"],
+    ["Last error", (it) => it.error, "bad"],
+  ];
+  return rows.length > 0 && table(columns, rows);
+}
+
 export function modulePage(data, matches) {
   const { name, kind, epoch, movement, ...module } = data.module;
   const calls = (side) => data.calls.filter((it) => it[side] === name && matches(it.method));
@@ -60,9 +73,10 @@ export function modulePage(data, matches) {
     Object.entries({
       "Calls that it serves": callTable("From", "from", calls("to")),
       "Calls that it makes": callTable("To", "to", calls("from")),
+      "Events and one-way calls that it sends": backlogs(data.supervised ?? []),
       "Why it is where it is": placement(data, matches),
       Supervision: supervision(data.supervised ?? []),
       Events: events(data.events),
-    }).map(([title, content]) => h("section", {}, h("h2", {}, title), content)),
+    }).map(([title, content]) => content && h("section", {}, h("h2", {}, title), content)),
   ];
 }

@@ -11,30 +11,24 @@
 
 use std::{sync::Arc, time::Duration};
 
-use bytes::BytesMut;
 use futures_util::{FutureExt as _, StreamExt as _, future::BoxFuture, stream};
-use http_body_util::Full;
+use http::{HeaderMap, HeaderValue};
 use outpost_placement::StateClass;
-use outpost_proto::{keys::metadata::CALL_ID, shard::Key};
+use outpost_proto::shard::Key;
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep_until, timeout};
-use tonic::{Status, body::Body};
-use tower::ServiceExt as _;
+use tonic::Status;
 
 use super::{Entities, EntityState, reminder::SavedReminder, schedule::Alarm};
 use crate::{
     BoxError,
-    context::{
-        error::CallError,
-        message::{self, Reply},
-    },
+    context::{error::CallError, headers::CALL_ID},
     module::Context,
+    outbox::call,
 };
 
 /// The most firings of one shard at a time. So one slow method delays no other entity.
 const AT_ONCE: usize = 32;
-/// The deadline of a firing, as `grpc-timeout` has it.
-const DEADLINE: &str = "60S";
 /// The longest sleep, since the wall clock may jump meanwhile.
 const MAX_SLEEP: Duration = Duration::from_secs(1);
 /// The time by which firings may catch up with their pace. Timers are not finer than that.
@@ -86,15 +80,18 @@ impl<T: EntityState> Entities<T> {
         let schedule = &self.table.schedule;
         loop {
             let now = self.clock.until_trusted().await;
-            match schedule.next().map(|at| Duration::from_millis(at.saturating_sub(now.0))) {
+            match schedule.next() {
                 None => schedule.changed.notified().await,
-                Some(Duration::ZERO) => {
+                Some(at) if at <= now.0 => {
                     self.throttles().reminders.turn().await;
                     if let Some((key, alarm)) = self.clock.trusted().and_then(|now| schedule.take_due(now.0)) {
                         return Attempt { entities: Arc::clone(self), key, alarm, obstacle: None };
                     }
                 }
-                Some(left) => drop(timeout(left.min(MAX_SLEEP), schedule.changed.notified()).await),
+                Some(at) => tokio::select! {
+                    () = schedule.changed.notified() => {}
+                    _ = timeout(MAX_SLEEP, self.clock.reaches(at)) => {}
+                },
             }
         }
     }
@@ -107,7 +104,7 @@ impl<T: EntityState> Entities<T> {
 
     /// Returns whether a reminder may have caused a crash.
     fn is_suspect(&self, reminder: &SavedReminder) -> bool {
-        reminder.was_interrupted() || self.was_due_at_crash(reminder)
+        reminder.attempts.as_ref().is_some_and(|attempts| attempts.was_interrupted()) || self.was_due_at_crash(reminder)
     }
 
     /// Returns whether a reminder of a checkpoint may have been under way when the checkpoint's writer crashed.
@@ -166,9 +163,10 @@ impl<T: EntityState> Attempt<T> {
         let has_begun = entities.edit_reminders(key, |reminders| {
             let Some(reminder) = find(reminders, &alarm.reminder) else { return false };
             if !std::mem::replace(&mut alarm.has_begun, true) {
-                reminder.count_interruption(entities.was_due_at_crash(reminder));
+                let is_presumed = entities.was_due_at_crash(reminder);
+                reminder.attempts_mut().count_interruption(is_presumed);
             }
-            reminder.begin_attempt(max_attempts)
+            reminder.attempts_mut().begin(max_attempts)
         });
         if !has_begun.await? {
             return Ok(());
@@ -179,8 +177,7 @@ impl<T: EntityState> Attempt<T> {
             if needs_checkpoint {
                 timeout(entities.store_timeout, checkpoints.ask()).await.ok()?;
             }
-            let call = entities.context.trace("reminder", call(&entities.context, alarm).boxed());
-            Some(call.await.unwrap_or_else(Status::from_error))
+            Some(ring(&entities.context, alarm).boxed().await)
         };
         // A method that has begun runs to its end without this call.
         let answer = tokio::select! {
@@ -190,12 +187,12 @@ impl<T: EntityState> Attempt<T> {
         };
         let ended = entities.edit_reminders(key, |reminders| {
             let Some(reminder) = find(reminders, &alarm.reminder) else { return };
-            let Some(answer) = answer else { return reminder.withdraw_attempt() };
+            let Some(answer) = answer else { return reminder.attempts_mut().withdraw() };
             let error = match answer.code() {
                 tonic::Code::Ok => "the method has answered, and is not one that may change the entity".to_owned(),
                 code => format!("{code:?}: {}", answer.message()),
             };
-            reminder.fail_attempt(&error, max_attempts);
+            reminder.attempts_mut().fail(&error, max_attempts);
             let next = if reminder.is_parked() { "is parked" } else { "fires again" };
             let module = entities.context.module();
             tracing::warn!(%module, ?key, reminder = reminder.name, error, "a reminder has failed, and {next}");
@@ -221,17 +218,10 @@ fn find<'a>(reminders: &'a mut [SavedReminder], wanted: &SavedReminder) -> Optio
 }
 
 /// Calls the method of a reminder, and returns the status of its answer.
-async fn call(context: &Context, alarm: &Alarm) -> Result<Status, BoxError> {
-    let SavedReminder { method, request, .. } = &alarm.reminder;
-    let mut body = BytesMut::new();
-    message::put_prefix(request.len(), &mut body);
-    body.extend_from_slice(request);
-    let request = http::Request::post(method)
-        .version(http::Version::HTTP_2)
-        .header(http::header::CONTENT_TYPE, "application/grpc")
-        .header("grpc-timeout", DEADLINE)
-        .header(CALL_ID, alarm.ringing.as_deref().unwrap_or_default());
-    let response = context.channel().oneshot(request.body(Body::new(Full::new(body.freeze())))?).await?;
-    let reply = Reply::read(response).await;
-    Ok(Status::from_header_map(reply.trailers.as_ref().unwrap_or(&reply.headers)).ok_or("the answer has no status")?)
+async fn ring(context: &Context, alarm: &Alarm) -> Status {
+    let SavedReminder { method, request, trace, .. } = &alarm.reminder;
+    let id = alarm.ringing.as_deref().and_then(|id| HeaderValue::try_from(id).ok());
+    let fields = HeaderMap::from_iter(id.map(|id| (CALL_ID, id)));
+    let call = call::attempt(context.channel(), method, request, trace, fields).boxed();
+    if trace.is_empty() { context.trace("reminder", call).await } else { call.await }
 }

@@ -11,10 +11,13 @@ use prost::Message as _;
 
 use super::reminder::SavedReminders;
 use crate::{
-    host::census::Catalog,
+    host::census::{Catalog, Selection},
+    outbox::attempts::Attempts,
     store::{
         engine::StoreError,
+        entry::Entry,
         node_store::NodeStore,
+        outbox::EntryFilter,
         scans::{DueCursor, ListedEntity},
     },
 };
@@ -68,6 +71,17 @@ fn stored(ListedEntity { key, row, changed_ms, reminder_count }: ListedEntity) -
     }
 }
 
+fn failed_call(Entry { id, at_ms, attempts, .. }: Entry) -> Reminder {
+    let call = Reminder {
+        key: Key::new(&id.key).to_string(),
+        name: id.idempotency_key(),
+        method: id.method,
+        due_ms: at_ms.cast_unsigned(),
+        ..Reminder::default()
+    };
+    Attempts::decode(&*attempts).unwrap_or_default().describe(call)
+}
+
 /// Leaves damaged reminders out. The owner of their shard reports them.
 fn described(key: &Key, encoded: &[u8]) -> Vec<Reminder> {
     SavedReminders::decode(encoded).unwrap_or_default().reminders.iter().map(|it| it.describe(key)).collect()
@@ -88,5 +102,19 @@ impl Catalog for StoreCatalog {
     ) -> Result<(Vec<Reminder>, u64), String> {
         self.store.era_of(recorded).map_err(|error| error.to_string())?;
         self.next_reminders(key, limit).await.map_err(|error| error.to_string())
+    }
+
+    async fn failed_calls(
+        &self,
+        recorded: Option<&str>,
+        Selection { key, name, only_parked }: &Selection,
+        limit: usize,
+    ) -> Result<(Vec<Reminder>, u64), String> {
+        self.store.era_of(recorded).map_err(|error| error.to_string())?;
+        let module = self.module.as_str();
+        let filter = EntryFilter { module, range: HashRange::ALL, key: key.as_ref(), method: name.as_deref() };
+        let failed = self.store.database.failed_entries(&filter, *only_parked, limit).await;
+        let (entries, total) = failed.map_err(|error| error.to_string())?;
+        Ok((entries.into_iter().map(failed_call).collect(), total))
     }
 }

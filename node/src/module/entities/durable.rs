@@ -89,6 +89,14 @@ impl<T: EntityState> Durable<T> {
     pub async fn try_change<R>(&self, edit: impl FnOnce(&mut T) -> Result<R, Status>) -> Result<R, Status> {
         self.0.try_change(ONLY_KEY, edit).await
     }
+
+    /// Changes the value like [`Durable::try_change`], and saves the events and calls of `edit` with it.
+    ///
+    /// # Errors
+    /// As for [`DurableMap::change_entity`].
+    pub async fn change_entity<R>(&self, edit: impl FnOnce(&mut Entity<T>) -> Result<R, Status>) -> Result<R, Status> {
+        self.0.change_entity(ONLY_KEY, edit).await
+    }
 }
 
 impl<T: EntityState> DurableMap<T> {
@@ -128,6 +136,19 @@ impl<T: EntityState> DurableMap<T> {
         key: &(impl AsKey + ?Sized),
         edit: impl FnOnce(&mut T) -> Result<R, Status>,
     ) -> Result<R, Status> {
+        self.change_entity(key, |entity| edit(entity)).await
+    }
+
+    /// Changes the value of a key like [`DurableMap::try_change`]. `edit` gets it as an [`Entity`], so it can
+    /// [publish](crate::Topic::publish) events and [send](crate::Outbox::send) calls with the change.
+    ///
+    /// # Errors
+    /// As for [`DurableMap::try_change`]. INTERNAL if `edit` sets a reminder, since a value has no methods.
+    pub async fn change_entity<R>(
+        &self,
+        key: &(impl AsKey + ?Sized),
+        edit: impl FnOnce(&mut Entity<T>) -> Result<R, Status>,
+    ) -> Result<R, Status> {
         let cell = self.cell(Key::new(key)).await?;
         let mut entity = self.lock(&cell).await?;
         self.0.check_store()?;
@@ -135,8 +156,11 @@ impl<T: EntityState> DurableMap<T> {
         // Unless the edit succeeds, the next use loads the value again.
         let mut changed = entity.unload();
         let mut frame = Frame::new("", cell.key.clone());
-        let result = Frame::enter(&mut frame, || edit(&mut changed.state))?;
-        *entity = Entity { exists: true, ..changed };
+        let result = Frame::enter(&mut frame, || edit(&mut changed))?;
+        if !changed.reminders().is_empty() {
+            return Err(Status::internal("a durable value can't have reminders; take `Entities`"));
+        }
+        *entity = Entity { key: cell.key.clone(), is_touched: false, ..changed };
         self.0.write_through(&cell, &mut entity).boxed().await?;
         for send in frame.into_iter().flat_map(|frame| frame.after_turn) {
             send();

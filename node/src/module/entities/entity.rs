@@ -10,6 +10,7 @@ use super::{
     answers::Answers,
     reminder::{Reminder, SavedReminder},
 };
+use crate::{outbox::call::Call, store::entry::EntryId};
 
 /// The most reminders of an entity. Each change of the entity compares them all with the schedule.
 const MAX_REMINDERS: usize = 128;
@@ -47,11 +48,15 @@ pub(super) struct RareParts {
     pub(super) firing: Option<String>,
     /// The last answers of `DEDUPE` methods, if the entities have a store.
     pub(super) answers: Answers,
+    /// The calls that the current change has sent.
+    pub(super) sent: Vec<Call>,
+    /// The entry that has made the current change, in the node's store.
+    pub(super) taken: Option<EntryId>,
 }
 
 impl<T: Default> Entity<T> {
     /// Creates an entity without reminders, for a module's own tests. A method may also assign one to its entity: the
-    /// state and the reminders are then replaced, and the key stays.
+    /// state, the reminders and what the method has sent are then replaced, and the key stays.
     pub fn new(key: &(impl AsKey + ?Sized), state: T) -> Self {
         Self { state, exists: true, is_touched: true, ..Self::empty(Key::new(key), true) }
     }
@@ -89,8 +94,8 @@ impl<T> Entity<T> {
     /// # Errors
     /// INTERNAL if the reminder's request has another key, or if its period is under a millisecond. RESOURCE_EXHAUSTED if
     /// the entity has 128 other reminders.
-    pub fn remind(&mut self, name: &str, reminder: Reminder) -> Result<(), Status> {
-        let kept = reminder.keep(name, &self.key)?;
+    pub fn remind(&mut self, name: &str, reminder: impl Into<Reminder>) -> Result<(), Status> {
+        let kept = reminder.into().keep(name, &self.key)?;
         self.cancel(name);
         if self.reminders().len() >= MAX_REMINDERS {
             return Err(Status::resource_exhausted(format!(
@@ -112,8 +117,21 @@ impl<T> Entity<T> {
         cancelled
     }
 
-    /// Returns an id if a reminder makes the current call. The id stays the same when that call is made again, on any
-    /// node. Pass it on as the idempotency key of an effect elsewhere.
+    /// Returns the one-way calls and the events of the current change, for a module's own tests.
+    pub fn sent(&self) -> &[Call] {
+        self.rare.as_ref().map_or(&[], |rare| &rare.sent)
+    }
+
+    pub(in crate::module) fn send(&mut self, calls: Vec<Call>) {
+        self.rare.get_or_insert_default().sent.extend(calls);
+    }
+
+    pub(super) fn take_sent(&mut self) -> Vec<Call> {
+        self.rare.as_mut().map(|rare| std::mem::take(&mut rare.sent)).unwrap_or_default()
+    }
+
+    /// Returns an id if a reminder, a one-way call or an event makes the current call. The id stays the same when that call is
+    /// made again, on any node. Pass it on as the idempotency key of an effect elsewhere.
     pub fn firing(&self) -> Option<&str> {
         self.rare.as_ref()?.firing.as_deref()
     }
@@ -132,13 +150,14 @@ impl<T> Entity<T> {
     }
 
     pub(super) fn set_rare(&mut self, reminders: Vec<SavedReminder>, answers: Answers) {
-        self.rare = Some(Box::new(RareParts { reminders, firing: None, answers }));
+        self.rare = Some(Box::new(RareParts { reminders, answers, ..RareParts::default() }));
         self.shrink();
     }
 
     /// Frees the rare parts if they are empty.
     pub(super) fn shrink(&mut self) {
-        self.rare.take_if(|rare| rare.reminders.is_empty() && rare.answers.is_empty());
+        let is_unused = |rare: &RareParts| rare.sent.is_empty() && rare.taken.is_none();
+        self.rare.take_if(|rare| rare.reminders.is_empty() && rare.answers.is_empty() && is_unused(rare));
     }
 
     /// Returns about how many bytes the rare parts take.
@@ -172,7 +191,7 @@ mod tests {
     #[test]
     fn full_entity_replaces_a_reminder_and_takes_no_new_one() {
         let mut entity = Entity::<u8>::empty(Key::new(&7), true);
-        let mut remind = |name: usize| entity.remind(&name.to_string(), Reminder::new("/a.B/C", Some(&7), &())).is_ok();
+        let mut remind = |name: usize| entity.remind(&name.to_string(), Call::new("/a.B/C", Some(&7), &())).is_ok();
         assert!((0..MAX_REMINDERS).all(&mut remind) && remind(0) && !remind(MAX_REMINDERS));
     }
 }

@@ -2,7 +2,7 @@
 
 use std::{future::pending, sync::Arc};
 
-use outpost_proto::{id::ModuleName, shard::Key};
+use outpost_proto::shard::Key;
 use prost::Message as _;
 
 use super::{
@@ -17,7 +17,6 @@ use crate::{
     store::{
         batch::{Change, Row},
         engine::StoreError,
-        node_store::NodeStore,
         shard_store::ShardStore,
     },
     supervision::Problem,
@@ -27,13 +26,9 @@ use crate::{
 const MAX_ROW: usize = 2 << 20;
 
 #[derive(Debug)]
-pub(super) struct NodeRows(pub(super) ShardStore);
+pub(super) struct NodeRows(pub(super) Arc<ShardStore>);
 
 impl NodeRows {
-    pub(super) fn new(store: Arc<NodeStore>, shard: &ModuleName) -> Self {
-        Self(ShardStore::new(store, shard.clone()))
-    }
-
     /// Shuts the shard's earlier owners out.
     pub(super) async fn raise(&self, context: &Context) -> Result<(), BoxError> {
         let fence = context.fence();
@@ -51,25 +46,29 @@ impl NodeRows {
         Ok(Some(StoredEntity { state: versions.read(version, Encoded::Json(&state))?, reminders, answers: Vec::new() }))
     }
 
-    /// Returns all that the store must write for an entity. Takes the entity's answer, which only the store keeps.
+    /// Returns all that the store must write for an entity. Takes the parts that only the store keeps, but for the calls
+    /// that the entity has sent.
     ///
     /// # Errors
     /// The state would not be read back as it is, or is too large.
     pub(super) fn change<T: EntityState>(entity: &mut Entity<T>, versions: &Versions<T>) -> Result<Change, String> {
         let answer = entity.rare.as_mut().and_then(|rare| std::mem::take(&mut rare.answers).into_last());
+        let taken = entity.rare.as_mut().and_then(|rare| rare.taken.take());
         let row = if entity.exists { Some(row(entity, versions)?) } else { None };
         let reminders = entity.reminders();
         let due_ms = wanted_from(reminders).map(|due_ms| i64::try_from(due_ms).unwrap_or(i64::MAX));
-        Ok(Change { key: entity.key().clone(), row, reminder_count: reminders.len() as i64, due_ms, answer })
+        let reminder_count = reminders.len() as i64;
+        Ok(Change { key: entity.key().clone(), row, reminder_count, due_ms, answer, sent: Vec::new(), taken })
     }
 
-    pub(super) async fn save(&self, change: Change, context: &Context) -> Result<(), BoxError> {
+    /// Returns `false` if the store has left the change out, since its call was a repeat.
+    pub(super) async fn save(&self, change: Change, context: &Context) -> Result<bool, BoxError> {
         self.explain(self.0.save(change).await, context).await
     }
 
     /// Names the owner that has fenced this one off. The check also reports it, and restarts an instance that serves.
-    async fn explain(&self, result: Result<(), StoreError>, context: &Context) -> Result<(), BoxError> {
-        if result == Err(StoreError::Fenced) {
+    async fn explain<T>(&self, result: Result<T, StoreError>, context: &Context) -> Result<T, BoxError> {
+        if matches!(result, Err(StoreError::Fenced)) {
             context.fence().check(self.0.stored_token().await?.as_deref())?;
         }
         Ok(result?)

@@ -52,9 +52,7 @@ impl<T: EntityState> Entities<T> {
                 }
             } else {
                 cursor = DueCursor::behind_time(until_ms.cast_signed());
-                while self.clock.now().0 + AHEAD_MS / 2 < until_ms {
-                    sleep(MAX_SLEEP).await;
-                }
+                while timeout(MAX_SLEEP, self.clock.reaches(until_ms - AHEAD_MS / 2)).await.is_err() {}
             }
         }
     }

@@ -44,8 +44,20 @@ impl<T: EntityState> Entities<T> {
         supervisor.problem_begins(Problem::ParkedReminders, shard, &text);
     }
 
-    /// Returns how many reminders were changed. Stops at the first entity that can't be changed.
+    /// Returns how many saved calls were changed.
     pub(super) async fn unpark(self: &Arc<Self>, selection: &Selection, action: Unpark) -> Result<u64, String> {
+        let mut count = 0;
+        if let Some(courier) = &self.courier {
+            count += courier.unpark(selection, action).await.map_err(|error| error.to_string())?;
+        }
+        if action != Unpark::Discard {
+            count += self.unpark_reminders(selection, action).await?;
+        }
+        Ok(count)
+    }
+
+    /// Stops at the first entity that can't be changed.
+    async fn unpark_reminders(self: &Arc<Self>, selection: &Selection, action: Unpark) -> Result<u64, String> {
         let mut keys = self.table.schedule.parked_keys();
         keys.retain(|key| selection.key.as_ref().is_none_or(|wanted| wanted == key));
         let one = |key: Key| {
@@ -69,7 +81,7 @@ fn apply(action: Unpark, reminders: &mut Vec<SavedReminder>, key: &Key, selectio
     let selected: Vec<SavedReminder> = reminders.extract_if(.., |reminder| reminder.matches(key, selection)).collect();
     let count = selected.len() as u64;
     if action == Unpark::Retry {
-        reminders.extend(selected.into_iter().map(|reminder| SavedReminder { progress: None, ..reminder }));
+        reminders.extend(selected.into_iter().map(|reminder| SavedReminder { attempts: None, ..reminder }));
     }
     count
 }

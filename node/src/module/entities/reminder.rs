@@ -2,26 +2,23 @@
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use outpost_proto::{
-    admin::v1 as admin,
-    shard::{AsKey, Key},
-};
+use bytes::Bytes;
+use outpost_proto::{admin::v1 as admin, shard::Key};
 use prost::Message;
 use tonic::Status;
 
-use crate::host::census::Selection;
+use crate::{
+    host::census::Selection,
+    outbox::{attempts::Attempts, call::Call, cron::Cron},
+};
 
 /// The start of the call ids of reminders.
 const ID_PREFIX: &str = "outpost-reminder-";
 /// The mark in a call id between the id of a firing and the secret of its attempt.
 const ATTEMPT: char = '~';
-/// The number of crashes and forced cuts during a firing at which its reminder is parked.
-const MAX_INTERRUPTIONS: u32 = 2;
-/// The most bytes of an error that a reminder keeps.
-const MAX_ERROR: usize = 300;
 
-/// A later call of an entity's own method: `WalletReminder::release(&request).after(minute)`. Without a time, it is due
-/// at once. [`Entity::remind`](super::Entity::remind) sets it.
+/// A later call of an entity's own method: `WalletCall::release(&request).after(minute)`. A [`Call`] without a time is due at
+/// once. [`Entity::remind`](super::Entity::remind) sets it.
 ///
 /// A reminder fires at least once, and never early by the cluster's time. Only a success of its method ends it,
 /// together with the changes that the method makes. After any error or a panic, it fires again, with growing pauses.
@@ -31,11 +28,9 @@ const MAX_ERROR: usize = 300;
 #[derive(Debug, Clone)]
 #[must_use]
 pub struct Reminder {
-    method: &'static str,
-    key: Option<Key>,
-    request: Vec<u8>,
+    call: Call,
     due: Option<FirstTime>,
-    period: Option<Duration>,
+    repetition: Option<Repetition>,
 }
 
 /// The first time of a reminder, in milliseconds.
@@ -45,50 +40,69 @@ enum FirstTime {
     At(u64),
 }
 
+#[derive(Debug, Clone)]
+enum Repetition {
+    Every(Duration),
+    Cron(String),
+}
+
+impl From<Call> for Reminder {
+    fn from(call: Call) -> Self {
+        Self { call, due: None, repetition: None }
+    }
+}
+
+impl Call {
+    /// Returns a reminder that is due after a delay, which begins when the method returns.
+    pub fn after(self, delay: Duration) -> Reminder {
+        Reminder { due: Some(FirstTime::After(millis(delay))), ..self.into() }
+    }
+
+    /// Returns a reminder that is due at a time.
+    pub fn at(self, time: SystemTime) -> Reminder {
+        Reminder { due: Some(FirstTime::At(time.duration_since(UNIX_EPOCH).map_or(0, millis))), ..self.into() }
+    }
+
+    /// Returns a reminder that is due after each period: see [`Reminder::every`].
+    pub fn every(self, period: Duration) -> Reminder {
+        Reminder::from(self).every(period)
+    }
+
+    /// Returns a reminder that is due at the times of a calendar. Times that were missed in an outage lead to one call.
+    pub fn cron(self, cron: &Cron) -> Reminder {
+        Reminder { repetition: Some(Repetition::Cron(cron.to_string())), ..self.into() }
+    }
+}
+
 impl Reminder {
-    #[doc(hidden)]
-    pub fn new(method: &'static str, key: Option<&impl AsKey>, request: &impl Message) -> Self {
-        Self { method, key: key.map(Key::new), request: request.encode_to_vec(), due: None, period: None }
-    }
-
-    /// Makes the reminder due after a delay, which begins when the method returns.
-    pub fn after(self, delay: Duration) -> Self {
-        Self { due: Some(FirstTime::After(millis(delay))), ..self }
-    }
-
-    /// Makes the reminder due at a time.
-    pub fn at(self, time: SystemTime) -> Self {
-        Self { due: Some(FirstTime::At(time.duration_since(UNIX_EPOCH).map_or(0, millis))), ..self }
-    }
-
     /// Repeats the reminder. It is first due after one period, unless it has a time. Periods that were missed in an outage
     /// lead to one call.
     pub fn every(self, period: Duration) -> Self {
-        Self { period: Some(period), ..self }
+        Self { repetition: Some(Repetition::Every(period)), ..self }
     }
 
     pub(super) fn keep(self, name: &str, entity: &Key) -> Result<SavedReminder, Status> {
-        let every_ms = self.period.map_or(0, millis);
-        if self.key.as_ref() != Some(entity) {
+        let Call { method, key, request, trace } = self.call;
+        if key.as_ref() != Some(entity) {
             return Err(Status::internal(format!(
                 "the request of reminder `{name}` must have the entity's key, {entity:?}"
             )));
         }
-        if self.period.is_some() && every_ms == 0 {
-            return Err(Status::internal(format!("the period of reminder `{name}` must be a millisecond or more")));
+        let name = name.to_owned();
+        let mut saved = SavedReminder { name, id: rand::random(), method, request, ..SavedReminder::default() };
+        match self.repetition {
+            // A trace must have an end.
+            None => saved.trace = trace,
+            Some(Repetition::Cron(cron)) => saved.cron = cron,
+            Some(Repetition::Every(period)) if millis(period) > 0 => saved.every_ms = millis(period),
+            Some(Repetition::Every(_)) => {
+                let name = saved.name;
+                return Err(Status::internal(format!("the period of reminder `{name}` must be a millisecond or more")));
+            }
         }
-        let due = self.due.unwrap_or(FirstTime::After(every_ms));
+        let due = self.due.unwrap_or(FirstTime::After(saved.every_ms));
         let (FirstTime::After(due_ms) | FirstTime::At(due_ms)) = due;
-        Ok(SavedReminder {
-            name: name.to_owned(),
-            id: rand::random(),
-            method: self.method.to_owned(),
-            request: self.request,
-            due_ms,
-            every_ms,
-            progress: None,
-            is_delay: matches!(due, FirstTime::After(_)),
-        })
+        Ok(SavedReminder { due_ms, is_delay: matches!(due, FirstTime::After(_)), ..saved })
     }
 }
 
@@ -105,8 +119,8 @@ pub(super) struct SavedReminder {
     pub(super) id: u64,
     #[prost(string, tag = "3")]
     pub(super) method: String,
-    #[prost(bytes, tag = "4")]
-    pub(super) request: Vec<u8>,
+    #[prost(bytes = "bytes", tag = "4")]
+    pub(super) request: Bytes,
     /// The time in milliseconds since 1970.
     #[prost(uint64, tag = "5")]
     pub(super) due_ms: u64,
@@ -115,28 +129,16 @@ pub(super) struct SavedReminder {
     pub(super) every_ms: u64,
     /// Absent until the first attempt of the next firing.
     #[prost(message, optional, boxed, tag = "7")]
-    pub(super) progress: Option<Box<Progress>>,
+    pub(super) attempts: Option<Box<Attempts>>,
     /// Whether `due_ms` is still a delay. Only the turn that has set the reminder sees that.
     #[prost(bool, tag = "8")]
     pub(super) is_delay: bool,
-}
-
-/// The attempts of one firing.
-#[derive(Clone, PartialEq, Message)]
-pub(super) struct Progress {
-    #[prost(uint32, tag = "1")]
-    attempts: u32,
-    /// Whether an attempt has begun and has not ended. It is saved before the method runs, so it outlives a crash.
-    #[prost(bool, tag = "2")]
-    is_under_way: bool,
-    /// The number of attempts that a crash or a forced cut has ended.
-    #[prost(uint32, tag = "3")]
-    interruptions: u32,
-    #[prost(bool, tag = "4")]
-    is_parked: bool,
-    /// The error of the last attempt, or the reason why the reminder is parked.
-    #[prost(string, tag = "5")]
-    pub(super) error: String,
+    /// The cron expression and its zone, if the reminder repeats by a calendar.
+    #[prost(string, tag = "9")]
+    pub(super) cron: String,
+    /// The trace of the call that has set the reminder, as a [`Call`] has it.
+    #[prost(string, tag = "10")]
+    pub(super) trace: String,
 }
 
 /// The reminders of an entity, as a store gets them.
@@ -160,8 +162,15 @@ impl SavedReminder {
     /// Turns a delay into a time. `now_ms` returns the cluster's time, which this node's own clock may not have.
     pub(super) fn begin_delay(&mut self, now_ms: impl FnOnce() -> u64) {
         if std::mem::take(&mut self.is_delay) {
-            self.due_ms = self.due_ms.saturating_add(now_ms());
+            let now_ms = now_ms();
+            self.due_ms = self.next_by_calendar(now_ms).unwrap_or(self.due_ms.saturating_add(now_ms));
         }
+    }
+
+    /// Returns `None` for a reminder without a calendar. One that can't be read any more is never due.
+    fn next_by_calendar(&self, now_ms: u64) -> Option<u64> {
+        let next_ms = || Cron::parse(&self.cron).ok()?.next_ms(now_ms);
+        (!self.cron.is_empty()).then(|| next_ms().unwrap_or(u64::MAX))
     }
 
     /// Returns whether both are the same firing of the same reminder, whatever their attempts.
@@ -175,23 +184,15 @@ impl SavedReminder {
     }
 
     pub(super) fn is_parked(&self) -> bool {
-        self.progress.as_ref().is_some_and(|progress| progress.is_parked)
+        self.attempts.as_ref().is_some_and(|attempts| attempts.is_parked)
     }
 
     /// Describes the reminder for operators, without its shard.
     pub(super) fn describe(&self, key: &Key) -> admin::Reminder {
-        let Self { name, method, due_ms, every_ms, progress, .. } = self.clone();
-        admin::Reminder {
-            shard: String::new(),
-            key: key.to_string(),
-            name,
-            method,
-            due_ms,
-            every_ms,
-            attempts: self.attempts(),
-            parked: self.is_parked(),
-            error: progress.unwrap_or_default().error,
-        }
+        let Self { name, method, due_ms, every_ms, cron, attempts, .. } = self.clone();
+        let key = key.to_string();
+        let reminder = admin::Reminder { key, name, method, due_ms, every_ms, cron, ..admin::Reminder::default() };
+        attempts.unwrap_or_default().describe(reminder)
     }
 
     /// Returns whether an operator's selection has this reminder of a key.
@@ -201,63 +202,17 @@ impl SavedReminder {
             && (self.is_parked() || !selection.only_parked)
     }
 
-    /// Returns whether a crash or a forced cut has ended an attempt. Ask only while no attempt runs.
-    pub(super) fn was_interrupted(&self) -> bool {
-        self.progress.as_ref().is_some_and(|progress| progress.is_under_way || progress.interruptions > 0)
+    pub(super) fn attempts_mut(&mut self) -> &mut Attempts {
+        self.attempts.get_or_insert_default()
     }
 
-    pub(super) fn attempts(&self) -> u32 {
-        self.progress.as_ref().map_or(0, |progress| progress.attempts)
-    }
-
-    /// Counts an attempt that another instance has begun and has not ended. If `is_presumed`, there may have been one that
-    /// nobody has noted.
-    pub(super) fn count_interruption(&mut self, is_presumed: bool) {
-        let progress = self.progress.get_or_insert_default();
-        progress.interruptions += u32::from(std::mem::take(&mut progress.is_under_way));
-        progress.interruptions = progress.interruptions.max(is_presumed.into());
-        if progress.interruptions >= MAX_INTERRUPTIONS {
-            self.park("it was under way at two crashes or forced cuts, and may have caused them");
-        }
-    }
-
-    /// Begins an attempt, unless the reminder is parked or has used up its attempts. Returns whether it has begun.
-    pub(super) fn begin_attempt(&mut self, max_attempts: u32) -> bool {
-        let progress = self.progress.get_or_insert_default();
-        progress.is_parked |= progress.attempts >= max_attempts;
-        progress.is_under_way = !progress.is_parked;
-        progress.attempts += u32::from(progress.is_under_way);
-        progress.is_under_way
-    }
-
-    /// Ends an attempt that has failed.
-    pub(super) fn fail_attempt(&mut self, error: &str, max_attempts: u32) {
-        let Some(progress) = self.progress.as_mut().filter(|progress| progress.is_under_way) else { return };
-        progress.is_under_way = false;
-        progress.is_parked = progress.attempts >= max_attempts;
-        progress.error = clip(error);
-    }
-
-    /// Takes back an attempt that was given up through no fault of the reminder.
-    pub(super) fn withdraw_attempt(&mut self) {
-        if let Some(progress) = self.progress.as_mut().filter(|progress| progress.is_under_way) {
-            progress.is_under_way = false;
-            progress.attempts = progress.attempts.saturating_sub(1);
-        }
-    }
-
-    pub(super) fn park(&mut self, reason: &str) {
-        let progress = self.progress.get_or_insert_default();
-        progress.is_under_way = false;
-        progress.is_parked = true;
-        progress.error = clip(reason);
-    }
-
-    /// Ends a firing. Returns whether the reminder is due again, at the end of the first period after `now_ms`.
+    /// Ends a firing. Returns whether the reminder is due again, at its first time after `now_ms`.
     pub(super) fn advance(&mut self, now_ms: u64) -> bool {
-        let Some(missed) = now_ms.saturating_sub(self.due_ms).checked_div(self.every_ms) else { return false };
-        self.due_ms = self.due_ms.saturating_add(self.every_ms.saturating_mul(missed + 1));
-        self.progress = None;
+        let missed = now_ms.saturating_sub(self.due_ms).checked_div(self.every_ms);
+        let by_period = missed.map(|missed| self.due_ms.saturating_add(self.every_ms.saturating_mul(missed + 1)));
+        let Some(due_ms) = by_period.or_else(|| self.next_by_calendar(now_ms.max(self.due_ms))) else { return false };
+        self.due_ms = due_ms;
+        self.attempts = None;
         true
     }
 }
@@ -272,10 +227,6 @@ pub(super) fn firing_of(call_id: &str) -> Option<&str> {
     call_id.split_once(ATTEMPT).map(|(firing, _)| firing).filter(|firing| firing.starts_with(ID_PREFIX))
 }
 
-fn clip(error: &str) -> String {
-    error[..error.floor_char_boundary(MAX_ERROR)].to_owned()
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -286,23 +237,6 @@ mod tests {
         assert!(hourly.advance(400));
         assert_eq!(hourly.due_ms, 460);
         assert!(!SavedReminder { due_ms: 100, ..SavedReminder::default() }.advance(400));
-    }
-
-    #[test]
-    fn second_interruption_parks_and_a_withdrawn_attempt_is_none() {
-        let mut reminder = SavedReminder::default();
-        for _ in 0..5 {
-            assert!(reminder.begin_attempt(3));
-            reminder.withdraw_attempt();
-            reminder.count_interruption(false);
-        }
-        assert!(!reminder.was_interrupted());
-        for _ in 0..2 {
-            assert!(reminder.begin_attempt(3));
-            reminder.count_interruption(false);
-            assert!(reminder.was_interrupted());
-        }
-        assert!(reminder.is_parked() && !reminder.begin_attempt(3));
     }
 
     #[test]

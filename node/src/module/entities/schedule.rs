@@ -10,10 +10,7 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use super::reminder::{SavedReminder, wanted_from};
-use crate::host::census::Selection;
-
-/// The pause after the first try of an alarm, in milliseconds. It doubles up to seven minutes.
-const FIRST_PAUSE_MS: u64 = 100;
+use crate::{host::census::Selection, outbox::attempts::FIRST_PAUSE};
 
 #[derive(Debug, Default)]
 pub(super) struct Schedule {
@@ -62,11 +59,12 @@ impl Alarm {
     /// Returns the pause before the next try. A failing store or a busy entity is no fault of the reminder, and costs 3
     /// seconds at most.
     fn pause_ms(&self) -> u64 {
-        match self.stumbles {
-            _ if self.reminder.is_parked() => 0,
-            0 => FIRST_PAUSE_MS << self.reminder.attempts().saturating_sub(1).min(12),
-            stumbles => FIRST_PAUSE_MS << (stumbles - 1).min(5),
-        }
+        let pause = match self.stumbles {
+            _ if self.reminder.is_parked() => return 0,
+            0 => self.reminder.attempts.as_ref().map_or(FIRST_PAUSE, |attempts| attempts.pause()),
+            stumbles => FIRST_PAUSE * (1 << (stumbles - 1).min(5)),
+        };
+        pause.as_millis() as u64
     }
 
     fn describe(&self, key: &Key) -> admin::Reminder {
@@ -111,7 +109,7 @@ impl Schedule {
         self.alarms.lock().change(key, |alarms| {
             alarms.retain_mut(|alarm| {
                 let kept = reminders.iter().find(|reminder| reminder.is_same_firing(&alarm.reminder));
-                kept.inspect(|kept| alarm.reminder.progress.clone_from(&kept.progress)).is_some()
+                kept.inspect(|kept| alarm.reminder.attempts.clone_from(&kept.attempts)).is_some()
             });
         });
         self.add(key, reminders);
@@ -233,7 +231,7 @@ mod tests {
         let schedule = Schedule::default();
         let key = Key::new("ada");
         let mut parked = SavedReminder::default();
-        parked.park("no");
+        parked.attempts_mut().park("no");
         schedule.set(&key, &[parked]);
         schedule.add(&key, &[SavedReminder::default()]);
         assert_eq!(schedule.parked(), 1);
@@ -251,13 +249,13 @@ mod tests {
         while let Some(now_ms) = schedule.next() {
             let (_, alarm) = schedule.take_due(now_ms).unwrap();
             assert_eq!(schedule.next(), None, "the key's alarm rings");
-            assert!(reminder.begin_attempt(20));
-            reminder.fail_attempt("no", 20);
+            assert!(reminder.attempts_mut().begin(20));
+            reminder.attempts_mut().fail("no", 20);
             schedule.set(&key, &[reminder.clone()]);
             schedule.tried(&key, &alarm, None, now_ms);
             last_ms = now_ms;
         }
-        assert_eq!(reminder.attempts(), 20);
+        assert_eq!(reminder.attempts_mut().count, 20);
         assert_eq!(last_ms / 60_000, 54);
         assert_eq!(schedule.parked(), 1);
     }

@@ -9,7 +9,7 @@ use std::{
     sync::{Arc, atomic::Ordering::Relaxed},
 };
 
-use futures_util::{FutureExt as _, StreamExt as _, future::BoxFuture, stream};
+use futures_util::{FutureExt as _, StreamExt as _, TryFutureExt as _, future::BoxFuture, stream};
 use outpost_placement::StateClass;
 use outpost_proto::{shard::Key, text::with_causes};
 use prost::Message as _;
@@ -29,6 +29,7 @@ use super::{
 use crate::{
     BoxError,
     context::{CallContext, error::CallError, panics::panic_text},
+    store::batch::Change,
 };
 
 /// The store behind the entities of a shard.
@@ -73,6 +74,9 @@ impl<T: EntityState> Entities<T> {
 
     async fn activate_in_node_store(&self, rows: &NodeRows) -> Result<(), BoxError> {
         rows.raise(&self.context).await?;
+        if let Some(courier) = &self.courier {
+            courier.activate().await?;
+        }
         self.table.cells().retain(may_be_unsaved);
         let awake: BTreeSet<Key> = self.table.cells().iter().map(|cell| cell.key.clone()).collect();
         self.table.schedule.retain(|key| awake.contains(key));
@@ -182,16 +186,18 @@ impl<T: EntityState> Entities<T> {
     }
 
     /// Saves the change of a durable entity. If the save fails or the future is dropped, the next call loads the entity
-    /// again.
+    /// again. So it does if the store has left the change out, since its call was a repeat.
     pub(super) async fn write_through(&self, cell: &Cell<T>, entity: &mut Entity<T>) -> Result<(), CallError> {
         // Until the store has answered, it may have the old reminders or the new ones.
         self.table.schedule.add(&cell.key, entity.reminders());
         self.table.changed(cell);
         let mut changed = entity.unload();
         self.save(&mut changed).await?;
-        changed.shrink();
-        *entity = changed;
-        self.table.schedule.set(&cell.key, entity.reminders());
+        if changed.is_loaded {
+            changed.shrink();
+            *entity = changed;
+            self.table.schedule.set(&cell.key, entity.reminders());
+        }
         Ok(())
     }
 
@@ -216,7 +222,12 @@ impl<T: EntityState> Entities<T> {
             None => return Ok(()),
             Some(Backing::Node(rows)) => {
                 let change = NodeRows::change(entity, &self.table.versions).map_err(Unsaved::State)?;
-                rows.save(change, &self.context).boxed()
+                let calls = entity.take_sent();
+                let courier = self.courier.as_ref().filter(|_| !calls.is_empty());
+                let staged = courier.map(|courier| courier.stage(entity.key(), calls));
+                let sent = staged.as_ref().map(|staged| staged.entries.clone()).unwrap_or_default();
+                let confirm = |is_saved: &bool| staged.map_or((), |staged| staged.end(*is_saved));
+                rows.save(Change { sent, ..change }, &self.context).inspect_ok(confirm).boxed()
             }
             Some(Backing::Own(store)) => {
                 let under_way = self.doubts.save_begins(entity.key());
@@ -225,15 +236,16 @@ impl<T: EntityState> Entities<T> {
                         under_way.end();
                     }
                 });
-                save.boxed()
+                save.map_ok(|()| true).boxed()
             }
         };
-        if let Err(error) = self.bounded(|| info_span!("store.save"), save).await {
+        let is_applied = self.bounded(|| info_span!("store.save"), save).await.map_err(|error| {
             // The fence may have refused the save. The table's other entities are then out of date too.
             self.table.epoch.store(0, Relaxed);
             self.health.failed(entity.key(), Access::Save, &error);
-            return Err(Unsaved::Store(Access::Save.describe(entity.key(), &error)));
-        }
+            Unsaved::Store(Access::Save.describe(entity.key(), &error))
+        })?;
+        entity.is_loaded &= is_applied;
         entity.is_unsaved = false;
         self.health.worked(entity.key(), Access::Save);
         Ok(())

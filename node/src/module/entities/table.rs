@@ -9,7 +9,7 @@ use std::{
     fmt,
     hash::{Hash, Hasher},
     sync::{
-        Arc,
+        Arc, Weak,
         atomic::{AtomicBool, AtomicU16, AtomicU32, AtomicU64, Ordering::Relaxed},
     },
 };
@@ -27,7 +27,7 @@ use super::{
 };
 use crate::{
     host::census::{Census, Order, Selection},
-    module::StateParameter,
+    module::{StateParameter, courier::Courier},
 };
 
 pub(super) struct Table<T> {
@@ -40,6 +40,7 @@ pub(super) struct Table<T> {
     parameter: StateParameter,
     /// Whether the node's store has the entities. A snapshot then leaves them out.
     is_cache: AtomicBool,
+    courier: Mutex<Weak<Courier>>,
 }
 
 pub(super) struct Cells<T> {
@@ -120,7 +121,12 @@ impl<T: EntityState> Table<T> {
             versions,
             parameter,
             is_cache: AtomicBool::new(false),
+            courier: Mutex::default(),
         }
+    }
+
+    pub(super) fn set_courier(&self, courier: Option<&Arc<Courier>>) {
+        *self.courier.lock() = courier.map(Arc::downgrade).unwrap_or_default();
     }
 
     pub(super) fn become_cache(&self) {
@@ -262,6 +268,11 @@ impl<T: EntityState> Census for Table<T> {
 
     fn reminders(&self, selection: &Selection, limit: usize) -> (Vec<admin::Reminder>, u64) {
         self.schedule.list(selection, limit)
+    }
+
+    fn backlogs(&self) -> Vec<admin::Backlog> {
+        let courier = self.courier.lock().upgrade();
+        courier.map(|courier| courier.backlogs()).unwrap_or_default()
     }
 
     fn keeps_answers(&self) -> bool {

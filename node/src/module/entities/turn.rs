@@ -29,7 +29,7 @@ use tokio::{
     sync::{RwLockReadGuard, RwLockWriteGuard},
     time::timeout,
 };
-use tonic::{Status, metadata::MetadataMap};
+use tonic::{Response, Status, metadata::MetadataMap};
 use tracing::info_span;
 
 use super::{
@@ -38,6 +38,7 @@ use super::{
     node_rows::NodeRows,
     reminder::firing_of,
     run_to_end::turn_begins,
+    store::Backing,
     store_health::Access,
     table::Cell,
 };
@@ -48,8 +49,13 @@ use crate::{
         caller::BaggageId,
         chain::{AfterTurn, Frame},
         error::CallError,
+        headers::{ENTRY, TAKEN},
     },
-    store::batch::{Answer, CallDigest},
+    machine::probes::{self, Rule},
+    store::{
+        batch::{Answer, CallDigest},
+        entry::EntryId,
+    },
     supervision::Incident,
 };
 
@@ -235,6 +241,12 @@ impl<T: EntityState> Visit<'_, T> {
         self.service.methods[usize::from(self.method)].0
     }
 
+    /// Returns the entry of an outbox that makes this call. A method may have passed on the metadata of its own call.
+    fn entry(&self, metadata: &MetadataMap) -> Option<EntryId> {
+        let entry = EntryId::decode(metadata.get_bin(ENTRY)?.to_bytes().ok()?).ok()?;
+        (entry.method.strip_prefix('/')?.split_once('/')? == (self.service.name, self.method_name())).then_some(entry)
+    }
+
     fn busy(&self, why: &str) -> String {
         let from = |words: &str, baggage: Option<BaggageId>| {
             let chain = baggage.map(BaggageId::entities).filter(|chain| !chain.is_empty());
@@ -277,6 +289,22 @@ pub struct Turn<'a, T: EntityState> {
     is_running: bool,
 }
 
+/// The nonce of the outbox's entry that a turn has deleted. Its sender then need not.
+#[derive(Debug, Clone, Copy)]
+pub struct Receipt(Option<i64>);
+
+impl Receipt {
+    /// Returns the response of the turn's call.
+    #[inline]
+    pub fn with<R>(self, message: R) -> Response<R> {
+        let mut response = Response::new(message);
+        if let Some(nonce) = self.0 {
+            response.metadata_mut().insert(TAKEN, nonce.into());
+        }
+        response
+    }
+}
+
 /// The facts that most turns lack. They are outside the entity, since the method may replace that.
 #[derive(Debug, Default)]
 struct RareTurn {
@@ -285,6 +313,10 @@ struct RareTurn {
     /// The identity of the call, if the entity keeps its answer.
     call: Option<CallDigest>,
     answers: Answers,
+    /// The entry of an outbox that makes the call.
+    entry: Option<EntryId>,
+    /// Whether that entry has changed the entity before.
+    is_repeat: bool,
 }
 
 impl<T: EntityState> Turn<'_, T> {
@@ -293,6 +325,12 @@ impl<T: EntityState> Turn<'_, T> {
     pub fn entity(&mut self) -> &mut Entity<T> {
         self.is_running = true;
         &mut self.entity
+    }
+
+    /// Returns whether the call is an event or a one-way call that the entity is known to have had.
+    #[inline]
+    pub fn is_repeat(&self) -> bool {
+        self.rare.as_ref().is_some_and(|rare| rare.is_repeat)
     }
 
     /// Returns the response of a `DEDUPE` call that has changed the entity before. If there is none, the turn will keep
@@ -327,19 +365,35 @@ impl<T: EntityState> Turn<'_, T> {
 
     /// Ends the turn of a method that has returned. `response` is `None` if the method has failed.
     #[inline]
-    pub async fn end(mut self, response: Option<&impl Message>) -> Result<(), Status> {
+    pub async fn end(mut self, response: Option<&impl Message>) -> Result<Receipt, Status> {
         self.is_running = false;
+        let mut receipt = Receipt(None);
         let Visit { entities, cell, .. } = self.visit;
+        if response.is_some() && !self.entity.sent().is_empty() {
+            self.entity.is_touched = true;
+        }
         if let Some(rare) = &mut self.rare {
-            let most = if entities.node_rows().is_some() { MAX_IN_NODE_STORE } else { MAX_IN_ENTITY };
+            let is_stored = entities.node_rows().is_some();
+            match (rare.entry.take(), response) {
+                // The call will be made again, so dropping the turn undoes its change.
+                (Some(_), None) if entities.is_durable() => return Ok(receipt),
+                (Some(entry), Some(_)) if is_stored && !probes::is_broken(Rule::ReceiverTakesTheEntry) => {
+                    receipt = Receipt(Some(entry.nonce));
+                    self.entity.rare.get_or_insert_default().taken = Some(entry);
+                }
+                _ => {}
+            }
+            let most = if is_stored { MAX_IN_NODE_STORE } else { MAX_IN_ENTITY };
             rare.method_returned(&mut self.entity, response, most, entities.clock.now().0);
         }
         if entities.is_durable() && self.close() {
             entities.write_through(cell, &mut self.entity).boxed().await.map_err(CallError::into_inside_status)?;
         }
         // The turn still holds the entity. So whoever reads the change next finds its messages sent.
-        self.visit.release();
-        Ok(())
+        if self.entity.is_loaded {
+            self.visit.release();
+        }
+        Ok(receipt)
     }
 
     /// Takes the entity's answers into the turn, and checks the firing that makes this call, if one does.
@@ -354,11 +408,21 @@ impl<T: EntityState> Turn<'_, T> {
                 return Err(CallError::NoFiring);
             }
         }
-        if let Some(rare) = &mut self.entity.rare {
-            rare.firing = firing.map(str::to_owned);
-            let answers = std::mem::take(&mut rare.answers);
-            self.rare = Some(Box::new(RareTurn { firing: rare.firing.clone(), call: None, answers }));
+        let entry = self.visit.entry(metadata);
+        let firing = firing.map(str::to_owned).or_else(|| entry.as_ref().map(EntryId::idempotency_key));
+        if self.entity.rare.is_none() && firing.is_none() {
+            return Ok(());
         }
+        let rare = self.entity.rare.get_or_insert_default();
+        rare.firing.clone_from(&firing);
+        let answers = std::mem::take(&mut rare.answers);
+        // A store of the module's own can't delete the entry with the change. So it keeps the entry's id among the answers.
+        let has_own_store =
+            matches!(self.visit.entities.store, Some(Backing::Own(_))) && self.visit.entities.is_durable();
+        let id = firing.as_ref().filter(|_| entry.is_some() && has_own_store);
+        let call = id.map(|id| answers::digest(self.visit.method_name(), id.as_bytes(), ""));
+        let is_repeat = call.is_some_and(|call| answers.find(call).is_some());
+        self.rare = Some(Box::new(RareTurn { firing, call, answers, entry, is_repeat }));
         Ok(())
     }
 
@@ -366,16 +430,24 @@ impl<T: EntityState> Turn<'_, T> {
     #[inline]
     fn close(&mut self) -> bool {
         let entity = &mut *self.entity;
-        if let Some(rare) = self.rare.take() {
-            let reminders = entity.rare.take().map(|rare| rare.reminders).unwrap_or_default();
+        if let Some(turn) = self.rare.take() {
             // The node's store also knows the call that has deleted an entity.
             let has_answers = entity.exists || self.visit.entities.node_rows().is_some();
-            entity.set_rare(reminders, if has_answers { rare.answers } else { Answers::default() });
-        }
-        for reminder in entity.rare.iter_mut().flat_map(|rare| &mut rare.reminders) {
-            reminder.begin_delay(|| self.visit.entities.clock.now().0);
+            let rare = entity.rare.get_or_insert_default();
+            rare.firing = None;
+            rare.answers = if has_answers { turn.answers } else { Answers::default() };
+            entity.shrink();
         }
         let is_touched = std::mem::take(&mut entity.is_touched);
+        if let Some(rare) = &mut entity.rare {
+            for reminder in &mut rare.reminders {
+                reminder.begin_delay(|| self.visit.entities.clock.now().0);
+            }
+            if !is_touched {
+                // A method that has failed without a change sends nothing.
+                rare.sent.clear();
+            }
+        }
         if is_touched && entity.key != self.visit.cell.key {
             entity.key = self.visit.cell.key.clone();
         }
@@ -397,7 +469,7 @@ impl<T: EntityState> Turn<'_, T> {
         entities.context.tasks.supervisor().note(Incident::EntityTorn, "", &text);
         let firing = self.rare.as_ref().and_then(|rare| rare.firing.as_deref());
         if let Some(reminder) = firing.and_then(|firing| self.entity.reminder_mut(firing)) {
-            reminder.park(&text);
+            reminder.attempts_mut().park(&text);
         }
     }
 }

@@ -14,7 +14,10 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::{AdminError, Operators, reports, with_reason};
-use crate::{host::census::Catalog, security::Operator};
+use crate::{
+    host::census::{Catalog, Selection},
+    security::Operator,
+};
 
 /// The time for which one entry of the audit log stands for all pages of an import.
 const AUDITED_FOR: Duration = Duration::from_secs(60);
@@ -73,12 +76,17 @@ impl Operators {
         let state = self.state();
         let (module, declared) = self.module(&state, &request.module)?;
         asker.may_change(&module)?;
-        if request.parked || !declared.uses_store {
+        if !request.outbox && (request.parked || !declared.uses_store) {
             return Ok(reports::reminders(&self.facts, &self.view, request).await);
         }
         let key = (!request.key.is_empty()).then(|| Key::new(&request.key));
         let limit = reports::MAX_LISTED.min(request.limit as usize);
-        let listed = self.catalog(&request.module)?.reminders(recorded(&state), key.as_ref(), limit).await;
+        let catalog = self.catalog(self.stored_module(asker, &state, &request.module)?.as_str())?;
+        let selection = Selection { key, name: None, only_parked: request.parked };
+        let listed = match request.outbox {
+            true => catalog.failed_calls(recorded(&state), &selection, limit).await,
+            false => catalog.reminders(recorded(&state), selection.key.as_ref(), limit).await,
+        };
         let mut next = reports::next_of(request, [listed.map_err(AdminError::Store)?].into_iter());
         let shards = state.shards.of(module.as_str());
         for reminder in &mut next.reminders {

@@ -270,6 +270,8 @@ impl Calls {
             Callers::Nodes => (Origin::Node, Arrival::take(request.headers_mut())),
             Callers::Clients => {
                 headers::strip_request(request.headers_mut());
+                // The entry of another cluster is not in this store, so its call would pass for a repeat.
+                request.headers_mut().remove(headers::ENTRY);
                 // A call that is only forwarded costs less in the connection's task.
                 stays = streams.filter(|_| fast_path::passes_on(&slot, request.uri().path())).cloned();
                 if let Some(streams) = &stays {
@@ -295,6 +297,7 @@ impl Calls {
             in_flight: Some(in_flight),
             streams: stays,
             first_attempt: None,
+            is_impatient: false,
         }
         .serve();
         let cut_off = || Status::from(CallError::NodeStops { module }).into_http();

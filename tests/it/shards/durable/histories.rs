@@ -207,7 +207,7 @@ async fn relay(mut node: TcpStream, port: u16, cuts_left: Arc<watch::Sender<usiz
         tokio::select! {
             size = node.read(&mut request) => {
                 let bytes = Some(&request[..size?]).filter(|bytes| !bytes.is_empty()).ok_or(std::io::ErrorKind::BrokenPipe)?;
-                let is_chosen = bytes.windows(21).any(|it| it == b"SELECT outpost_commit") && rand::random_ratio(1, 3);
+                let is_chosen = bytes.windows(19).any(|it| it == b"FROM outpost_commit") && rand::random_ratio(1, 3);
                 if is_chosen && cuts_left.send_if_modified(|left| left.checked_sub(1).map(|less| *left = less).is_some()) {
                     break bytes;
                 }

@@ -1,0 +1,7 @@
+//! Runs the auctions.
+
+use std::process::ExitCode;
+
+fn main() -> ExitCode {
+    auctions::app().main()
+}

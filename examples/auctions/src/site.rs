@@ -1,0 +1,104 @@
+//! Shows an auction in a browser, and takes the webhook of the bank. The template is in `templates/`.
+
+use std::sync::Arc;
+
+use askama::Template;
+use axum::{
+    Form, Router,
+    body::Bytes,
+    extract::{MatchedPath, Path, State},
+    http::{HeaderMap, Response, StatusCode},
+    response::{
+        Html, IntoResponse, Sse,
+        sse::{Event, KeepAlive},
+    },
+    routing::{get, post},
+};
+use futures_util::TryStreamExt as _;
+use outpost::{BoxError, Broadcast, Config, Secret, web::error};
+use serde::{Deserialize, Serialize};
+use standardwebhooks::Webhook;
+use tonic::Status;
+
+use crate::v1::{AuctionHandle, BidRequest, BillingHandle, Lot, LotId, Payment};
+
+/// The table `[modules.site]` of the configuration.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Settings {
+    /// The secret with which the bank signs its webhooks, in Base64. Without one, each webhook is refused.
+    bank_secret: Secret,
+}
+
+struct Site {
+    auctions: AuctionHandle,
+    billing: BillingHandle,
+    lots: Broadcast<Lot>,
+    bank: Option<Webhook>,
+}
+
+type Answer<T> = Result<T, Response<String>>;
+
+pub(crate) async fn new(
+    settings: Config<Settings>,
+    auctions: AuctionHandle,
+    billing: BillingHandle,
+    lots: Broadcast<Lot>,
+) -> Result<Router, BoxError> {
+    let secret = Some(settings.bank_secret.expose().trim_start_matches("whsec_")).filter(|secret| !secret.is_empty());
+    let bank = secret.map(Webhook::new).transpose()?;
+    let router = Router::new()
+        .route("/lots/{id}", get(page).post(bid))
+        .route("/lots/{id}/live", get(live))
+        .route("/hooks/bank", post(paid))
+        .layer(outpost::web::routes(MatchedPath::as_str));
+    Ok(router.with_state(Arc::new(Site { auctions, billing, lots, bank })))
+}
+
+#[derive(Template)]
+#[template(path = "lot.html")]
+struct Page(Lot);
+
+async fn page(State(site): State<Arc<Site>>, Path(id): Path<String>) -> Answer<Html<String>> {
+    let lot = site.auctions.get(LotId { id }).await.map_err(error)?.into_inner();
+    Page(lot).render().map(Html).map_err(|failure| error(Status::from_error(failure.into())))
+}
+
+#[derive(Deserialize)]
+struct Offer {
+    bidder: String,
+    cents: u64,
+}
+
+async fn bid(State(site): State<Arc<Site>>, Path(id): Path<String>, Form(offer): Form<Offer>) -> Answer<StatusCode> {
+    site.auctions.bid(BidRequest { id, bidder: offer.bidder, cents: offer.cents }).await.map_err(error)?;
+    Ok(StatusCode::NO_CONTENT)
+}
+
+/// Sends the auction as it is now, and then after each change.
+async fn live(State(site): State<Arc<Site>>, Path(id): Path<String>) -> impl IntoResponse {
+    let auctions = site.auctions.clone();
+    let lots = site.lots.watch(&id.clone(), move || {
+        let auctions = auctions.clone();
+        let lot = LotId { id: id.clone() };
+        async move { auctions.get(lot).await }
+    });
+    let json = |lot: Arc<Lot>| serde_json::json!({"bidder": lot.bidder, "cents": lot.cents, "open": lot.is_open});
+    Sse::new(lots.map_ok(move |lot| Event::default().data(json(lot).to_string()))).keep_alive(KeepAlive::new())
+}
+
+#[derive(Deserialize)]
+struct Paid {
+    buyer: String,
+    auction: String,
+}
+
+/// Takes a payment, which is signed as <https://www.standardwebhooks.com> says.
+async fn paid(State(site): State<Arc<Site>>, headers: HeaderMap, body: Bytes) -> Answer<StatusCode> {
+    if site.bank.as_ref().is_none_or(|bank| bank.verify(&body, &headers).is_err()) {
+        return Ok(StatusCode::UNAUTHORIZED);
+    }
+    let Ok(Paid { buyer, auction }) = serde_json::from_slice(&body) else { return Ok(StatusCode::BAD_REQUEST) };
+    site.billing.settle(Payment { buyer, id: auction }).await.map_err(error)?;
+    Ok(StatusCode::NO_CONTENT)
+}

@@ -1,0 +1,27 @@
+//! Opens the special of the day, each night.
+
+use std::time::UNIX_EPOCH;
+
+use outpost::{BoxError, Context, Cron};
+use tonic::Code;
+
+use crate::v1::{AuctionHandle, OpenRequest};
+
+const DAY: u32 = 86_400;
+
+pub(crate) async fn new(ctx: Context, auctions: AuctionHandle) -> Result<(), BoxError> {
+    let clock = ctx.clone();
+    ctx.cron("nightly", Cron::new("0 3 * * *", "Europe/Berlin")?, move || open(clock.clone(), auctions.clone()));
+    Ok(())
+}
+
+async fn open(ctx: Context, auctions: AuctionHandle) -> Result<(), BoxError> {
+    let day = ctx.now().duration_since(UNIX_EPOCH)?.as_secs() / u64::from(DAY);
+    let special =
+        OpenRequest { id: format!("special-{day}"), title: "The special of the day".to_owned(), seconds: DAY };
+    match auctions.open(special).await {
+        // A run that a crash has cut short is made again.
+        Err(status) if status.code() != Code::AlreadyExists => Err(status.into()),
+        _ => Ok(()),
+    }
+}

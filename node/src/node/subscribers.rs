@@ -1,0 +1,87 @@
+//! Joins the publishers of a program to their subscribers.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use outpost_proto::{admin::v1::Subscriber, id::ModuleName, options};
+
+use super::app::App;
+use crate::{
+    call::channel::DeclaredCalls,
+    config::OutboxSettings,
+    context::descriptors,
+    module::{Module, OutboxTerms, Program},
+    store::dialect::Dialect,
+};
+
+/// Returns each method of the program that subscribes to any event.
+fn all(app: &App) -> Vec<Subscriber> {
+    let mut found = Vec::new();
+    for module in &app.modules {
+        for service in &module.services {
+            let mut sets = descriptors::of(service).into_iter().chain(module.descriptors.iter().copied());
+            // The start reports descriptors that can't be read.
+            let subscriptions =
+                sets.find_map(|set| options::subscriptions(set, service).ok().filter(|it| !it.is_empty()));
+            let subscriber = |(event, method)| Subscriber { event, module: module.name.clone(), method };
+            found.extend(subscriptions.into_iter().flatten().map(subscriber));
+        }
+    }
+    found
+}
+
+/// Returns each method of the program that subscribes to an event of a module.
+pub(crate) fn of(publisher: &Module, app: &App) -> Vec<Subscriber> {
+    if publisher.events.is_empty() {
+        return Vec::new();
+    }
+    all(app).into_iter().filter(|subscriber| publisher.events.contains(&subscriber.event)).collect()
+}
+
+/// Describes each event that lacks a subscriber or a publisher. That is allowed, but is more often an oversight.
+pub(crate) fn loose_ends(app: &App) -> Vec<String> {
+    let subscribers = all(app);
+    let mut texts = Vec::new();
+    for Module { name, events, .. } in &app.modules {
+        for event in events.iter().filter(|event| !subscribers.iter().any(|it| it.event == **event)) {
+            texts
+                .push(format!("{name} publishes {event}, and no method takes it with `(outpost.v1.subscribe) = true`"));
+        }
+    }
+    for Subscriber { event, method, .. } in &subscribers {
+        if !app.modules.iter().any(|module| module.events.contains(event)) {
+            texts.push(format!("{method} subscribes to {event}, and no factory takes a `Topic` of it"));
+        }
+    }
+    texts
+}
+
+/// Returns the terms of a module's outbox, if it sends or delivers entries.
+pub(super) fn terms(
+    module: &Module,
+    app: &App,
+    program: &Program,
+    settings: &OutboxSettings,
+    dialect: Option<Dialect>,
+) -> Option<Arc<OutboxTerms>> {
+    let named = |name: &str| app.modules.iter().zip(&program.names).find(|(module, _)| module.name == name);
+    let (sender, name) = named(module.delivers_for.as_ref().unwrap_or(&module.name))?;
+    if !sender.has_outbox() {
+        return None;
+    }
+    let mut calls = program.calls[name].clone();
+    let mut subscribers: BTreeMap<String, Vec<String>> = BTreeMap::new();
+    for Subscriber { event, module, method } in of(sender, app) {
+        calls.extend(ModuleName::parse(&module));
+        subscribers.entry(event).or_default().push(method);
+    }
+    let courier = app.modules.iter().find(|module| module.delivers_for.as_ref() == Some(&sender.name));
+    Some(Arc::new(OutboxTerms {
+        sender: Arc::new(DeclaredCalls { module: name.clone(), calls }),
+        courier: named(&courier.unwrap_or(sender).name)?.1.clone(),
+        subscribers,
+        dialect,
+        max_backlog: settings.max_backlog,
+        attempts: settings.attempts.max(1),
+        suspect: tokio::sync::Mutex::default(),
+    }))
+}

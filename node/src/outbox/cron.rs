@@ -1,0 +1,120 @@
+//! Defines [`Cron`]: the times of a calendar at which work is due. Pure.
+
+use std::fmt;
+
+use croner::parser::{CronParser, FixedTimeRule, Seconds, Year};
+use jiff::{Timestamp, tz::TimeZone};
+
+/// A cron expression in a time zone. [`Context::cron`](crate::Context::cron) and [`Call::cron`](crate::Call::cron) take one.
+///
+/// The expression has five fields: minute, hour, day of the month, month, and day of the week. `@daily` and its like work too.
+///
+/// **Daylight saving.** A fixed time that the change skips is due right after the change. A fixed time that it repeats is due
+/// the first time only. An expression with `*` or `/` in its minute or hour keeps its pace through both changes.
+///
+/// ```
+/// use outpost::Cron;
+///
+/// let weekdays = Cron::new("30 9 * * MON-FRI", "Europe/Berlin")?;
+/// assert!(Cron::new("0 0 30 2 *", "UTC").is_err());
+/// # Ok::<_, outpost::BadCron>(())
+/// ```
+#[derive(Debug, Clone)]
+pub struct Cron {
+    pattern: Box<croner::Cron>,
+    zone: TimeZone,
+    /// The expression and the zone, as they were given.
+    text: String,
+}
+
+/// The reason why a [`Cron`] can't be made.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum BadCron {
+    /// The expression can't be read, or names no day that exists.
+    #[error(
+        "`{expression}` is no cron expression: {problem}; write minute, hour, day, month and weekday, as in `0 3 * * *`"
+    )]
+    Expression {
+        /// The expression.
+        expression: String,
+        /// Its fault.
+        problem: String,
+    },
+    /// The time zone is not known.
+    #[error("`{0}` is no time zone; write `UTC`, or a name of the IANA database such as `Europe/Berlin`")]
+    Zone(String),
+}
+
+impl From<BadCron> for tonic::Status {
+    fn from(error: BadCron) -> Self {
+        Self::invalid_argument(error.to_string())
+    }
+}
+
+impl Cron {
+    /// Reads an expression. `zone` is a name of the IANA database, which is a part of the program.
+    ///
+    /// # Errors
+    /// The expression or the zone can't be used.
+    pub fn new(expression: &str, zone: &str) -> Result<Self, BadCron> {
+        let bad = |problem: String| BadCron::Expression { expression: expression.to_owned(), problem };
+        let parser = CronParser::builder().seconds(Seconds::Disallowed).year(Year::Disallowed);
+        let pattern = parser.fixed_time_rule(FixedTimeRule::NoWildcard).build().parse(expression);
+        let cron = Self {
+            pattern: Box::new(pattern.map_err(|error| bad(error.to_string()))?),
+            zone: TimeZone::get(zone).map_err(|_| BadCron::Zone(zone.to_owned()))?,
+            text: format!("{expression} {zone}"),
+        };
+        if cron.next_ms(0).is_some() { Ok(cron) } else { Err(bad("it is never due".to_owned())) }
+    }
+
+    /// Undoes `to_string`.
+    pub(crate) fn parse(text: &str) -> Result<Self, BadCron> {
+        let (expression, zone) = text.rsplit_once(' ').unwrap_or((text, ""));
+        Self::new(expression, zone)
+    }
+
+    /// Returns the first time after `after_ms`. Both are milliseconds since 1970.
+    pub(crate) fn next_ms(&self, after_ms: u64) -> Option<u64> {
+        let after = Timestamp::from_second((after_ms / 1000).cast_signed()).ok()?.to_zoned_datetime(self.zone.clone());
+        let next = self.pattern.find_next_occurrence(&after, false).ok()?;
+        next.timestamp().as_millisecond().try_into().ok()
+    }
+}
+
+impl fmt::Display for Cron {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.text)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Returns the next times in UTC, without their date.
+    fn next(expression: &str, after: &str, count: usize) -> Vec<String> {
+        let cron = Cron::parse(&Cron::new(expression, "Europe/Berlin").unwrap().to_string()).unwrap();
+        let after_ms = after.parse::<Timestamp>().unwrap().as_millisecond().cast_unsigned();
+        let times = std::iter::successors(cron.next_ms(after_ms), |last_ms| cron.next_ms(*last_ms));
+        let text = |ms: u64| Timestamp::from_millisecond(ms.cast_signed()).unwrap().strftime("%d %H:%M").to_string();
+        times.take(count).map(text).collect()
+    }
+
+    #[test]
+    fn fixed_time_is_due_once_on_both_days_of_a_change_and_a_pace_is_kept() {
+        assert_eq!(next("30 2 * * *", "2027-03-27T12:00Z", 2), ["28 01:00", "29 00:30"]);
+        assert_eq!(next("30 2 * * *", "2027-10-30T12:00Z", 2), ["31 00:30", "01 01:30"]);
+        assert_eq!(next("30 * * * *", "2027-03-28T00:00Z", 3), ["28 00:30", "28 01:30", "28 02:30"]);
+        assert_eq!(next("30 * * * *", "2027-10-31T00:00Z", 3), ["31 00:30", "31 01:30", "31 02:30"]);
+    }
+
+    /// A job begins a moment after its time, and an outage may end within the repeated hour.
+    #[test]
+    fn fixed_time_is_not_due_again_from_within_the_repeated_hour() {
+        for after in ["2027-10-31T00:30:00.250Z", "2027-10-31T00:59:59Z", "2027-10-31T01:10Z"] {
+            assert_eq!(next("30 2 * * *", after, 1), ["01 01:30"], "{after}");
+        }
+    }
+}

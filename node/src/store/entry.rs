@@ -1,0 +1,70 @@
+//! Defines [`Entry`]: one call of one method, in the outbox.
+//!
+//! The batch of its sender's change writes it. It goes with the batch of its receiver's change, or else with a report of its
+//! sender.
+
+use bytes::Bytes;
+use outpost_proto::shard::AsKey as _;
+
+/// The due time of an entry that waits for an operator.
+pub(crate) const PARKED: i64 = -1;
+
+/// The name of an entry. Its receiver gets it with the call, in this encoding.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub(crate) struct EntryId {
+    /// The module whose shards deliver the entry.
+    #[prost(string, tag = "1")]
+    pub(crate) module: String,
+    /// The path of the method that gets it.
+    #[prost(string, tag = "2")]
+    pub(crate) method: String,
+    #[prost(bytes, tag = "3")]
+    pub(crate) key: Vec<u8>,
+    /// The entry's place among those of its key. A later entry may have it again, once this one has gone.
+    #[prost(int64, tag = "4")]
+    pub(crate) number: i64,
+    /// A random number, which no other entry has.
+    #[prost(sfixed64, tag = "5")]
+    pub(crate) nonce: i64,
+}
+
+impl EntryId {
+    pub(crate) fn hash(&self) -> u16 {
+        self.key.key_hash()
+    }
+
+    /// Returns the id by which a receiver knows a repeat.
+    pub(crate) fn idempotency_key(&self) -> String {
+        format!("outpost-{:016x}-{:x}", self.nonce, self.number)
+    }
+}
+
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Entry {
+    pub(crate) id: EntryId,
+    /// The time of the sender's change, in milliseconds since 1970.
+    pub(crate) at_ms: i64,
+    pub(crate) request: Bytes,
+    /// The headers `traceparent` and `tracestate` with a space between them, as far as there are any.
+    pub(crate) trace: String,
+    /// The encoded attempts.
+    pub(crate) attempts: Vec<u8>,
+    /// The earliest time of the next attempt: 0 before the first one, or [`PARKED`].
+    pub(crate) due_ms: i64,
+}
+
+impl Entry {
+    /// Returns about how many bytes the entry takes.
+    pub(crate) fn size(&self) -> usize {
+        size_of::<Self>() + self.id.method.len() + self.id.key.len() + self.request.len() + self.trace.len()
+    }
+}
+
+/// The news that a sender has of an entry.
+#[derive(Debug, Clone)]
+pub(crate) struct Report {
+    pub(crate) id: EntryId,
+    /// The encoded attempts. `None` deletes the entry, since it is delivered.
+    pub(crate) attempts: Option<Vec<u8>>,
+    pub(crate) due_ms: i64,
+}

@@ -1,0 +1,132 @@
+//! Sends a batch to the function `outpost_commit`, as one array for each column.
+
+use std::{borrow::Cow, sync::LazyLock};
+
+use outpost_proto::shard::AsKey as _;
+use tokio_postgres::{
+    Client, Error,
+    types::{ToSql, Type},
+};
+
+use crate::store::{
+    batch::{Batch, Change, Committed},
+    entry::{Entry, EntryId},
+};
+
+/// The number of the function's parameters.
+const PARAMETERS: usize = 39;
+
+static COMMIT: LazyLock<String> = LazyLock::new(|| {
+    let parameters: Vec<String> = (1..=PARAMETERS).map(|number| format!("${number}")).collect();
+    format!("SELECT * FROM outpost_commit({})", parameters.join(", "))
+});
+
+/// The values of the parameters, in their order.
+#[derive(Default)]
+struct Arguments<'a>(Vec<(Box<dyn ToSql + Send + Sync + 'a>, Type)>);
+
+impl<'a> Arguments<'a> {
+    fn add(&mut self, kind: Type, value: impl ToSql + Send + Sync + 'a) {
+        self.0.push((Box::new(value), kind));
+    }
+
+    fn column<R, T: ToSql + Send + Sync + 'a>(&mut self, kind: Type, rows: &[R], value: impl Fn(&R) -> T) {
+        self.add(kind, rows.iter().map(value).collect::<Vec<T>>());
+    }
+
+    fn ids<R>(&mut self, rows: &[R], id: impl Fn(&R) -> &'a EntryId) {
+        self.column(Type::TEXT_ARRAY, rows, |row| &id(row).module);
+        self.column(Type::INT8_ARRAY, rows, |row| i64::from(id(row).hash()));
+        self.column(Type::TEXT_ARRAY, rows, |row| &id(row).method);
+        self.column(Type::BYTEA_ARRAY, rows, |row| &id(row).key);
+        self.column(Type::INT8_ARRAY, rows, |row| id(row).number);
+        self.column(Type::INT8_ARRAY, rows, |row| id(row).nonce);
+    }
+}
+
+/// An entry that a change takes, or that a report is about.
+struct Edit<'a> {
+    tenure: usize,
+    change: Option<usize>,
+    id: &'a EntryId,
+    attempts: Option<&'a [u8]>,
+    due_ms: i64,
+}
+
+/// SQL counts from 1.
+fn place(index: usize) -> i64 {
+    index as i64 + 1
+}
+
+pub(super) async fn run(client: &Client, batch: &Batch) -> Result<Option<Committed>, Error> {
+    let Batch { writer, least, position, now_ms, tenures, .. } = batch;
+    let mut arguments = Arguments::default();
+    arguments.add(Type::TEXT, writer);
+    for number in [least.generation, least.batch, position.generation, position.batch, *now_ms] {
+        arguments.add(Type::INT8, number);
+    }
+    let of_tenures: Vec<_> = tenures.iter().map(AsRef::as_ref).collect();
+    arguments.column(Type::TEXT_ARRAY, &of_tenures, |tenure| tenure.shard.as_str());
+    arguments.column(Type::TEXT_ARRAY, &of_tenures, |tenure| &tenure.token);
+    add_changes(&mut arguments, batch);
+    add_sent(&mut arguments, batch);
+    add_edits(&mut arguments, batch);
+
+    let parameters: Vec<(&(dyn ToSql + Sync), Type)> =
+        arguments.0.iter().map(|(value, kind)| (&**value as _, kind.clone())).collect();
+    // The row comes before the commit. This call also waits for the end of the answer, and so for the commit.
+    let row = client.query_typed_one(&COMMIT, &parameters).await?;
+    let Some(held) = row.try_get::<_, Option<Vec<i64>>>(0)? else { return Ok(None) };
+    let repeats: Vec<i64> = row.try_get(1)?;
+    Ok(Some(Committed {
+        held: (0..tenures.len()).map(|index| held.contains(&place(index))).collect(),
+        repeats: repeats.into_iter().map(|place| place as usize - 1).collect(),
+    }))
+}
+
+fn add_changes<'a>(arguments: &mut Arguments<'a>, Batch { tenures, changes, .. }: &'a Batch) {
+    arguments.column(Type::INT8_ARRAY, changes, |(tenure, _)| place(*tenure));
+    arguments.column(Type::TEXT_ARRAY, changes, |(tenure, _)| tenures[*tenure].shard.module());
+    let changes: Vec<&'a Change> = changes.iter().map(|(_, change)| &**change).collect();
+    let state = |it: &&'a Change| -> Option<Cow<'a, str>> { Some(String::from_utf8_lossy(&it.row.as_ref()?.state)) };
+    arguments.column(Type::INT8_ARRAY, &changes, |it| i64::from(it.key.key_hash()));
+    arguments.column(Type::BYTEA_ARRAY, &changes, |it| it.key.as_bytes());
+    arguments.column(Type::INT8_ARRAY, &changes, |it| Some(it.row.as_ref()?.version));
+    arguments.column(Type::TEXT_ARRAY, &changes, state);
+    arguments.column(Type::BYTEA_ARRAY, &changes, |it| Some(&it.row.as_ref()?.reminders));
+    arguments.column(Type::INT8_ARRAY, &changes, |it| it.reminder_count);
+    arguments.column(Type::INT8_ARRAY, &changes, |it| it.due_ms);
+    arguments.column(Type::BYTEA_ARRAY, &changes, |it| Some(&it.answer.as_ref()?.call[..]));
+    arguments.column(Type::BYTEA_ARRAY, &changes, |it| it.answer.as_ref()?.response.as_ref());
+}
+
+fn add_sent<'a>(arguments: &mut Arguments<'a>, batch: &'a Batch) {
+    let mut sent: Vec<(usize, &'a Entry)> = Vec::new();
+    for (index, (_, change)) in batch.changes.iter().enumerate() {
+        sent.extend(change.sent.iter().map(|entry| (index, &**entry)));
+    }
+    arguments.column(Type::INT8_ARRAY, &sent, |(change, _)| place(*change));
+    arguments.ids(&sent, |(_, entry)| &entry.id);
+    arguments.column(Type::INT8_ARRAY, &sent, |(_, entry)| entry.at_ms);
+    arguments.column(Type::BYTEA_ARRAY, &sent, |(_, entry)| &entry.request[..]);
+    arguments.column(Type::TEXT_ARRAY, &sent, |(_, entry)| &entry.trace);
+}
+
+fn add_edits<'a>(arguments: &mut Arguments<'a>, batch: &'a Batch) {
+    let mut edits = Vec::new();
+    for (index, (tenure, change)) in batch.changes.iter().enumerate() {
+        let taken = |id| Edit { tenure: *tenure, change: Some(index), id, attempts: None, due_ms: 0 };
+        edits.extend(change.taken.as_ref().map(taken));
+    }
+    for (tenure, reports) in &batch.reports {
+        for report in reports.iter() {
+            let attempts = report.attempts.as_deref();
+            edits.push(Edit { tenure: *tenure, change: None, id: &report.id, attempts, due_ms: report.due_ms });
+        }
+    }
+    arguments.column(Type::INT8_ARRAY, &edits, |edit| place(edit.tenure));
+    arguments.column(Type::INT8_ARRAY, &edits, |edit| edit.change.map(place));
+    arguments.ids(&edits, |edit| edit.id);
+    arguments.column(Type::BYTEA_ARRAY, &edits, |edit| edit.attempts);
+    arguments.column(Type::INT8_ARRAY, &edits, |edit| edit.due_ms);
+}

@@ -1,0 +1,409 @@
+//! INV-13: events and one-way calls.
+
+mod own_tables;
+mod processes;
+
+use std::sync::Mutex;
+
+use outpost_proto::admin::v1::{Backlog, TreeRequest, UnparkRequest};
+use outpost_tests::post::{
+    self, Arrival, Desk,
+    v1::{Batch, JournalHandle, Note, SinkHandle, SourceHandle, sink_client::SinkClient},
+};
+use tokio::net::TcpListener;
+use tonic::{
+    Extensions, Request,
+    metadata::MetadataMap,
+    transport::{Server, server::TcpIncoming},
+};
+use wallets::v1::{DepositRequest, GetRequest, TransferRequest, WalletHandle};
+
+use super::*;
+
+const JOURNAL: &str = "/post.v1.Journal/OnNote";
+
+on_both_engines!(
+    events_arrive_once_and_in_order_through_moves_a_split_and_a_crash,
+    failing_event_is_parked_with_the_later_ones_of_its_key_only,
+    stuck_subscriber_delays_nobody_and_its_backlog_has_a_bound,
+    repeated_delivery_changes_no_durable_entity,
+    transfers_in_all_directions_keep_the_sum,
+);
+
+/// A cluster of the program `post`.
+struct Post {
+    cluster: TestCluster,
+    desk: Arc<Desk>,
+    arrivals: watch::Receiver<Vec<Arrival>>,
+    sources: SourceHandle,
+}
+
+impl Post {
+    async fn start(setup: Setup) -> Self {
+        Self::of(setup, post::app).await
+    }
+
+    async fn of(setup: Setup, app: impl Fn(&Arc<Desk>) -> App + Send + Sync + 'static) -> Self {
+        let desk = Arc::new(Desk::default());
+        let arrivals = desk.arrivals.subscribe();
+        let shared = Arc::clone(&desk);
+        let cluster = setup.start(move || app(&shared)).await;
+        cluster.idle().await;
+        Self { sources: cluster.handle("n1"), cluster, desk, arrivals }
+    }
+
+    async fn publish(&self, key: &str, count: u32) {
+        self.sources.publish(notes(key, count)).await.unwrap();
+    }
+
+    async fn sunk(&self, key: &str) -> i64 {
+        self.cluster.handle::<SinkHandle>("n1").get(notes(key, 0)).await.unwrap().get_ref().number
+    }
+
+    /// Returns the numbers of a key that the journal has taken.
+    fn journal(&self, key: &str) -> Vec<i64> {
+        let arrivals = self.arrivals.borrow();
+        arrivals.iter().filter(|it| it.is_taken && it.note.key == key).map(|it| it.note.number).collect()
+    }
+
+    async fn backlog(&self, method: &str) -> Backlog {
+        let tree = self.cluster.any_admin().tree(TreeRequest::default()).await.unwrap().into_inner();
+        let modules = tree.nodes.into_iter().flat_map(|node| node.modules);
+        let parts = modules.flat_map(|module| module.backlogs).filter(|it| it.method == method);
+        Backlog::merged(parts.collect()).pop().unwrap_or_default()
+    }
+
+    async fn unpark(&self, request: UnparkRequest) -> u64 {
+        let request = UnparkRequest { module: "source".to_owned(), ..request };
+        let answer = self.cluster.any_admin().unpark(request).await.unwrap().into_inner();
+        assert_eq!(answer.problems, [""; 0]);
+        answer.count
+    }
+
+    async fn shown(&self, part: &str) {
+        let look = |view: &_| {
+            let troubles = module(view, "source")?.troubles.join("\n");
+            if troubles.contains(part) { Ok(()) } else { Err(troubles) }
+        };
+        self.cluster.wait_until(part, look).await;
+    }
+}
+
+fn notes(key: &str, notes: u32) -> Batch {
+    Batch { key: key.to_owned(), notes, ..Batch::default() }
+}
+
+async fn events_arrive_once_and_in_order_through_moves_a_split_and_a_crash(engine: Engine) {
+    const KEYS: usize = 24;
+    let mut post = Post::start(engine.nodes(3).voters(1)).await;
+    let sources = post.sources.clone();
+    let answered = watch::Sender::new(0_usize);
+    let publish = async |key: usize| {
+        loop {
+            let is_answered = sources.publish(notes(&key.to_string(), 2)).await.is_ok();
+            answered.send_modify(|count| *count += usize::from(is_answered));
+        }
+    };
+    let more = async || {
+        let goal = *answered.borrow() + 4 * KEYS;
+        within("more events", answered.subscribe().wait_for(|count| *count >= goal)).await.map(drop).unwrap();
+    };
+    let faults = async {
+        for (shard, node) in [("source/0", "n2"), ("sink", "n3"), ("source/1", "n3"), ("journal", "n2")] {
+            more().await;
+            post.cluster.move_module(shard, node).await;
+        }
+        split(&post.cluster, "source/0", 2).await.unwrap();
+        split(&post.cluster, "sink/1", 2).await.unwrap();
+        more().await;
+        post.cluster.kill("n3");
+        more().await;
+    };
+    tokio::select! {
+        _ = join_all((0..KEYS).map(publish)) => {}
+        () = faults => {}
+    }
+    post.cluster
+        .wait_until("the take-over", |view| {
+            module(view, "sink")?.shards_on("n3").next().map_or(Ok(()), |_| Err(String::new()))
+        })
+        .await;
+    // A call that has lost its caller runs to its end, before the next one of its key.
+    let last = join_all((0..KEYS).map(|key| sources.publish(notes(&key.to_string(), 1)))).await;
+    post.cluster.idle().await;
+    for (key, last) in last.into_iter().enumerate() {
+        let key = key.to_string();
+        let last = last.unwrap().get_ref().number;
+        assert_eq!(post.sunk(&key).await, last, "key {key}");
+        // A plain method may get a run of events again, but none before the one that it follows.
+        let next = |highest: i64, number: i64| (number <= highest + 1).then_some(highest.max(number));
+        assert_eq!(post.journal(&key).into_iter().try_fold(0, next), Some(last), "{:?}", post.journal(&key));
+    }
+    assert_eq!(engine.sql("SELECT count(*) FROM outpost_outbox").await, ["0"]);
+}
+
+async fn failing_event_is_parked_with_the_later_ones_of_its_key_only(engine: Engine) {
+    let mut post = Post::start(engine.nodes(1).set("outbox.attempts", "3")).await;
+    post.desk.refused().extend([("ada".to_owned(), 2), ("eve".to_owned(), 1)]);
+    for key in ["ada", "eve", "bob"] {
+        post.publish(key, 3).await;
+    }
+    post.cluster.idle().await;
+    assert_eq!([post.sunk("ada").await, post.sunk("eve").await, post.sunk("bob").await], [1, 0, 3]);
+    let ids: Vec<String> =
+        post.arrivals.borrow().iter().filter(|it| it.note.key == "eve").map(|it| it.id.clone()).collect();
+    assert_eq!(ids, [&*ids[0]; 3], "each attempt has the same id");
+
+    post.cluster.kill("n1");
+    post.cluster.restart("n1").await;
+    post.shown("are parked; see `outpost topics source --failed`").await;
+    post.cluster.idle().await;
+    let Backlog { waiting, parked, .. } = post.backlog(JOURNAL).await;
+    assert_eq!([waiting, parked], [5, 2]);
+    let metrics = scrape(post.cluster.node("n1")).await;
+    assert_eq!(metrics.get("outpost_outbox_parked_calls", &[("method", &JOURNAL[1..])]), Some(2.0));
+    let request = RemindersRequest { module: "source".to_owned(), limit: 9, outbox: true, ..Default::default() };
+    let failed = post.cluster.any_admin().reminders(request).await.unwrap().into_inner();
+    assert_eq!((failed.total, &*failed.reminders[0].error), (4, "InvalidArgument: the note is smudged"));
+
+    post.desk.refused().clear();
+    let skip = UnparkRequest { key: "eve".to_owned(), name: JOURNAL.to_owned(), cancel: true, ..Default::default() };
+    assert_eq!(post.unpark(skip).await, 1);
+    assert_eq!(post.unpark(UnparkRequest::default()).await, 3);
+    post.cluster.idle().await;
+    assert_eq!([post.journal("ada"), post.journal("eve")], [vec![1, 2, 3], vec![2, 3]]);
+    assert_eq!([post.sunk("ada").await, post.sunk("eve").await], [3, 3]);
+    at_rest(&post.cluster, "source", |it| it.troubles.is_empty()).await;
+}
+
+async fn stuck_subscriber_delays_nobody_and_its_backlog_has_a_bound(engine: Engine) {
+    let post = Post::start(engine.nodes(1).set("outbox.max_backlog", "200")).await;
+    post.desk.latch.shut(true);
+    // The backlog takes several pages, by its number and by its bytes.
+    for round in 1..=4 {
+        post.sources.publish(Batch { padding: 3000, ..notes("ada", 50) }).await.unwrap();
+        let has_all = async || {
+            (post.backlog("/post.v1.Sink/OnNote").await.delivered == round * 50).then_some(()).ok_or_else(String::new)
+        };
+        until("the other subscriber", has_all).await;
+    }
+    refused(post.sources.publish(notes("ada", 1)).await, Code::ResourceExhausted, "`outbox.max_backlog`");
+    post.shown("calls of /post.v1.Journal/OnNote pile up").await;
+    post.desk.latch.shut(false);
+    post.cluster.idle().await;
+    assert_eq!(post.journal("ada"), Vec::from_iter(1..=200));
+    assert_eq!(post.sunk("ada").await, 200, "a refused event reaches no subscriber");
+
+    post.desk.latch.shut(true);
+    post.publish("ada", 100).await;
+    let discard = UnparkRequest { name: JOURNAL.to_owned(), discard: true, ..Default::default() };
+    assert_eq!(post.unpark(discard).await, 100);
+    assert_eq!(post.backlog(JOURNAL).await.waiting, 0);
+}
+
+/// Adds an interceptor that keeps the metadata of the last one-way call.
+fn with_tap(app: App, tap: &Arc<Mutex<MetadataMap>>) -> App {
+    let tap = Arc::clone(tap);
+    app.interceptor(move |request: Request<()>| {
+        if request.metadata().contains_key("idempotency-key") {
+            *tap.lock().unwrap() = request.metadata().clone();
+        }
+        Ok(request)
+    })
+}
+
+/// Sends two one-way calls, and makes the first one again. Returns that call.
+async fn repeat_first_call(post: &Post, tap: &Mutex<MetadataMap>) -> impl Fn() -> Request<Note> + use<> {
+    let mut first = None;
+    for _ in 0..2 {
+        post.sources.publish(Batch { is_one_way: true, ..notes("ada", 1) }).await.unwrap();
+        post.cluster.idle().await;
+        first.get_or_insert_with(|| tap.lock().unwrap().clone());
+    }
+    let mut first = first.unwrap();
+    first.remove("outpost-call-id");
+    let note = Note { key: "ada".to_owned(), number: 1, ..Note::default() };
+    let again = move || Request::from_parts(first.clone(), Extensions::new(), note.clone());
+    post.cluster.handle::<SinkHandle>("n1").take(again()).await.unwrap();
+    assert_eq!(post.sunk("ada").await, 2);
+    again
+}
+
+async fn repeated_delivery_changes_no_durable_entity(engine: Engine) {
+    let tap = Arc::default();
+    let shared = Arc::clone(&tap);
+    let post = Post::of(engine.nodes(1), move |desk| with_tap(post::app(desk), &shared)).await;
+    let again = repeat_first_call(&post, &tap).await;
+    // Another cluster is a client, and its entries are in another store.
+    SinkClient::new(post.cluster.client("n1")).take(again()).await.unwrap();
+    assert_eq!(post.sunk("ada").await, -1, "an answered change was left out");
+}
+
+#[tokio::test]
+async fn repeated_delivery_changes_no_entity_in_a_store_of_its_own() {
+    let tap = Arc::default();
+    let shared = Arc::clone(&tap);
+    let rig = Arc::default();
+    let app = move |_: &_| with_tap(app(post::source()).add(post::sink_with_own_store(&rig)), &shared);
+    let post = Post::of(nodes(1), app).await;
+    drop(repeat_first_call(&post, &tap).await);
+}
+
+async fn transfers_in_all_directions_keep_the_sum(engine: Engine) {
+    let mut cluster = engine.nodes(2).start(wallets::app).await;
+    let wallets: WalletHandle = cluster.handle("n1");
+    let owners = ["ada", "bob"];
+    for owner in owners {
+        wallets.deposit(DepositRequest { owner: owner.to_owned(), cents: 1000 }).await.unwrap();
+    }
+    let shard = at_rest(&cluster, "wallets", |_| true).await.shard_of("bob").name.clone();
+    cluster.move_module(&shard, "n2").await;
+    let transfer = |number: usize| {
+        let owner = owners[number % 2].to_owned();
+        let to = owners[number / 2 % 2].to_owned();
+        wallets.transfer(TransferRequest { owner, to, cents: 1 + number as u32 % 2 })
+    };
+    assert!(join_all((0..200).map(transfer)).await.iter().all(Result::is_ok));
+    cluster.kill("n2");
+    let free = async |owner: &str| wallets.get(GetRequest { owner: owner.to_owned() }).await.unwrap().get_ref().free;
+    free("bob").await;
+    cluster.idle().await;
+    assert_eq!([free("ada").await, free("bob").await], [1050, 950]);
+}
+
+#[tokio::test]
+async fn event_is_saved_with_its_change_or_not_at_all() {
+    let post = Post::start(nodes(1).set("store.timeout", "300ms")).await;
+    post.sources.publish(Batch { panics: true, ..notes("ada", 5) }).await.unwrap_err();
+    post.sources.publish(Batch { fails: true, ..notes("ada", 5) }).await.unwrap_err();
+    let huge = Batch { padding: 300_000, ..notes("ada", 1) };
+    refused(post.sources.publish(huge).await, Code::ResourceExhausted, "send its id instead");
+    post.publish("ada", 1).await;
+    post.cluster.idle().await;
+    post.cluster.store().fail();
+    post.sources.publish(notes("ada", 5)).await.unwrap_err();
+    post.cluster.store().heal();
+    until("the store", async || post.sources.publish(notes("ada", 1)).await.map_err(|it| it.to_string())).await;
+    post.cluster.idle().await;
+    assert_eq!(post.journal("ada"), [1, 2]);
+}
+
+#[tokio::test]
+async fn subscriber_that_is_down_costs_no_attempt() {
+    let setup = nodes(2).set("outbox.attempts", "1").set("cluster.call_wait", "50ms");
+    let mut post = Post::start(setup).await;
+    post.cluster.apply("[module.journal]\npin = { node = \"n2\", reason = \"a test\" }").await;
+    post.cluster.kill("n2");
+    let is_down = |view: &_| (module(view, "journal")?.state == "degraded").then_some(()).ok_or_else(String::new);
+    post.cluster.wait_until("no host", is_down).await;
+    post.publish("ada", 3).await;
+    until("an error", async || {
+        Some(post.backlog(JOURNAL).await).filter(|it| !it.error.is_empty()).ok_or_else(String::new)
+    })
+    .await;
+    post.cluster.restart("n2").await;
+    post.cluster.host_of("journal").await;
+    post.cluster.idle().await;
+    assert_eq!(post.journal("ada"), [1, 2, 3]);
+}
+
+#[tokio::test]
+async fn shard_that_is_down_delays_no_call_for_another_shard() {
+    let engine = Engine::sqlite();
+    let mut post = Post::start(engine.nodes(1)).await;
+    let sink = at_rest(&post.cluster, "sink", |_| true).await;
+    post.cluster.stop("n1").await;
+    engine.sql("UPDATE outpost_fence SET owner = 'another-cluster' WHERE shard = 'sink/0'").await;
+    post.cluster.restart("n1").await;
+    post.sources = post.cluster.handle("n1");
+    // Each shard of the source has more keys for the shard that is down than it makes calls at a time.
+    let keys: Vec<String> = (0..1200).map(|key| key.to_string()).collect();
+    let sent = keys.iter().map(|key| post.sources.publish(Batch { is_one_way: true, ..notes(key, 1) }));
+    assert!(join_all(sent).await.iter().all(Result::is_ok));
+    let stuck = keys.iter().filter(|key| sink.shard_of(*key).name == "sink/0").count() as u64;
+    let others_pass = async || {
+        let Backlog { waiting, error, .. } = post.backlog("/post.v1.Sink/Take").await;
+        if waiting == stuck && error.contains("sink/0") {
+            Ok(())
+        } else {
+            Err(format!("{waiting} of {stuck}: {error}"))
+        }
+    };
+    until("the calls for the other shards", others_pass).await;
+}
+
+#[tokio::test]
+async fn store_that_keeps_delivered_entries_causes_no_repeats() {
+    let engine = Engine::sqlite();
+    let post = Post::of(engine.nodes(1), |desk| app(post::lone_source()).add(post::journal(desk))).await;
+    engine.sql("CREATE TRIGGER keep BEFORE DELETE ON outpost_outbox BEGIN SELECT RAISE(ABORT, 'kept'); END").await;
+    post.publish("ada", 3).await;
+    let is_shown = async || post.backlog(JOURNAL).await.error.ends_with("kept").then_some(()).ok_or_else(String::new);
+    until("the store's error", is_shown).await;
+    engine.sql("DROP TRIGGER keep").await;
+    post.cluster.idle().await;
+    assert_eq!(post.journal("ada"), [1, 2, 3]);
+}
+
+#[tokio::test]
+async fn new_subscriber_gets_later_events_and_the_backlog_of_a_removed_one_waits() {
+    let version = Arc::new(std::sync::atomic::AtomicBool::new(false));
+    let is_new = Arc::clone(&version);
+    let program = move |desk: &Arc<Desk>| {
+        app(post::lone_source()).add(if is_new.load(SeqCst) { post::sink(desk) } else { post::journal(desk) })
+    };
+    let mut post = Post::of(nodes(1).set("outbox.attempts", "2"), program).await;
+    post.desk.latch.shut(true);
+    post.publish("ada", 3).await;
+    post.cluster.kill("n1");
+    version.store(true, SeqCst);
+    post.cluster.restart("n1").await;
+    post.sources = post.cluster.handle("n1");
+    post.publish("bob", 2).await;
+    post.shown("are parked").await;
+    post.cluster.idle().await;
+    assert_eq!([post.sunk("ada").await, post.sunk("bob").await], [0, 2]);
+    assert_eq!(post.backlog(JOURNAL).await.waiting, 3);
+}
+
+#[tokio::test]
+async fn one_way_call_needs_a_declared_dependency_and_no_client_reaches_a_subscriber() {
+    let post = Post::of(nodes(1), |desk| app(post::lone_source()).add(post::sink(desk)).add(post::journal(desk))).await;
+    let one_way = post.sources.publish(Batch { is_one_way: true, ..notes("ada", 1) }).await;
+    assert!(one_way.unwrap_err().message().contains("depends_on"), "a subscription is no dependency");
+    let mut journal = post::v1::journal_client::JournalClient::new(post.cluster.client("n1"));
+    journal.on_note(Note::default()).await.unwrap_err();
+    assert_eq!(post.desk.latch.arrivals(), 0);
+}
+
+#[tokio::test]
+async fn subscriber_may_be_outside_the_program() {
+    let desk = Arc::new(Desk::default());
+    let arrivals = desk.arrivals.subscribe();
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let address = format!("http://{}", listener.local_addr().unwrap());
+    let mut servers = JoinSet::new();
+    servers.spawn(Server::builder().serve_with_incoming(post::journal_server(&desk), TcpIncoming::from(listener)));
+    let program = |_: &_| app(post::lone_source()).add(Module::external::<JournalHandle>("journal"));
+    let post = Post { arrivals, ..Post::of(nodes(1).set("external.journal.address", &address), program).await };
+    post.publish("ada", 3).await;
+    post.cluster.idle().await;
+    assert_eq!(post.journal("ada"), [1, 2, 3]);
+    assert!(post.arrivals.borrow().iter().all(|it| it.id.starts_with("outpost-")));
+}
+
+#[tokio::test]
+async fn reminder_follows_a_calendar_and_catches_up_once() {
+    const DAY: Duration = Duration::from_secs(86_400);
+    let post = Post::start(nodes(1)).await;
+    // The next time is at least two hours away, so the real clock adds none.
+    let hour = post.cluster.now().duration_since(std::time::UNIX_EPOCH).unwrap().as_secs() / 3600;
+    let cron = format!("0 {} * * *", (hour + 12) % 24);
+    post.sources.publish(Batch { cron, ..notes("ada", 1) }).await.unwrap();
+    for (time, runs) in [(DAY / 4, 0), (DAY * 3 / 4, 1), (DAY * 7, 2), (DAY, 3)] {
+        post.cluster.advance(time).await;
+        assert_eq!(post.sunk("ada").await, runs);
+    }
+    let never = Batch { cron: "0 0 30 2 *".to_owned(), ..notes("ada", 1) };
+    refused(post.sources.publish(never).await, Code::InvalidArgument, "is no cron expression");
+}

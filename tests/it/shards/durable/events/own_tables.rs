@@ -1,0 +1,98 @@
+//! Events of a module with tables of its own, which publishes in its own transactions.
+
+use outpost::{BoxError, Topic};
+use tokio_postgres::{Client, NoTls};
+
+use super::*;
+
+/// Starts a module that hands its topic to the test.
+async fn books(setup: Setup) -> (Post, Topic<Note>) {
+    let topics = watch::Sender::new(None);
+    let mut taken = topics.subscribe();
+    let program = move |desk: &Arc<Desk>| {
+        let topics = topics.clone();
+        let new = move |notes: Topic<Note>| {
+            topics.send_replace(Some(notes));
+            std::future::ready(Ok::<_, BoxError>(()))
+        };
+        // The publisher has several hosts, and its events still have one owner.
+        app(Module::worker("books", new).on_every_node())
+            .add(post::source())
+            .add(post::sink(desk))
+            .add(post::journal(desk))
+    };
+    let post = Post::of(setup, program).await;
+    let topic = within("the topic", taken.wait_for(Option::is_some)).await.unwrap().clone().unwrap();
+    (post, topic)
+}
+
+async fn connect(url: &str, connections: &mut JoinSet<Result<(), tokio_postgres::Error>>) -> Client {
+    let (client, connection) = tokio_postgres::connect(url, NoTls).await.unwrap();
+    connections.spawn(connection);
+    client
+}
+
+fn note(key: &str, number: i64) -> Note {
+    Note { key: key.to_owned(), number, ..Note::default() }
+}
+
+async fn sinks(post: &Post, key: &str, number: i64) {
+    until("the event", async || Some(post.sunk(key).await).filter(|it| *it == number).ok_or_else(String::new)).await;
+}
+
+#[tokio::test]
+async fn late_commit_is_not_skipped_and_a_rollback_publishes_nothing() {
+    let Some(server) = Postgres::start().await else { return };
+    let (post, topic) = books(nodes(2).set("store.url", &server.url())).await;
+    let mut connections = JoinSet::new();
+    let mut slow = connect(&server.url(), &mut connections).await;
+    let mut quick = connect(&server.url(), &mut connections).await;
+
+    // This event takes its number first, and commits last.
+    let late = slow.transaction().await.unwrap();
+    let publication = topic.statement("it's ada", &note("ada", 1)).unwrap();
+    late.batch_execute(publication.sql()).await.unwrap();
+    let undone = quick.transaction().await.unwrap();
+    undone.batch_execute(topic.statement("bob", &note("bob", 9)).unwrap().sql()).await.unwrap();
+    undone.rollback().await.unwrap();
+    quick.batch_execute(topic.statement("bob", &note("bob", 1)).unwrap().sql()).await.unwrap();
+    sinks(&post, "bob", 1).await;
+    post.cluster.move_module("books-outbox", "n2").await;
+    // The courier looks too early, as if the publisher had crashed right after its commit.
+    drop(publication);
+    post.cluster.idle().await;
+    late.commit().await.unwrap();
+    sinks(&post, "ada", 1).await;
+}
+
+#[tokio::test]
+async fn events_of_one_key_arrive_in_the_order_of_their_commits() {
+    let Some(server) = Postgres::start().await else { return };
+    let (post, topic) = books(nodes(1).set("store.url", &server.url())).await;
+    server.sql("CREATE TABLE books AS SELECT 0::bigint AS last; GRANT ALL ON books TO shop").await;
+    let write = async || {
+        let mut connections = JoinSet::new();
+        let mut client = connect(&server.url(), &mut connections).await;
+        for _ in 0..25 {
+            let transaction = client.transaction().await.unwrap();
+            let row = transaction.query_one("UPDATE books SET last = last + 1 RETURNING last", &[]).await.unwrap();
+            let publication = topic.statement("ada", &note("ada", row.get(0))).unwrap();
+            transaction.batch_execute(publication.sql()).await.unwrap();
+            transaction.commit().await.unwrap();
+        }
+    };
+    join_all((0..4).map(|_| write())).await;
+    sinks(&post, "ada", 100).await;
+
+    let other = Postgres::start().await.unwrap();
+    let (_stranger, _) = books(nodes(1).set("store.url", &other.url())).await;
+    let mut connections = JoinSet::new();
+    let elsewhere = connect(&other.url(), &mut connections).await;
+    elsewhere.batch_execute(topic.statement("ada", &note("ada", 1)).unwrap().sql()).await.unwrap_err();
+}
+
+#[tokio::test]
+async fn statement_needs_postgres() {
+    let (_post, topic) = books(nodes(1)).await;
+    refused(topic.statement("ada", &note("ada", 1)), Code::FailedPrecondition, "set `store.url`");
+}
