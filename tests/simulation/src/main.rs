@@ -128,6 +128,10 @@ enum Broken {
     TornEntity,
     /// A fenced store takes what another cluster writes at a higher epoch.
     TwoClusters,
+    /// A durable entity takes an event as often as it comes.
+    DoubledEvent,
+    /// Later events pass one that has failed.
+    OvertakenEvent,
 }
 
 #[derive(Debug, Clone, Copy, ValueEnum)]
@@ -158,6 +162,8 @@ impl Options {
             Broken::BlindRepeat => Rule::RepeatNeedsMemory,
             Broken::TornEntity => Rule::WriterRunsOn,
             Broken::TwoClusters => Rule::FenceKnowsItsCluster,
+            Broken::DoubledEvent => Rule::ReceiverTakesTheEntry,
+            Broken::OvertakenEvent => Rule::KeyKeepsItsOrder,
         });
         let with = self.with.iter().map(|extra| match extra {
             Extra::Suspend => Fault::Suspend,

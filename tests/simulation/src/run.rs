@@ -463,6 +463,10 @@ fn story(
             book::violation("INV-4", "a call does not end".to_owned());
         }
     }
+    let until = world.now + RECOVER;
+    while fine() && world.now < until && !shards::is_delivered() {
+        world.tick();
+    }
     book::last_check();
     shards::last_check();
     if fine() {

@@ -2,7 +2,7 @@
 //!
 //! - `tally` lives in memory. It begins whole, and an operator splits it.
 //! - `vault` is durable, and begins with shards. Its entities soon leave memory, and have reminders. While faults last, its
-//!   store loses requests and answers, and takes batches late.
+//!   store loses requests and answers, and takes batches late. Each list has a twin, which its events keep up to date.
 
 use std::{
     cell::RefCell,
@@ -13,7 +13,7 @@ use std::{
 };
 
 use futures_util::FutureExt as _;
-use outpost::{BoxError, Context, Entities, Entity, Key, Module, Shards, simulation};
+use outpost::{BoxError, Context, Entities, Entity, Key, Module, Shards, Topic, simulation};
 use tokio::time::{sleep, timeout};
 use tonic::{Request, Status};
 
@@ -23,11 +23,11 @@ use crate::{
     clients::{self, Orders},
     machine::{Board, turn},
     v1::{
-        KeyedEntry, Listed,
+        KeyedEntry, Listed, Pushed,
         tally_client::TallyClient,
         tally_server::{KeyedTally, TallyServer},
         vault_client::VaultClient,
-        vault_server::{KeyedVault, VaultReminder, VaultServer},
+        vault_server::{KeyedVault, VaultCall, VaultServer},
     },
 };
 
@@ -61,9 +61,9 @@ thread_local! {
 pub fn modules() -> [Module; 2] {
     let tally =
         async |ctx: Context, lists: Entities<List>| Ok::<_, BoxError>(TallyServer::new(lists.serve(Shard(ctx))));
-    let vault = async |ctx: Context, lists: Entities<List>| {
+    let vault = async |ctx: Context, lists: Entities<List>, pushed: Topic<Pushed>| {
         let lists = lists.idle(Duration::from_millis(80));
-        Ok::<_, BoxError>(VaultServer::new(lists.serve(Shard(ctx))))
+        Ok::<_, BoxError>(VaultServer::new(lists.serve(Vault { shard: Shard(ctx), pushed })))
     };
     [Module::new(TALLY, tally).sharded(Shards::new(1)), Module::new(VAULT, vault).durable().sharded(Shards::new(2))]
 }
@@ -133,15 +133,26 @@ impl KeyedTally for Shard {
     }
 }
 
-impl KeyedVault for Shard {
+struct Vault {
+    shard: Shard,
+    pushed: Topic<Pushed>,
+}
+
+impl KeyedVault for Vault {
     type State = List;
 
     async fn append(&self, list: &mut Entity<List>, entry: KeyedEntry) -> Result<Listed, Status> {
         if entry.reminds {
             // Wall clocks jump here, so the reminder is due at any time.
-            list.remind(&entry.id, VaultReminder::append(&echo(&entry)).at(UNIX_EPOCH))?;
+            list.remind(&entry.id, VaultCall::append(&echo(&entry)).at(UNIX_EPOCH))?;
         }
-        Ok(self.push(list, entry).await)
+        self.pushed.publish(list, &Pushed { key: entry.key + KEYS, id: entry.id.clone() })?;
+        Ok(self.shard.push(list, entry).await)
+    }
+
+    async fn on_pushed(&self, twin: &mut Entity<List>, Pushed { id, .. }: Pushed) -> Result<Listed, Status> {
+        twin.push(id);
+        if rand::random_ratio(1, 20) { Err(Status::internal("a passing fault")) } else { Ok(Listed::default()) }
     }
 }
 
@@ -201,8 +212,33 @@ fn answered(module: &'static str, entry: KeyedEntry, Listed { ids, shard, epoch 
     });
 }
 
-/// Checks that each reminder has fired, or is parked since it was under way at two crashes.
+/// Returns whether each event is delivered, or waits for an operator.
+#[must_use]
+pub fn is_delivered() -> bool {
+    (0..KEYS).all(|key| simulation::first_entry(VAULT, &Key::new(&key)) != Some(simulation::FirstEntry::Due))
+}
+
+/// Checks that each twin has the entries of its list, once and in their order.
+fn check_twins() {
+    let list = |key: u32| -> List {
+        let (state, _) = simulation::stored_entity(VAULT, &Key::new(&key)).unwrap_or_default();
+        serde_json::from_slice(&state).unwrap_or_default()
+    };
+    for key in 0..KEYS {
+        let original = list(key);
+        let twin = list(key + KEYS);
+        let is_parked = simulation::first_entry(VAULT, &Key::new(&key)) == Some(simulation::FirstEntry::Parked);
+        if twin != original && !(is_parked && original.starts_with(&twin)) {
+            let same = original.iter().zip(&twin).take_while(|(one, other)| one == other).count();
+            let entries = [&original, &twin].map(|list| list.get(same));
+            book::violation("INV-13", format!("key {key} and its twin differ after {same} entries: {entries:?}"));
+        }
+    }
+}
+
+/// Checks the twins, and that each reminder has fired, or is parked since it was under way at two crashes.
 pub fn last_check() {
+    check_twins();
     NOTES.with_borrow(|notes| {
         for KeyedEntry { key, id, .. } in &notes.promised {
             let (state, reminders) = simulation::stored_entity(VAULT, &Key::new(key)).unwrap_or_default();

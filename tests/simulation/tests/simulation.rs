@@ -87,6 +87,8 @@ fn simulation_detects_each_broken_rule() {
         ("blind-repeat --with mute", SEEDS, ["INV-2, I4"; 2]),
         ("torn-entity", SEEDS, ["INV-8, torn"; 2]),
         ("two-clusters", SEEDS, ["INV-12", "I11"]),
+        ("doubled-event", SEEDS, ["INV-13"; 2]),
+        ("overtaken-event", SEEDS, ["INV-13"; 2]),
     ];
     for (broken, seeds, noticed) in rules {
         let options: Vec<&str> = broken.split(' ').collect();
