@@ -124,7 +124,7 @@ tests:
           - exp_labels: {namespace: a, job: shop, module: cart, kind: store, severity: critical}
             exp_annotations:
               summary: "module cart has a problem: store"
-              description: Its state is not saved, or a part of it can't be used. `outpost status` has the error.
+              description: Its state is not saved or can't be used, or its events are late or parked. `outpost status` has the error.
       - eval_time: 25m
         alertname: OutpostModuleErrors
         exp_alerts:

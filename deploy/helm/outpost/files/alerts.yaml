@@ -65,7 +65,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "module {{ $labels.module }} has a problem: {{ $labels.kind }}"
-          description: Its state is not saved, or a part of it can't be used. `outpost status` has the error.
+          description: Its state is not saved or can't be used, or its events are late or parked. `outpost status` has the error.
       - alert: OutpostModuleErrors
         expr: >-
           sum by (job, namespace, module) (
