@@ -14,6 +14,7 @@ mod budget;
 mod clients;
 mod crash;
 mod entities;
+mod events;
 mod external;
 mod hop;
 mod hostile;
@@ -50,7 +51,7 @@ use plan::Plan;
 use report::Report;
 
 /// The parts of the benchmark, in the order in which they run.
-const PARTS: [(&str, &str); 26] = [
+const PARTS: [(&str, &str); 27] = [
     ("remote", "a call from a handle on one node to a module on another, without TLS and by it"),
     ("budget", "the same call, of a module with a budget and of one without"),
     ("mixed", "small calls while large ones are under way between the same two nodes"),
@@ -62,6 +63,7 @@ const PARTS: [(&str, &str); 26] = [
     ("entities", "the memory and the local calls of entities, beside actor libraries"),
     ("shards", "shards are called on another node, move, spread, and lose their node"),
     ("store", "durable entities on SQLite and on PostgreSQL, beside a transaction for each write"),
+    ("events", "writes with events, transfers between wallets, and a backlog of a million, on both engines"),
     ("traces", "calls without traces, and with some or all of them sampled"),
     ("json", "JSON over HTTP to a local module, beside axum with serde"),
     ("pages", "a small page of a web module, beside bare axum"),
@@ -128,6 +130,7 @@ fn main() {
                     Some(("idle", what)) => entities::idle(what),
                     Some(("shards", setup)) => entities::serve(setup),
                     Some(("store", setup)) => store::serve(setup),
+                    Some(("events", url)) => events::serve(url),
                     Some(("traces", setup)) => traces::serve(setup),
                     Some(("json", server)) => json::serve(server),
                     Some(("web", setup)) => web::serve(setup),
@@ -196,6 +199,7 @@ fn run(part: &str, sizes: &[usize], plan: &Plan, report: &mut Report) {
         "entities" => entities::run(plan, report),
         "shards" => entities::run_shards(plan, report),
         "store" => store::run(plan, report),
+        "events" => events::run(plan, report),
         "traces" => traces::run(plan, report),
         "json" => json::run(plan, report),
         "pages" => web::pages(plan, report),

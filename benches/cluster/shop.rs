@@ -91,7 +91,12 @@ async fn service(name: &str, others: &[&str]) {
         }
         "orders" => {
             let (_node, book) = durable_map().await;
-            let orders = shop::orders::new(Config::new(Default::default()), book, outpost::Broadcast::detached());
+            let orders = shop::orders::new(
+                Config::new(Default::default()),
+                book,
+                outpost::Topic::detached(),
+                outpost::Broadcast::detached(),
+            );
             listen(orders.await.expect("it is built")).await;
         }
         "cart" => {

@@ -31,17 +31,17 @@ const KEYS: usize = 20_000;
 const SLEEPERS: usize = 1_000_000;
 
 /// A database, and a fresh store in it for each use.
-enum Engine<'a> {
+pub(crate) enum Engine<'a> {
     Sqlite(&'a Path),
     Postgres(&'a Postgres),
 }
 
 impl Engine<'_> {
-    fn name(&self) -> &'static str {
+    pub(crate) fn name(&self) -> &'static str {
         if matches!(self, Self::Sqlite(_)) { "SQLite" } else { "PostgreSQL" }
     }
 
-    async fn new_store(&self) -> String {
+    pub(crate) async fn new_store(&self) -> String {
         match self {
             Self::Sqlite(folder) => format!("sqlite:{}/{}.db", folder.display(), rand::random::<u32>()),
             Self::Postgres(server) => {
