@@ -29,6 +29,7 @@ mod template;
 #[cfg(test)]
 mod tests;
 mod well_known;
+mod wire;
 mod writer;
 
 pub use api::Api;

@@ -6,7 +6,7 @@ use std::{
     fmt,
 };
 
-use prost::encoding::{WireType, encode_key, encode_varint};
+use prost::encoding::WireType;
 use serde::{
     Deserialize, Serialize,
     de::{DeserializeSeed, Deserializer, Error, IgnoredAny, MapAccess, SeqAccess, Unexpected, Visitor},
@@ -18,6 +18,7 @@ use crate::{
     scalar::{self, put_bytes, put_number},
     schema::{Field, Form, Kind, MAX_DEPTH, Message, Schema, Shape},
     well_known,
+    wire::{put_key, put_varint},
 };
 
 /// The most `Any`s within one another. The text of each is scanned again, since its type may come last.
@@ -197,7 +198,7 @@ impl<'s> Reader<'s> {
         self.has_room()?;
         let before = self.out.len();
         let is_group = matches!(field.kind, Kind::Group(_));
-        encode_key(field.number, field.kind.wire_type(), self.out);
+        put_key(field.number, field.kind.wire_type(), self.out);
         // Most lengths fit into one byte.
         self.out.extend((!is_group).then_some(0));
         let start = self.out.len();
@@ -206,11 +207,11 @@ impl<'s> Reader<'s> {
         self.depth -= 1;
         match self.out.len() - start {
             _ if !is_set => self.out.truncate(before),
-            _ if is_group => encode_key(field.number, WireType::EndGroup, self.out),
+            _ if is_group => put_key(field.number, WireType::EndGroup, self.out),
             length @ ..128 => self.out[start - 1] = length as u8,
             length => {
                 let mut prefix = Vec::new();
-                encode_varint(length as u64, &mut prefix);
+                put_varint(length as u64, &mut prefix);
                 self.out.splice(start - 1..start, prefix);
             }
         }
@@ -233,10 +234,14 @@ impl<'s> Reader<'s> {
     fn object<'de, A: MapAccess<'de>>(&mut self, message: &'s Message, mut map: A) -> Result<bool, A::Error> {
         let mut fields = IndexSet::default();
         let mut oneofs = IndexSet::default();
+        let mut next = 0;
         while let Some(Text(name)) = map.next_key()? {
-            let read = match message.find(&name) {
+            // Most clients write the fields in their order.
+            let is_next = message.fields.get(next).is_some_and(|field| field.json_name == name);
+            let read = match is_next.then_some(next).or_else(|| message.find(&name)) {
                 None => self.skip(message, &name, &mut map),
                 Some(index) => {
+                    next = index + 1;
                     let field = &message.fields[index];
                     map.next_value_seed(Seed(self, Part::Field(field))).and_then(|is_set| match field.oneof {
                         _ if !fields.insert(index) => Err(Error::custom("it is given twice")),

@@ -3,10 +3,13 @@
 use std::{ops::RangeInclusive, str::FromStr, sync::LazyLock};
 
 use data_encoding::{BASE64, BASE64_NOPAD};
-use prost::encoding::{WireType, encode_key, encode_varint};
+use prost::encoding::WireType;
 use serde::Serialize;
 
-use crate::schema::{Encoding, Field, Integer, Kind};
+use crate::{
+    schema::{Encoding, Field, Integer, Kind},
+    wire::{put_key, put_varint},
+};
 
 /// Decodes base64 of either alphabet, with or without padding.
 pub fn from_base64(text: &[u8]) -> Option<Vec<u8>> {
@@ -61,24 +64,29 @@ pub(crate) fn no_value(kind: &Kind, text: &str) -> String {
 }
 
 pub(crate) fn put_bytes(field: u32, bytes: &[u8], out: &mut Vec<u8>) {
-    encode_key(field, WireType::LengthDelimited, out);
-    encode_varint(bytes.len() as u64, out);
+    put_key(field, WireType::LengthDelimited, out);
+    put_varint(bytes.len() as u64, out);
     out.extend_from_slice(bytes);
 }
 
 pub(crate) fn put_number(field: &Field, bits: u64, out: &mut Vec<u8>) {
     let wire_type = field.kind.wire_type();
-    encode_key(field.number, wire_type, out);
+    put_key(field.number, wire_type, out);
     match wire_type {
         WireType::SixtyFourBit => out.extend(bits.to_le_bytes()),
         WireType::ThirtyTwoBit => out.extend((bits as u32).to_le_bytes()),
-        _ => encode_varint(bits, out),
+        _ => put_varint(bits, out),
     }
 }
 
 /// Appends the JSON of a value, which has `bits` or `bytes` on the wire.
 pub(crate) fn write(kind: &Kind, bits: u64, bytes: &[u8], out: &mut Vec<u8>) -> Result<(), String> {
     match kind {
+        Kind::String if bytes.iter().all(is_plain) => {
+            out.push(b'"');
+            out.extend_from_slice(bytes);
+            out.push(b'"');
+        }
         Kind::String => put_json(text(bytes)?, out),
         Kind::Bytes => put_json(&BASE64.encode(bytes), out),
         Kind::Bool => put_json(&(bits != 0), out),
@@ -107,6 +115,11 @@ pub(crate) fn write(kind: &Kind, bits: u64, bytes: &[u8], out: &mut Vec<u8>) -> 
         Kind::Null | Kind::Message(_) | Kind::Group(_) => put_json(&(), out),
     }
     Ok(())
+}
+
+/// Returns whether a byte is a character that JSON does not escape.
+fn is_plain(byte: &u8) -> bool {
+    matches!(byte, b' ' | b'!' | b'#'..=b'[' | b']'..=b'~')
 }
 
 pub(crate) fn text(bytes: &[u8]) -> Result<&str, String> {
@@ -166,6 +179,11 @@ impl Integer {
     }
 
     fn read(self, text: &str) -> Result<u64, String> {
+        // Nine digits fit into each type.
+        if (1..=9).contains(&text.len()) && text.bytes().all(|byte| byte.is_ascii_digit()) {
+            let value = text.bytes().fold(0, |value, digit| 10 * value + u64::from(digit - b'0'));
+            return Ok(if self.encoding == Encoding::ZigZag { value << 1 } else { value });
+        }
         let range = self.range();
         match whole(text).filter(|value| range.contains(value)) {
             Some(value) if self.encoding == Encoding::ZigZag => Ok(((value << 1) ^ (value >> 127)) as u64),

@@ -181,6 +181,17 @@ impl Message {
         Self { name: message.full_name().to_owned(), form, fields, has_oneofs, names }
     }
 
+    /// Returns the index of a field, by its number.
+    #[inline]
+    pub(crate) fn numbered(&self, number: u32) -> Option<usize> {
+        // Most messages count their fields from 1, without gaps.
+        let guess = (number as usize).wrapping_sub(1);
+        if self.fields.get(guess).is_some_and(|field| field.number == number) {
+            return Some(guess);
+        }
+        self.fields.binary_search_by_key(&number, |field| field.number).ok()
+    }
+
     /// Returns the index of a field, by either of its names.
     pub(crate) fn find(&self, name: &str) -> Option<usize> {
         self.names.get(name).copied()

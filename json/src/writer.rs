@@ -6,12 +6,13 @@
 use std::{borrow::Cow, ops::Range};
 
 use bytes::Buf as _;
-use prost::encoding::{DecodeContext, WireType, decode_key, decode_varint, skip_field};
+use prost::encoding::{DecodeContext, WireType, skip_field};
 
 use crate::{
     scalar::{self, put_json},
     schema::{Field, Form, Kind, MAX_DEPTH, Message, Schema, Shape},
     well_known::{self, Time},
+    wire::{take_key, take_varint},
 };
 
 /// The choices of a person who reads a message. The default is what programs expect.
@@ -82,9 +83,9 @@ impl<'a> Writer<'a> {
 
     fn push(&mut self, message: &Message, mut rest: &'a [u8]) -> Option<()> {
         while !rest.is_empty() {
-            let (number, wire_type) = decode_key(&mut rest).ok()?;
+            let (number, wire_type) = take_key(&mut rest)?;
             let record = take(number, wire_type, &mut rest)?;
-            let Ok(field) = message.fields.binary_search_by_key(&number, |field| field.number) else { continue };
+            let Some(field) = message.numbered(number) else { continue };
             let Field { kind, shape, .. } = &message.fields[field];
             if wire_type == kind.wire_type() {
                 self.stack.push(Record { field, ..record });
@@ -322,7 +323,7 @@ impl<'a> Writer<'a> {
 pub(crate) fn occurrences(mut message: &[u8], field: u32) -> Option<Vec<&[u8]>> {
     let mut found = Vec::new();
     while !message.is_empty() {
-        let (number, wire_type) = decode_key(&mut message).ok()?;
+        let (number, wire_type) = take_key(&mut message)?;
         let record = take(number, wire_type, &mut message)?;
         if number == field {
             found.push(record.bytes);
@@ -332,14 +333,15 @@ pub(crate) fn occurrences(mut message: &[u8], field: u32) -> Option<Vec<&[u8]>> 
 }
 
 /// Takes the value of a record whose key was read.
+#[inline]
 fn take<'a>(number: u32, wire_type: WireType, rest: &mut &'a [u8]) -> Option<Record<'a>> {
     let mut record = Record::default();
     match wire_type {
-        WireType::Varint => record.bits = decode_varint(rest).ok()?,
+        WireType::Varint => record.bits = take_varint(rest)?,
         WireType::SixtyFourBit => record.bits = rest.try_get_u64_le().ok()?,
         WireType::ThirtyTwoBit => record.bits = rest.try_get_u32_le().ok()?.into(),
         WireType::LengthDelimited => {
-            let length = usize::try_from(decode_varint(rest).ok()?).ok()?;
+            let length = usize::try_from(take_varint(rest)?).ok()?;
             record.bytes = rest.split_off(..length)?;
         }
         WireType::StartGroup | WireType::EndGroup => {

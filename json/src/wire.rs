@@ -1,0 +1,53 @@
+//! Reads and writes the keys and the varints of protobuf. Most have one byte, and prost takes a call for each.
+
+use prost::encoding::{WireType, decode_key, decode_varint, encode_varint};
+
+#[inline]
+pub(crate) fn put_varint(value: u64, out: &mut Vec<u8>) {
+    if value < 0x80 { out.push(value as u8) } else { encode_varint(value, out) }
+}
+
+#[inline]
+pub(crate) fn put_key(number: u32, wire_type: WireType, out: &mut Vec<u8>) {
+    put_varint(u64::from(number) << 3 | wire_type as u64, out);
+}
+
+#[inline]
+pub(crate) fn take_varint(rest: &mut &[u8]) -> Option<u64> {
+    match **rest {
+        [value @ ..0x80, ref tail @ ..] => {
+            *rest = tail;
+            Some(value.into())
+        }
+        _ => decode_varint(rest).ok(),
+    }
+}
+
+/// Takes the number of a field, and its wire type.
+#[inline]
+pub(crate) fn take_key(rest: &mut &[u8]) -> Option<(u32, WireType)> {
+    match **rest {
+        // No field has the number 0.
+        [key @ 8..0x80, ref tail @ ..] => {
+            *rest = tail;
+            Some((u32::from(key >> 3), WireType::try_from(u64::from(key & 7)).ok()?))
+        }
+        _ => decode_key(rest).ok(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn short_forms_agree_with_prost() {
+        for value in 0..300 {
+            let mut bytes = Vec::new();
+            put_varint(value, &mut bytes);
+            assert_eq!(decode_varint(&mut &*bytes), Ok(value));
+            assert_eq!(take_varint(&mut &*bytes), Some(value));
+            assert_eq!(take_key(&mut &*bytes), decode_key(&mut &*bytes).ok());
+        }
+    }
+}
