@@ -5,7 +5,7 @@
 //! cargo build --release -p shop && cargo bench -p outpost-benches --bench calls
 //! ```
 //!
-//! Prints Markdown. `-- --rounds N` sets the number of rounds (default 9), `-- --only local|ingress|idle` picks a part.
+//! Prints Markdown. `-- --rounds N` sets the number of rounds (default 9), `-- --only local|idle` picks a part.
 
 #![expect(
     clippy::disallowed_methods,
@@ -29,8 +29,7 @@ use outpost::{
     measure::{LeasedGate, PolicyFixture},
 };
 use outpost_tests::{
-    authority::{Authority, Files},
-    measure::{Echo, Process, ask, connect, connect_by_tls, echo_app, load, median, runtime},
+    measure::{Echo, Process, ask, connect, echo_app, median, runtime},
     v1::{
         Answer, Ask, RelayHandle,
         relay_client::RelayClient,
@@ -39,10 +38,7 @@ use outpost_tests::{
 };
 use tokio::{net::TcpListener, task::JoinSet};
 use tokio_stream::wrappers::TcpListenerStream;
-use tonic::{
-    Request, Response, Status,
-    transport::{Channel, Server, ServerTlsConfig},
-};
+use tonic::{Request, Response, Status, transport::Server};
 
 /// The payload of every call, in bytes.
 const BYTES: usize = 100;
@@ -53,9 +49,6 @@ fn main() {
         let at = arguments.iter().position(|argument| argument == flag)?;
         arguments.get(at + 1).cloned()
     };
-    if let Some(at) = arguments.iter().position(|argument| argument == "--serve") {
-        return serve(&arguments[at + 1], Files::from_words(arguments[at + 2..].iter().cloned()));
-    }
     let rounds = value("--rounds").map_or(9, |rounds| rounds.parse().expect("--rounds takes a number"));
     let only = value("--only");
     let wanted = |part: &str| only.as_deref().is_none_or(|only| only == part);
@@ -65,9 +58,6 @@ fn main() {
     );
     if wanted("local") {
         local(rounds);
-    }
-    if wanted("ingress") {
-        ingress(rounds);
     }
     if wanted("idle") {
         idle(rounds);
@@ -206,94 +196,6 @@ where
     let calling: JoinSet<f64> = (0..tasks).map(|_| cpu_of(CALLS, call)).collect();
     calling.join_all().await;
     f64::from(CALLS) * tasks as f64 / begun.elapsed().as_secs_f64()
-}
-
-/// Runs a server for [`ingress`] in a process of its own, with TLS if there is a certificate. Prints its address.
-fn serve(kind: &str, files: Option<Files>) {
-    runtime(2).block_on(async {
-        match kind {
-            "outpost" => {
-                let mut sources = Sources::on_free_ports();
-                if let Some(Files { certificate, key }) = files {
-                    let [certificate, key] = [certificate, key].map(|path| path.display().to_string());
-                    sources = sources.set("ingress.tls.certificate", &certificate).set("ingress.tls.key", &key);
-                }
-                let node = echo_app(Echo::default()).start(&sources).await.expect("a node");
-                println!("{}", node.ingress_address());
-                std::future::pending::<()>().await;
-            }
-            "tonic" | "tonic-keepalive" => {
-                let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
-                println!("{}", listener.local_addr().expect("an address"));
-                let incoming = tonic::transport::server::TcpIncoming::from(listener).with_nodelay(Some(true));
-                // The ingress has this by default, and tonic does not.
-                let keepalive = (kind == "tonic-keepalive").then_some(Duration::from_secs(10));
-                let mut server = Server::builder().http2_keepalive_interval(keepalive);
-                if let Some(files) = files {
-                    let tls = ServerTlsConfig::new().identity(files.identity());
-                    server = server.tls_config(tls).expect("a certificate and its key");
-                }
-                let serving = server.add_service(RelayServer::new(Echo::default())).serve_with_incoming(incoming);
-                serving.await.expect("the server runs");
-            }
-            other => panic!("--serve takes outpost or tonic, not {other}"),
-        }
-    });
-}
-
-const IN_FLIGHT: usize = 64;
-
-/// Calls a server for `time`. Returns the calls a second, and the server's CPU time of one call in microseconds.
-async fn cost(channel: &Channel, server: &Process, time: Duration) -> (f64, f64) {
-    let cpu = server.cpu();
-    let loaded = load(std::slice::from_ref(channel), IN_FLIGHT, BYTES, time).await;
-    (loaded.rate, (server.cpu() - cpu).as_secs_f64() * 1e6 / f64::from(loaded.calls))
-}
-
-/// Compares a request through the ingress to a local module with a request to a stock tonic server, without and with
-/// TLS.
-fn ingress(rounds: usize) {
-    let authority = Authority::new();
-    let files = authority.server_files();
-    // The last field is the index of the server that this one is compared with.
-    let servers = [
-        ("stock tonic", "tonic", None, 0),
-        ("stock tonic, probing silent clients as the ingress does", "tonic-keepalive", None, 0),
-        ("outpost ingress", "outpost", None, 0),
-        ("stock tonic, by TLS", "tonic", Some(&files), 3),
-        ("outpost ingress, by TLS", "outpost", Some(&files), 3),
-    ];
-    let mut measured: [Vec<(f64, f64)>; 5] = Default::default();
-    runtime(1).block_on(async {
-        let mut running = Vec::new();
-        for (_, kind, files, _) in servers {
-            let (process, addresses) = Process::serving(kind, files);
-            let channel = match files {
-                Some(_) => connect_by_tls(addresses[0], &authority).await,
-                None => connect(addresses[0]).await,
-            };
-            cost(&channel, &process, Duration::from_millis(500)).await;
-            running.push((process, channel));
-        }
-        for round in 0..rounds {
-            // Each round begins with another server.
-            for which in (0..running.len()).map(|which| (which + round) % running.len()) {
-                let (process, channel) = &running[which];
-                measured[which].push(cost(channel, process, Duration::from_secs(2)).await);
-            }
-        }
-    });
-    println!("\n### A call through the ingress (unary, 100 bytes, {IN_FLIGHT} in flight on one connection)\n");
-    println!("| server | calls a second | ratio | server CPU us a call | ratio |\n|---|---|---|---|---|");
-    for ((name, _, _, stock), values) in servers.iter().zip(&measured) {
-        let ratio = |part: fn(&(f64, f64)) -> f64| {
-            median(values.iter().zip(&measured[*stock]).map(|(this, stock)| part(this) / part(stock)))
-        };
-        let more = ratio(|(rate, _)| *rate);
-        let dearer = ratio(|(_, cpu)| *cpu);
-        let (rate, cpu): (Vec<f64>, Vec<f64>) = values.iter().copied().unzip();
-        println!("| {name} | {:.0} | {more:.2} | {:.1} | {dearer:.2} |", median(rate), median(cpu));
-    }
 }
 
 /// Measures how long the shop takes to start, and how much memory it uses while nobody calls.

@@ -15,6 +15,7 @@ use crate::{
     plan::Plan,
     report::{Report, hundredths, whole},
     rounds::{middle, progress, ratio},
+    targets::Target,
 };
 use app::{PlainHandle, ScoreHandle, player};
 pub(crate) use shards::{run as run_shards, serve};
@@ -119,5 +120,7 @@ async fn calls(plan: &Plan, report: &mut Report) {
     });
     let columns = ["callee", "ns a call", "times the plain module", "times the entity"];
     report.table("Local calls of 1,000 keys, on one thread", &columns, rows.collect());
+    let longer = ratio(&rounds[1], &rounds[0], |it| *it);
+    report.target(Target::at_most("a local entity", "time, beside a plain module", longer, 1.4));
     report.say(&format!("The first call of an entity takes {cold:.2} us of CPU time, and the second {warm:.2} us."));
 }

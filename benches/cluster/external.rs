@@ -12,6 +12,7 @@ use crate::{
     report::{Report, hundredths, tenths, whole},
     rounds::{Sample, middle, progress, ratio, turns},
     served,
+    targets::Target,
 };
 
 const CALLERS: [&str; 2] = ["stock tonic client", "handle"];
@@ -52,6 +53,9 @@ pub(crate) fn run(plan: &Plan, report: &mut Report) {
                 let figures = [whole(rate), tenths(middle(own, cpu)), hundredths(ratio(own, &rounds[0], cpu))];
                 rows.push([whole(in_flight as f64), (*caller).into()].into_iter().chain(figures).collect());
             }
+            let work = format!("an external module, {in_flight} in flight");
+            let cpu = ratio(&rounds[1], &rounds[0], |it| it.client);
+            report.target(Target::at_most(&work, "CPU, beside tonic's client", cpu, 1.15));
         }
         rows
     });

@@ -20,6 +20,7 @@ mod hop;
 mod hostile;
 mod http_client;
 mod idle;
+mod ingress;
 mod isolation;
 mod json;
 mod live;
@@ -41,6 +42,7 @@ mod spread;
 mod state;
 mod store;
 mod streams;
+mod targets;
 mod traces;
 mod web;
 
@@ -51,7 +53,8 @@ use plan::Plan;
 use report::Report;
 
 /// The parts of the benchmark, in the order in which they run.
-const PARTS: [(&str, &str); 27] = [
+const PARTS: [(&str, &str); 28] = [
+    ("ingress", "gRPC of a client to a module on its node, beside stock tonic; needs h2load"),
     ("remote", "a call from a handle on one node to a module on another, without TLS and by it"),
     ("budget", "the same call, of a module with a budget and of one without"),
     ("mixed", "small calls while large ones are under way between the same two nodes"),
@@ -82,6 +85,7 @@ const PARTS: [(&str, &str); 27] = [
 ];
 
 const OPTIONS: &str = "\
+  --targets           the parts that compare single calls with a peer, and have aims
   --rounds N          interleaved rounds (5)
   --seconds N         how long a round of `remote`, `mixed`, `streams`, `hop`, `spread` and `shop` calls (1)
   --connections N     of the clients of `hop` and `spread` (4)
@@ -141,6 +145,7 @@ fn main() {
             }
             "--help" => return help(),
             part if PARTS.iter().any(|(known, _)| *known == part) => parts.push(word),
+            "--targets" => parts.extend(targets::PARTS.map(str::to_owned)),
             "--sealed" => plan.sealed = true,
             "--modules" => plan.modules = number(words.next()),
             "--at-once" => plan.at_once = number::<usize>(words.next()).max(1),
@@ -178,16 +183,21 @@ fn main() {
     for (part, _) in PARTS.iter().filter(|(part, _)| wanted(part)) {
         run(part, &sizes, &plan, &mut report);
     }
+    if !report.targets().is_empty() {
+        report.part("targets", "all comparisons that have an aim");
+        report.table("Ratios", &targets::COLUMNS, report.targets().iter().map(targets::Target::row).collect());
+    }
     if let Some(path) = json {
         report.write(&path, &facts);
     }
     if let Some(folder) = plots {
-        plots::draw(report.found(), &folder).unwrap_or_else(|error| panic!("{}: {error}", folder.display()));
+        plots::draw(&report, &folder).unwrap_or_else(|error| panic!("{}: {error}", folder.display()));
     }
 }
 
 fn run(part: &str, sizes: &[usize], plan: &Plan, report: &mut Report) {
     match part {
+        "ingress" => ingress::run(plan, report),
         "remote" => remote::run(plan, report),
         "budget" => budget::run(plan, report),
         "mixed" => mixed::run(plan, report),

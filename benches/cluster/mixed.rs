@@ -10,11 +10,14 @@ use crate::{
     remote::{Sides, Way},
     report::{Cell, Report, hundredths, tenths, whole},
     rounds::{middle, progress, turns},
+    targets::Target,
 };
 
 /// The payload in bytes and the number of calls in flight.
 const SMALL: Workload = Workload::new(100, 16);
 const LARGE: Workload = Workload::new(1 << 20, 2);
+
+const LINK: &str = "a handle, over a link";
 
 struct Measured {
     name: &'static str,
@@ -47,7 +50,7 @@ async fn measure(plan: &Plan, report: &mut Report) {
     let mut all = [
         ("stock tonic, one connection", tonic.clone(), tonic.clone()),
         ("stock tonic, one connection for each size", tonic, another),
-        ("a handle, over a link", handle.clone(), handle),
+        (LINK, handle.clone(), handle),
         ("tarpc, one connection", tarpc.clone(), tarpc.clone()),
         ("tarpc, one connection for each size", tarpc, tarpc_again),
     ]
@@ -92,6 +95,9 @@ async fn measure(plan: &Plan, report: &mut Report) {
     let Workload { bytes: large_bytes, in_flight: large } = LARGE;
     let title = format!("{small} calls of {bytes} bytes in flight, beside {large} of {} MiB", large_bytes >> 20);
     report.table(&title, &columns, rows.collect());
+    let link = all.iter().find(|measured| measured.name == LINK).expect("it was measured");
+    let longer = middle(&link.rounds, |round| round.beside.p50 / round.alone.p50);
+    report.target(Target::at_most("small calls beside large ones", "p50, beside that alone", longer, 1.5));
     sides.stop().await;
 }
 

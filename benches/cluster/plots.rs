@@ -6,6 +6,8 @@ use std::{collections::BTreeMap, error::Error, path::Path};
 use plotters::prelude::*;
 use serde_json::Value;
 
+use crate::{report::Report, targets::Target};
+
 const WIDTH: u32 = 960;
 const HEIGHT: u32 = 420;
 const COLOURS: [RGBColor; 7] = [
@@ -25,13 +27,13 @@ struct Part {
     ways: Vec<(String, Vec<f64>)>,
 }
 
-/// Draws `PART.svg` into a folder for each part whose rows have a `ratio`.
+/// Draws `PART.svg` into a folder for each part whose rows have a `ratio`, and `targets.svg`.
 ///
 /// # Errors
 /// A folder that can't be written to.
-pub(crate) fn draw(found: &[Value], folder: &Path) -> Result<(), Box<dyn Error>> {
+pub(crate) fn draw(report: &Report, folder: &Path) -> Result<(), Box<dyn Error>> {
     let mut parts: BTreeMap<&str, Part> = BTreeMap::new();
-    for table in found {
+    for table in report.found() {
         let (Some(part), Some(title), Some(rows)) =
             (table["part"].as_str(), table["table"].as_str(), table["rows"].as_array())
         else {
@@ -53,6 +55,42 @@ pub(crate) fn draw(found: &[Value], folder: &Path) -> Result<(), Box<dyn Error>>
     for (name, part) in parts {
         bars(&part, &folder.join(format!("{name}.svg")))?;
     }
+    if !report.targets().is_empty() {
+        targets(report.targets(), &folder.join("targets.svg"))?;
+    }
+    Ok(())
+}
+
+/// Draws a bar for each comparison, from the peer's figure to ours, and a stroke at its aim. Right is better in each row.
+fn targets(all: &[Target], path: &Path) -> Result<(), Box<dyn Error>> {
+    const ROW: i32 = 20;
+    /// The place of the ratio 1, and the width of a factor of two.
+    const ONE: f64 = 700.0;
+    const DOUBLE: f64 = 110.0;
+    let bottom = ROW * (all.len() as i32 + 1);
+    let area = SVGBackend::new(path, (WIDTH, (bottom + 2 * ROW).cast_unsigned())).into_drawing_area();
+    area.fill(&WHITE)?;
+    let font = ("sans-serif", 16).into_font();
+    for (row, target) in (1..).zip(all) {
+        let sign = if target.more_is_better { 1.0 } else { -1.0 };
+        let place = |ratio: f64| (ONE + DOUBLE * (sign * ratio.log2()).clamp(-2.0, 2.0)) as i32;
+        let top = row * ROW;
+        let colour = if target.is_met() { COLOURS[1] } else { COLOURS[2] };
+        let ends = [place(1.0), place(target.measured)];
+        let corners = [(ends[0].min(ends[1]), top), (ends[0].max(ends[1]), top + ROW - 6)];
+        area.draw(&Rectangle::new(corners, colour.filled()))?;
+        area.draw(&PathElement::new(
+            [(place(target.aim), top - 2), (place(target.aim), top + ROW - 4)],
+            BLACK.stroke_width(2),
+        ))?;
+        area.draw(&Text::new(format!("{}: {}", target.work, target.figure), (12, top), font.clone()))?;
+        area.draw(&Text::new(format!("{:.2}", target.measured), (WIDTH as i32 - 36, top), font.clone()))?;
+    }
+    area.draw(&PathElement::new([(ONE as i32, ROW - 4), (ONE as i32, bottom)], COLOURS[0]))?;
+    let legend =
+        "Bars to the right are better than the peer. A stroke is the aim. Blue has met it, and orange has not.";
+    area.draw(&Text::new(legend, (12, bottom + ROW / 2), font))?;
+    area.present()?;
     Ok(())
 }
 

@@ -49,6 +49,7 @@ use crate::{
     report::{Cell, Report, hundredths, tenths, whole},
     rounds::{Part, Sample, middle, progress, ratio, turns},
     served,
+    targets::Target,
 };
 
 /// The payload in bytes and the number of calls in flight, for each load.
@@ -61,6 +62,9 @@ pub(crate) const LOADS: [Workload; 7] = [
     Workload::new(64 << 10, 16),
     Workload::new(1 << 20, 4),
 ];
+
+/// The size from which a message counts as large, in bytes.
+const LARGE: usize = 64 << 10;
 
 /// The largest message that a server accepts, in bytes.
 const LARGEST: usize = 16 << 20;
@@ -382,6 +386,14 @@ fn table(
         "of the rate without TLS",
     ];
     report.table(&format!("{bytes} bytes, {in_flight} in flight"), &columns, rows.collect());
+    let work = format!("between nodes, {bytes} bytes x {in_flight}{}", if plain.is_some() { ", TLS" } else { "" });
+    let beside_tarpc = |part| against(&all[LINK], &all[TARPC], part);
+    if bytes >= LARGE {
+        report.target(Target::at_least(&work, "rate, beside tarpc", beside_tarpc(rate), 1.0));
+        report.target(Target::at_most(&work, "CPU, beside tarpc", beside_tarpc(Sample::both), 1.0));
+    } else if bytes == 100 && in_flight == 64 && plain.is_none() {
+        report.target(Target::at_least(&work, "rate, beside tarpc", beside_tarpc(rate), 2.0));
+    }
     for other in [TARPC, TCP] {
         let [calls, latency, cpu] = [rate, p50, Sample::both].map(|part| against(&all[LINK], &all[other], part));
         let this = all[LINK].name;

@@ -4,11 +4,14 @@ use std::{fmt, path::Path};
 
 use serde_json::{Map, Value, json};
 
+use crate::targets::Target;
+
 /// The results of the benchmark so far.
 #[derive(Debug, Default)]
 pub(crate) struct Report {
     part: String,
     found: Vec<Value>,
+    targets: Vec<Target>,
 }
 
 /// The content of one table cell.
@@ -87,6 +90,15 @@ impl Report {
     pub(crate) fn say(&mut self, text: &str) {
         println!("\n{text}");
         self.found.push(json!({"part": self.part, "says": text}));
+    }
+
+    /// Notes a comparison for the table at the end.
+    pub(crate) fn target(&mut self, target: Target) {
+        self.targets.push(target);
+    }
+
+    pub(crate) fn targets(&self) -> &[Target] {
+        &self.targets
     }
 
     /// Returns all results.

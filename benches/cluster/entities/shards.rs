@@ -27,6 +27,7 @@ use crate::{
     report::{Report, hundredths, tenths, whole},
     rounds::{middle, progress},
     served,
+    targets::Target,
 };
 
 /// Runs node `there`. `setup` is the address of the other node, and whether the entities are durable.
@@ -132,6 +133,8 @@ async fn remote(plan: &Plan, report: &mut Report) {
         &["plain module, calls/s", "entities, calls/s", "ratio"],
         vec![row],
     );
+    let rate = middle(&rounds, |it| it.1 / it.0);
+    report.target(Target::at_least("an entity on another node", "rate, beside a plain module", rate, 0.9));
 }
 
 async fn moves(plan: &Plan, report: &mut Report) {
