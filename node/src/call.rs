@@ -29,6 +29,7 @@ pub(crate) mod memory;
 pub(crate) mod module;
 pub(crate) mod outliers;
 pub(crate) mod pool;
+pub(crate) mod quickness;
 pub(crate) mod retry;
 pub(crate) mod route;
 pub(crate) mod service;

@@ -20,6 +20,7 @@ mod relocation;
 #[cfg(feature = "simulation")]
 #[doc(hidden)]
 pub(crate) mod simulated;
+mod stopwatch;
 mod stream_end;
 mod switch;
 pub(crate) mod thread_line;
@@ -36,6 +37,7 @@ pub(crate) use net::{TcpListener, TcpSocket, TcpStream, UdpTransport};
 pub(crate) use opaque::Opaque;
 pub(crate) use read_body::ReadBody;
 pub(crate) use relocation::{MovableStream, Relocation, Runtimes};
+pub(crate) use stopwatch::Stopwatch;
 pub(crate) use stream_end::end_stream_at;
 pub use switch::Switch;
 pub(crate) use switch::SwitchedTransport;

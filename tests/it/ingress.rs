@@ -445,6 +445,24 @@ async fn compressed_requests_are_read() {
     }
 }
 
+#[tokio::test]
+async fn servers_own_rules_for_its_answers_hold() {
+    async fn start(rule: fn(KindsServer<Obedient>) -> KindsServer<Obedient>) -> Node {
+        let server = move || std::future::ready(Ok::<_, BoxError>(rule(KindsServer::new(Obedient::default()))));
+        App::new("kinds", "1").module("kinds", server).start(&sources(&[])).await.unwrap()
+    }
+    let client = |node: &Node| KindsClient::new(channel(node.ingress_address()));
+
+    let node = start(|server| server.send_compressed(CompressionEncoding::Gzip)).await;
+    let answer = client(&node).accept_compressed(CompressionEncoding::Gzip).unary(sized(1000)).await.unwrap();
+    assert_eq!(answer.metadata().get("grpc-encoding").unwrap(), "gzip");
+    assert!(!client(&node).unary(sized(1000)).await.unwrap().metadata().contains_key("grpc-encoding"));
+
+    let node = start(|server| server.max_encoding_message_size(500)).await;
+    client(&node).unary(sized(100)).await.unwrap();
+    assert_eq!(client(&node).unary(sized(1000)).await.unwrap_err().code(), Code::OutOfRange);
+}
+
 // What is not a call
 
 async fn call(address: SocketAddr, path: &'static str) -> Status {

@@ -15,9 +15,13 @@ use super::{
     incoming::{self, IncomingCall},
     slot::Slot,
     table::Table,
+    upload::Upload,
 };
 use crate::{
-    context::error::CallError,
+    context::{
+        error::CallError,
+        message::{Request, Response},
+    },
     observe::figures::{Locality, Source},
 };
 
@@ -62,6 +66,27 @@ impl Channel {
         self.may_call(self.table.find(path)?, path)
     }
 
+    /// Makes a call. It can take the fast path only if `upload` has its message.
+    pub(crate) fn send(&self, request: Request, upload: Upload) -> BoxFuture<'static, Result<Response, Infallible>> {
+        let path = request.uri().path();
+        let source = self.from.as_ref().map_or(Source::Program, |from| Source::Module(from.module.clone()));
+        let found = self.table.find(path).map_err(Status::from).and_then(|slot| {
+            let count = |status: &Status| {
+                slot.service.series(path, source.as_str()).at(Locality::Local).codes.count(status.code())
+            };
+            self.may_call(slot, path).map(|()| Arc::clone(slot)).map_err(Status::from).inspect_err(count)
+        });
+        let is_impatient = self.is_impatient;
+        match found {
+            Ok(slot) => Box::pin(async move {
+                let call =
+                    IncomingCall { source: Some(source), upload, is_impatient, ..IncomingCall::new(slot, request) };
+                Ok(incoming::serve_local(call).await)
+            }),
+            Err(status) => Box::pin(async move { Ok(status.into_http()) }),
+        }
+    }
+
     /// Checks whether the channel's owner may call a method.
     fn may_call(&self, slot: &Slot, path: &str) -> Result<(), CallError> {
         let Some(from) = self.from.as_ref().filter(|_| !slot.is_built_in()) else { return Ok(()) };
@@ -83,21 +108,6 @@ impl tower::Service<http::Request<Body>> for Channel {
     }
 
     fn call(&mut self, request: http::Request<Body>) -> Self::Future {
-        let path = request.uri().path();
-        let source = self.from.as_ref().map_or(Source::Program, |from| Source::Module(from.module.clone()));
-        let found = self.table.find(path).map_err(Status::from).and_then(|slot| {
-            let count = |status: &Status| {
-                slot.service.series(path, source.as_str()).at(Locality::Local).codes.count(status.code())
-            };
-            self.may_call(slot, path).map(|()| Arc::clone(slot)).map_err(Status::from).inspect_err(count)
-        });
-        let is_impatient = self.is_impatient;
-        match found {
-            Ok(slot) => Box::pin(async move {
-                let call = IncomingCall { source: Some(source), is_impatient, ..IncomingCall::new(slot, request) };
-                Ok(incoming::serve_local(call).await)
-            }),
-            Err(status) => Box::pin(async move { Ok(status.into_http()) }),
-        }
+        self.send(request, Upload::Trusted)
     }
 }

@@ -10,8 +10,10 @@
 //! The fast path makes the first attempt of a small unary call whose module is where this node expects it. The general
 //! path, [`IncomingCall::serve`](super::incoming::IncomingCall::serve), takes over from each result but a message: it
 //! reads a longer answer, looks for the module, or repeats the call. This file is the calling end, and [`serving`] the
-//! other. A request to a web module has a fast path of its own, in [`page`].
+//! other. A request of HTTP whose module is on this node takes the same short cut: [`here`] for a call, and [`page`] for a
+//! request to a web module.
 
+pub(crate) mod here;
 pub(crate) mod page;
 pub(crate) mod serving;
 #[cfg(test)]
@@ -58,7 +60,7 @@ use crate::{
 };
 
 /// The result of an attempt that has sent nothing.
-const NOT_SENT: Attempt = Attempt::NotRun(Retry::AtOnce);
+pub(super) const NOT_SENT: Attempt = Attempt::NotRun(Retry::AtOnce);
 
 /// The host for the first attempt of a call that begins at this node.
 pub(crate) struct FastPath<'a> {
@@ -72,16 +74,28 @@ pub(crate) struct FastPath<'a> {
     context: CallContext,
 }
 
-/// Returns whether calls of a method are forwarded on the fast path, as far as that is known before they are made.
-pub(crate) fn passes_on(slot: &Slot, path: &str) -> bool {
-    let method = slot.service.deliveries.of(path);
-    matches!(&**slot.target(), Target::Hosts(hosts) if takes_fast_path(hosts, method))
+/// Returns whether a client's call should begin in the task of its connection. That costs less for a call that is only
+/// forwarded, and for one that is answered at once.
+pub(crate) fn begins_inline(slot: &Slot, path: &str, method: MethodDelivery) -> bool {
+    match &**slot.target() {
+        Target::Hosts(hosts) => takes_fast_path(hosts, method),
+        // The call leaves the task if its shard turns out to be here, and its method is slow.
+        Target::Split => is_direct(method),
+        Target::Local(_) => slot.service.quickness(path).is_some_and(|method| method.is_quick()),
+        _ => false,
+    }
+}
+
+/// Returns whether a method can be called without its tonic server. Only the general path reaches the answers that an
+/// instance keeps.
+pub(super) fn is_direct(method: MethodDelivery) -> bool {
+    method.unary && method.delivery != Delivery::Dedupe
 }
 
 /// Returns whether calls of a method may take the fast path. If one of the hosts is this node, the general path chooses
-/// the host: to choose twice would favour the others. Only the general path reaches the answers that an instance keeps.
+/// the host: to choose twice would favour the others.
 fn takes_fast_path(hosts: &Hosts, method: MethodDelivery) -> bool {
-    hosts.here.is_none() && method.unary && method.delivery != Delivery::Dedupe
+    hosts.here.is_none() && is_direct(method)
 }
 
 impl<'a> FastPath<'a> {

@@ -1,7 +1,7 @@
 //! Serves calls that arrive as gRPC requests, and answers them with gRPC responses.
 //!
 //! ```text
-//!                            ┌─ small, and its module is on another node ─▶ forward ──┐
+//!                            ┌─ unary ─▶ the fast path, here or to another node ──────┐
 //! request ─▶ begin ─▶ receive                                                         ├─▶ response
 //!                            └─ any other call ─▶ dispatch, to wherever its module is ┘
 //! ```
@@ -20,13 +20,13 @@ use tokio::time::{Instant, sleep};
 use tonic::{Code, Status, body::Body};
 
 use super::{
-    attempt::{Answer, Attempt, Retry},
+    attempt::{Answer, Attempt},
     dispatch::{
         Dispatch,
         response::{self, CallBody},
     },
     ending::{InFlight, LAST_WORDS},
-    fast_path::FastPath,
+    fast_path::{FastPath, NOT_SENT, here::LocalAttempt, is_direct},
     memory::Reservation,
     shard::{Address, first_message, key_field::Lookup},
     slot::Slot,
@@ -42,14 +42,15 @@ use crate::{
         deadline, delivery,
         error::CallError,
         headers::{self, CALL_ID},
-        message::{Request, Response, code_in},
+        message::{PREFIX, Request, Response, code_in},
         origin::Origin,
         web::Page,
     },
+    host::{admission::AdmissionRequest, fair_queue::Claim},
     link::frame,
     machine::{StreamExecutor, end_stream_at},
     observe::{
-        figures::Source,
+        figures::{Locality, Source},
         observation::{CallStart, Observation},
         recorder::{CallLocation, CallRecorder},
     },
@@ -90,6 +91,16 @@ struct CallTerms {
     deadline: Option<Instant>,
     /// The id by which the caller can repeat the call.
     call_id: Option<HeaderValue>,
+}
+
+/// The facts of a call that goes on to the general path.
+struct ReceivedCall {
+    path: PathAndQuery,
+    method: MethodDelivery,
+    terms: CallTerms,
+    recorder: CallRecorder,
+    address: Option<Address>,
+    requests: Option<Arc<RequestStream>>,
 }
 
 impl IncomingCall {
@@ -147,76 +158,88 @@ impl IncomingCall {
             let first = match (first, address) {
                 (Some(first), _) => *first,
                 (None, None | Some(Address::Key(_))) => {
-                    self.forward(method, context, deadline, recorder.location()).await
+                    self.attempt(path.path(), method, context, deadline, recorder.location()).await
                 }
                 // The fast path can't tell the next node a range.
-                (None, Some(Address::Any(_) | Address::Each(_))) => Ok(Attempt::NotRun(Retry::AtOnce)),
+                (None, Some(Address::Any(_) | Address::Each(_))) => Ok(NOT_SENT),
             };
-            let first = match first {
+            match first {
                 Ok(Attempt::Message(fields, message)) => {
                     recorder.close(Code::Ok);
-                    return frame::message(fields, message, self.in_flight);
+                    frame::message(fields, message, self.in_flight)
                 }
-                first => first.map(|attempt| attempt.into_answer().ok()).transpose(),
-            };
-            let mut ongoing = None;
-            let answer = match first {
-                Some(ended) if method.delivery == Delivery::Once => ended,
                 first => {
-                    // A module may compute for long, so the call leaves the task of its connection.
-                    if let Some(streams) = self.streams.take() {
-                        streams.leave().await;
-                    }
-                    let (goes_on, ended) = request_stream::ongoing();
-                    ongoing = Some(goes_on);
-                    let request = self.request.map(|body| Body::new(request_stream::ResettingBody::new(body, ended)));
-                    let call = Dispatch {
-                        slot: &self.slot,
-                        path: path.path(),
-                        method,
-                        context,
-                        origin: self.origin,
-                        arrival: self.arrival,
-                        location: recorder.location(),
-                        address,
-                        is_impatient: self.is_impatient,
-                    };
-                    deadline::within(deadline, pin!(call.answer(request, first.map(Box::new)))).await
+                    let terms = CallTerms { context, deadline, call_id };
+                    let first = first.map(|attempt| attempt.into_answer().ok()).transpose();
+                    // The rest is boxed, so that calls of the fast path do not carry its size.
+                    Box::pin(self.dispatch(ReceivedCall { path, method, terms, recorder, address, requests }, first))
+                        .await
                 }
-            };
-            let answer = requests.as_deref().and_then(RequestStream::fault).map_or(answer, Err);
-            let Answer { mut response, pass, from, shard } = match answer {
-                Ok(answer) => answer,
-                Err(status) => return refuse(status, &mut recorder, call_id),
-            };
-            let slot = shard.unwrap_or(self.slot);
-            if let Some(pass) = &pass
-                && self.arrival.hops > 0
-            {
-                headers::write_epoch(response.headers_mut(), pass.epoch(), slot.shard().fence());
             }
-            let of_node = headers::is_of_a_node(response.headers());
-            let may_be_endless = read_head(&slot, response.headers_mut(), &mut recorder);
-            let passes_through = from.is_some() && !method.unary;
-            if let Some(in_flight) = self.in_flight.as_mut().filter(|_| passes_through && may_be_endless) {
-                in_flight.pass_through();
-            }
-            let response = response.map(|body| {
-                let mut body = CallBody::new(body, slot, path, context);
-                body.from = from;
-                body.passes_through = passes_through;
-                body.may_be_endless = may_be_endless;
-                body.pass = pass;
-                body.ongoing = ongoing;
-                body.requests = requests;
-                body.in_flight = self.in_flight;
-                body.client = self.client;
-                body.recorder = Some(recorder);
-                Body::new(body)
-            });
-            let response = with_call_id(response, call_id.filter(|_| of_node));
-            if method.unary && self.origin == Origin::Client { response::drain(response).await } else { response }
         }
+    }
+
+    /// Takes over from the fast path. `first` is the end of its attempt, if the module may have run.
+    async fn dispatch(mut self, call: ReceivedCall, first: Option<Result<Answer, Status>>) -> Response {
+        let ReceivedCall { path, method, terms, mut recorder, address, requests } = call;
+        let CallTerms { context, deadline, call_id } = terms;
+        let mut ongoing = None;
+        let answer = match first {
+            Some(ended) if method.delivery == Delivery::Once || self.arrival.hops > 0 => ended,
+            first => {
+                // A module may compute for long, so the call leaves the task of its connection.
+                if let Some(streams) = self.streams.take() {
+                    streams.leave().await;
+                }
+                let (goes_on, ended) = request_stream::ongoing();
+                ongoing = Some(goes_on);
+                let request = self.request.map(|body| Body::new(request_stream::ResettingBody::new(body, ended)));
+                let call = Dispatch {
+                    slot: &self.slot,
+                    path: path.path(),
+                    method,
+                    context,
+                    origin: self.origin,
+                    arrival: self.arrival,
+                    location: recorder.location(),
+                    address,
+                    is_impatient: self.is_impatient,
+                };
+                deadline::within(deadline, pin!(call.answer(request, first.map(Box::new)))).await
+            }
+        };
+        let answer = requests.as_deref().and_then(RequestStream::fault).map_or(answer, Err);
+        let Answer { mut response, pass, from, shard } = match answer {
+            Ok(answer) => answer,
+            Err(status) => return refuse(status, &mut recorder, call_id),
+        };
+        let slot = shard.unwrap_or(self.slot);
+        if let Some(pass) = &pass
+            && self.arrival.hops > 0
+        {
+            headers::write_epoch(response.headers_mut(), pass.epoch(), slot.shard().fence());
+        }
+        let of_node = headers::is_of_a_node(response.headers());
+        let may_be_endless = read_head(&slot, response.headers_mut(), &mut recorder);
+        let passes_through = from.is_some() && !method.unary;
+        if let Some(in_flight) = self.in_flight.as_mut().filter(|_| passes_through && may_be_endless) {
+            in_flight.pass_through();
+        }
+        let response = response.map(|body| {
+            let mut body = CallBody::new(body, slot, path, context);
+            body.from = from;
+            body.passes_through = passes_through;
+            body.may_be_endless = may_be_endless;
+            body.pass = pass;
+            body.ongoing = ongoing;
+            body.requests = requests;
+            body.in_flight = self.in_flight;
+            body.client = self.client;
+            body.recorder = Some(recorder);
+            Body::new(body)
+        });
+        let response = with_call_id(response, call_id.filter(|_| of_node));
+        if method.unary && self.origin == Origin::Client { response::drain(response).await } else { response }
     }
 
     fn recorder(&mut self, path: &str, method: MethodDelivery) -> CallRecorder {
@@ -232,7 +255,7 @@ impl IncomingCall {
         method: MethodDelivery,
         recorder: &mut CallRecorder,
     ) -> Result<CallTerms, CallError> {
-        let timeout = self.request.headers().get(deadline::HEADER).map(HeaderValue::as_bytes);
+        let timeout = self.request.headers().get(deadline::NAME).map(HeaderValue::as_bytes);
         // A module's call inherits the current call context. A call from another node, or of a known client, brings its
         // own.
         let (context, deadline) = match (self.arrival.hops, self.arrival.baggage) {
@@ -271,10 +294,14 @@ impl IncomingCall {
         deadline: Option<Instant>,
     ) -> Result<(Option<Reservation>, Option<Arc<RequestStream>>), Status> {
         match mem::take(&mut self.upload) {
-            Upload::Trusted => Ok((None, None)),
+            known @ (Upload::Trusted | Upload::Whole(_)) => {
+                self.upload = known;
+                Ok((None, None))
+            }
             Upload::Message(mut message) => {
                 let (message, reservation) = deadline::within(deadline, Pin::new(&mut message)).await?;
-                *self.request.body_mut() = Body::new(Full::new(message));
+                *self.request.body_mut() = Body::new(Full::new(message.clone()));
+                self.upload = Upload::Whole(message);
                 if let Some(in_flight) = &mut self.in_flight {
                     in_flight.run();
                 }
@@ -302,7 +329,10 @@ impl IncomingCall {
                 Address::Any(self.arrival.range.map_or_else(|| self.slot.near_hash(), |range| range.first()))
             }
             Lookup::Key(reader) => {
-                let message = first_message::peek(&mut self.request, router.max_message).await?;
+                let message = match &self.upload {
+                    Upload::Whole(whole) if whole.len() - PREFIX <= router.max_message => Some(whole.slice(PREFIX..)),
+                    _ => first_message::peek(&mut self.request, router.max_message).await?,
+                };
                 let key = reader.read(&message.ok_or_else(|| reader.fault("is missing: the call has no message"))?)?;
                 // A handle that has found the shard has counted the key too.
                 if self.arrival.hops == 0 && !self.slot.module().is_shard() {
@@ -317,25 +347,40 @@ impl IncomingCall {
         Ok(Some(address))
     }
 
-    /// Sends a small call that begins at this node straight to the node that serves its module.
-    async fn forward(
+    /// Makes the first attempt on the fast path, if the call can take it.
+    async fn attempt(
         &mut self,
+        path: &str,
         method: MethodDelivery,
         context: CallContext,
         deadline: Option<Instant>,
         location: &CallLocation,
     ) -> Result<Attempt, Status> {
-        let hosts = match &**self.slot.target() {
-            Target::Hosts(hosts) if self.arrival.hops == 0 => Some(Arc::clone(hosts)),
-            _ => None,
+        let Self { slot, request, arrival, origin, streams, .. } = self;
+        let upload = mem::take(&mut self.upload);
+        let is_forwarded = arrival.hops > 0;
+        let hosts = match &**slot.target() {
+            Target::Hosts(hosts) if !is_forwarded => Some(Arc::clone(hosts)),
+            Target::Local(_) if is_direct(method) => None,
+            _ => return Ok(NOT_SENT),
         };
-        match hosts.as_ref().and_then(|hosts| FastPath::to(&self.slot, hosts, method, context)) {
-            Some(path) => {
-                deadline::within(deadline, pin!(path.forward(&mut self.request, self.arrival.requester, location)))
-                    .await
-            }
-            None => Ok(Attempt::NotRun(Retry::AtOnce)),
+        if let Some(hosts) = hosts {
+            let Some(path) = FastPath::to(slot, &hosts, method, context) else { return Ok(NOT_SENT) };
+            return deadline::within(deadline, pin!(path.forward(request, arrival.requester, location))).await;
         }
+        let Upload::Whole(message) = upload else { return Ok(NOT_SENT) };
+        let admission = AdmissionRequest {
+            shard: slot.shard(),
+            path,
+            context,
+            origin: *origin,
+            claim: Claim { requester: arrival.requester, is_stream: false },
+            locality: Locality::Local,
+            location,
+        };
+        let may_repeat = method.delivery != Delivery::Once && !is_forwarded;
+        let attempt = LocalAttempt { slot, admission, message, is_forwarded, may_repeat };
+        deadline::within(deadline, pin!(attempt.make(request, streams))).await
     }
 }
 

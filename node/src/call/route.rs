@@ -11,14 +11,13 @@ pub(crate) mod transport;
 use std::{pin::pin, sync::Arc};
 
 use arc_swap::Guard;
-use futures_util::future::BoxFuture;
+use futures_util::{TryFutureExt as _, future::BoxFuture};
 use http::uri::PathAndQuery;
 use outpost_proto::{id::ModuleName, shard::AsKey};
 use prost::Message;
 use tokio::time::Instant;
 use tonic::{
-    Code, Extensions, Request, Response, Status, client::Grpc, codec::Codec, codegen::tokio_stream::Stream,
-    metadata::MetadataMap,
+    Code, Extensions, Request, Response, Status, codec::Codec, codegen::tokio_stream::Stream, metadata::MetadataMap,
 };
 
 use super::{
@@ -50,7 +49,7 @@ use crate::{
     observe::{figures::sample, interceptor::Interceptors, observation::Observation, recorder::CallRecorder},
     security::CallingModule,
 };
-use transport::{Transport, Way};
+use transport::{SlotWay, Transport, Way};
 
 /// A method of a service's local trait.
 pub(crate) type Method<L, Req, Res> = for<'a> fn(&'a L, Req) -> CallFuture<'a, Res>;
@@ -206,8 +205,8 @@ impl Route {
             let response = call.direct(|| direct(service, request)).await?;
             return Ok(response.map(|stream| call.streaming(call.local_stream(stream), None)));
         }
-        let response = call.over_wire(call.way(), request, None, async move |mut grpc, request| {
-            grpc.server_streaming(request, PathAndQuery::from_static(path), codec).await
+        let response = call.over_wire(call.way(), request, None, async move |transport, request| {
+            transport.client().await?.server_streaming(request, PathAndQuery::from_static(path), codec).await
         });
         Ok(response.await?.map(|stream| call.streaming(StreamSource::Wire(Box::new(stream)), None)))
     }
@@ -237,8 +236,8 @@ impl Route {
             let request = request.map(|messages| request_stream::streaming(messages, ended));
             return call.direct(|| direct(service, request)).await;
         }
-        call.over_wire(call.way(), request, Some(ended), async move |mut grpc, request| {
-            grpc.client_streaming(request, PathAndQuery::from_static(path), codec).await
+        call.over_wire(call.way(), request, Some(ended), async move |transport, request| {
+            transport.client().await?.client_streaming(request, PathAndQuery::from_static(path), codec).await
         })
         .await
     }
@@ -269,8 +268,8 @@ impl Route {
             let response = call.direct(|| direct(service, request)).await?;
             return Ok(response.map(|stream| call.streaming(call.local_stream(stream), Some(ongoing))));
         }
-        let response = call.over_wire(call.way(), request, Some(ended), async move |mut grpc, request| {
-            grpc.streaming(request, PathAndQuery::from_static(path), codec).await
+        let response = call.over_wire(call.way(), request, Some(ended), async move |transport, request| {
+            transport.client().await?.streaming(request, PathAndQuery::from_static(path), codec).await
         });
         Ok(response.await?.map(|stream| call.streaming(StreamSource::Wire(Box::new(stream)), Some(ongoing))))
     }
@@ -338,7 +337,10 @@ impl HandleCall<'_> {
         Res: Send + Sync + 'static,
         C: Codec<Encode = Req, Decode = Res> + Send + 'static,
     {
-        self.unary_by(self.way(), request, codec)
+        // The future is boxed, so that direct calls do not carry its size.
+        Box::pin(self.over_wire(self.way(), request, None, async move |transport, request| {
+            transport.client().await?.unary(request, PathAndQuery::from_static(self.path), codec).await
+        }))
     }
 
     /// Makes the call as [`HandleCall::unary`] does, for messages of prost. A call to a module on another node takes the
@@ -354,7 +356,7 @@ impl HandleCall<'_> {
     ) -> BoxFuture<'c, Result<Response<Res>, Status>>
     where
         L: ?Sized + Send + Sync + 'static,
-        Req: Message + 'static,
+        Req: Message + Default + 'static,
         Res: Message + Default + 'static,
         C: Codec<Encode = Req, Decode = Res> + Send + 'static,
     {
@@ -375,12 +377,12 @@ impl HandleCall<'_> {
             });
         }
         Box::pin(async move {
-            let Some(path) = self.fast_path() else { return self.unary(request, codec).await };
+            let Some(path) = self.fast_path() else { return self.message_by(self.way(), request, codec).await };
             let mut recorder = self.send(request.metadata_mut());
             let result =
                 deadline::within(self.deadline, pin!(path.call(self.path, &request, recorder.location()))).await;
             let Ok(Attempt::Message(fields, body)) = result else {
-                return self.unary_by(self.take_over(recorder, result), request, codec).await;
+                return self.message_by(self.take_over(recorder, result), request, codec).await;
             };
             // tonic's client gives the same status.
             let message = Res::decode(body.slice(PREFIX..)).map_err(|error| Status::internal(error.to_string()));
@@ -417,24 +419,24 @@ impl HandleCall<'_> {
 
     fn through_slot(&self, first_attempt: Option<Box<FirstAttempt>>) -> Way {
         let observation = self.observation.clone();
-        Way::Slot { slot: Arc::clone(self.slot), source: self.route.source(), observation, first_attempt }
+        Way::Slot(SlotWay { slot: Arc::clone(self.slot), source: self.route.source(), observation, first_attempt })
     }
 
-    /// Makes a unary call through a tonic client. The future is boxed, so that direct calls do not carry its size.
-    fn unary_by<'c, Req, Res, C>(
+    /// Makes a unary call on the general path. The future is boxed, so that the fast path does not carry its size.
+    fn message_by<'c, Req, Res, C>(
         &'c self,
         way: Way,
         request: Request<Req>,
         codec: C,
     ) -> BoxFuture<'c, Result<Response<Res>, Status>>
     where
-        Req: Send + Sync + 'static,
-        Res: Send + Sync + 'static,
+        Req: Message + Default + 'static,
+        Res: Message + Default + 'static,
         C: Codec<Encode = Req, Decode = Res> + Send + 'static,
     {
-        Box::pin(self.over_wire(way, request, None, async move |mut grpc, request| {
-            grpc.unary(request, PathAndQuery::from_static(self.path), codec).await
-        }))
+        Box::pin(
+            self.over_wire(way, request, None, move |transport, request| transport.message(self.path, request, codec)),
+        )
     }
 
     fn local_stream<T>(&self, stream: BoxStream<T>) -> StreamSource<T> {
@@ -460,13 +462,13 @@ impl HandleCall<'_> {
         }
     }
 
-    /// Makes the call through a tonic client: within this process if the service is here, but can't be called directly.
+    /// Makes the call as a request of gRPC: within this process if the service is here, but can't be called directly.
     async fn over_wire<Req, T, F>(
         &self,
         way: Way,
         mut request: Request<Req>,
         ended: Option<CallEnd>,
-        call: impl FnOnce(Grpc<Transport>, Request<Req>) -> F,
+        call: impl FnOnce(Transport, Request<Req>) -> F,
     ) -> Result<Response<T>, Status>
     where
         F: Future<Output = Result<Response<T>, Status>>,
@@ -476,13 +478,7 @@ impl HandleCall<'_> {
             deadline::write(deadline, request.metadata_mut().as_mut());
         }
         Trace::pass_on(self.context.baggage, request.metadata_mut());
-        // A module of the same program is trusted to send messages of a reasonable size. The direct path has no limit
-        // either.
-        let mut grpc = Grpc::new(Transport { way, ended }).max_decoding_message_size(usize::MAX);
-        let mut call = Box::pin(async move {
-            grpc.ready().await.map_err(Status::from_error)?;
-            call(grpc, request).await.map_err(late_not_cancelled)
-        });
+        let mut call = Box::pin(call(Transport { way, ended }, request).map_err(late_not_cancelled));
         let answer = deadline::within(self.deadline, call.as_mut()).await;
         self.outcome(answer.as_ref().map_or_else(Status::code, |_| Code::Ok));
         let mut response = answer?;

@@ -1,11 +1,14 @@
 //! The facts that the shards of one service share.
 
-use std::sync::Arc;
+use std::{
+    collections::HashMap,
+    sync::{Arc, OnceLock},
+};
 
 use outpost_proto::options::MethodDelivery;
 use tonic::Code;
 
-use super::retry::RetryBudget;
+use super::{quickness::Quickness, retry::RetryBudget};
 use crate::{
     context::{
         delivery::Deliveries,
@@ -31,12 +34,33 @@ pub(crate) struct ServiceFacts {
     /// Whether this is the service of a web module.
     pub(crate) is_web: bool,
     observer: Arc<ModuleObserver>,
+    /// The record of each unary method, once the methods are known.
+    quickness: OnceLock<HashMap<String, Arc<Quickness>, foldhash::fast::FixedState>>,
 }
 
 impl ServiceFacts {
     pub(crate) fn new(name: String, observer: Arc<ModuleObserver>) -> Arc<Self> {
         let is_web = web::is_service(&name);
-        Arc::new(Self { deliveries: Deliveries::known(&name), name, retries: RetryBudget::default(), is_web, observer })
+        let deliveries = Deliveries::known(&name);
+        Arc::new(Self {
+            deliveries,
+            name,
+            retries: RetryBudget::default(),
+            is_web,
+            observer,
+            quickness: OnceLock::new(),
+        })
+    }
+
+    /// Returns the record of a unary method.
+    #[inline]
+    pub(crate) fn quickness(&self, path: &str) -> Option<&Arc<Quickness>> {
+        if let Some(methods) = self.quickness.get() {
+            return methods.get(path);
+        }
+        let paths = Some(self.deliveries.paths()).filter(|paths| !paths.is_empty())?;
+        let unary = paths.into_iter().filter(|path| self.deliveries.of(path).unary);
+        self.quickness.get_or_init(|| unary.map(|path| (path, Arc::default())).collect()).get(path)
     }
 
     /// Counts a direct call that an instance here has admitted, and that has failed.

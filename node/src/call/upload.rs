@@ -20,6 +20,8 @@ pub(crate) enum Upload {
     Trusted,
     /// The only message, with its prefix and its room in memory. The call takes nothing scarce before it is there.
     Message(BoxFuture<'static, Result<(Bytes, Reservation), Status>>),
+    /// The only message, once it has come. The body of the request has it too.
+    Whole(Bytes),
     /// The body of the request has them, and may turn out to have a fault.
     Stream(Arc<RequestStream>),
 }

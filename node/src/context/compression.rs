@@ -6,6 +6,8 @@ use flate2::bufread::{MultiGzDecoder, ZlibDecoder};
 
 use super::error::CallError;
 
+/// The header that names the encoding of a request or an answer. A name that is a constant is not parsed for each call.
+pub(crate) const ENCODING: http::HeaderName = http::HeaderName::from_static("grpc-encoding");
 /// The names of the encodings, for the header `grpc-accept-encoding`.
 pub(crate) const ENCODINGS: &str = "gzip,deflate,zstd,identity";
 

@@ -2,7 +2,7 @@
 
 use std::{future::poll_fn, pin::Pin, task::Poll, time::Duration};
 
-use http::{HeaderMap, HeaderValue};
+use http::{HeaderMap, HeaderName, HeaderValue};
 use tokio::{
     task::coop::unconstrained,
     time::{Instant, sleep_until},
@@ -11,6 +11,8 @@ use tokio::{
 use super::{CallContext, error::CallError};
 
 pub(crate) const HEADER: &str = "grpc-timeout";
+/// The same as a name of HTTP, which is not parsed again for each call.
+pub(crate) const NAME: HeaderName = HeaderName::from_static(HEADER);
 
 /// Returns how long the call that is being served may still take, or `None` if it has no deadline.
 ///

@@ -31,6 +31,9 @@ pub(crate) fn size(headers: &HeaderMap) -> usize {
 /// Removes the headers that only nodes may write. The call's id stays, since the caller may choose it. The mark of a
 /// repeat stays with the id: a false one can only keep its own call from running.
 pub(crate) fn strip_request(headers: &mut HeaderMap) {
+    if !headers.keys().any(is_ours) {
+        return;
+    }
     // Several ids are as wrong as one that is not valid, and whoever reads them should see that.
     let ids: Vec<HeaderValue> = headers.get_all(CALL_ID).iter().cloned().collect();
     let repeat = if ids.is_empty() { None } else { headers.remove(REPEAT) };
@@ -56,11 +59,14 @@ pub(crate) fn take_repeat(headers: &mut HeaderMap) -> Option<Epoch> {
 /// Removes the headers that only nodes may write. A client that sends them lies. A module sends them by accident, for
 /// example when it returns the status of a call that it made.
 pub(crate) fn strip(headers: &mut HeaderMap) {
-    let ours: Vec<HeaderName> =
-        headers.keys().filter(|name| name.as_str().starts_with(keys::PREFIX)).cloned().collect();
+    let ours: Vec<HeaderName> = headers.keys().filter(|name| is_ours(name)).cloned().collect();
     for name in ours {
         headers.remove(name);
     }
+}
+
+fn is_ours(name: &HeaderName) -> bool {
+    name.as_str().starts_with(keys::PREFIX)
 }
 
 /// Returns whether the module did not run, and another try may find it running. Any status but UNAVAILABLE, such as that of

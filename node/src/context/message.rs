@@ -2,8 +2,9 @@
 
 use std::sync::Arc;
 
-use bytes::{Buf as _, BufMut, Bytes};
+use bytes::{Buf as _, BufMut, Bytes, BytesMut};
 use http::{HeaderMap, HeaderValue, StatusCode, header};
+use http_body::Frame;
 use http_body_util::{BodyExt as _, Full};
 use tonic::{Code, Status, body::Body};
 
@@ -32,14 +33,19 @@ impl Reply {
 
     /// Reads a response to its end.
     pub(crate) async fn read(response: Response) -> Self {
-        let (parts, body) = response.into_parts();
-        match body.collect().await {
-            Ok(collected) => {
-                let trailers = collected.trailers().cloned();
-                Self { status: parts.status, headers: parts.headers, body: collected.to_bytes(), trailers }
+        let (parts, mut frames) = response.into_parts();
+        let mut body = Bytes::new();
+        let mut trailers = None;
+        while trailers.is_none()
+            && let Some(frame) = frames.frame().await
+        {
+            match frame.map(Frame::into_data) {
+                Ok(Ok(data)) => append(&mut body, data),
+                Ok(Err(frame)) => trailers = frame.into_trailers().ok(),
+                Err(status) => return Self::of(status),
             }
-            Err(status) => Self::of(status),
         }
+        Self { status: parts.status, headers: parts.headers, body, trailers }
     }
 
     pub(crate) fn response(&self) -> Response {
@@ -77,7 +83,7 @@ pub(crate) fn resetting(mut status: Status) -> Status {
 
 /// Returns the gRPC code in the headers of an answer, or in its trailers.
 pub(crate) fn code_in(headers: &HeaderMap) -> Option<Code> {
-    headers.get("grpc-status").map(|code| Code::from_bytes(code.as_bytes()))
+    headers.get(Status::GRPC_STATUS).map(|code| Code::from_bytes(code.as_bytes()))
 }
 
 /// The size of the prefix of a gRPC message, in bytes: a flag for compression, and the length.
@@ -87,6 +93,31 @@ pub(crate) const PREFIX: usize = 5;
 pub(crate) fn put_prefix(size: usize, to: &mut impl BufMut) {
     to.put_u8(0);
     to.put_u32(u32::try_from(size).unwrap_or(u32::MAX));
+}
+
+/// The most bytes that are set aside for a message only because its prefix announces them.
+const MAX_ANNOUNCED: usize = 4 << 20;
+
+/// Appends a part of an answer. The first part is not copied if it is all, and the first message is copied only once.
+pub(crate) fn append(read: &mut Bytes, data: Bytes) {
+    if read.is_empty() {
+        *read = data;
+        return;
+    }
+    let announced = framed_size(read).unwrap_or_default().min(MAX_ANNOUNCED);
+    let mut both = BytesMut::from(std::mem::take(read));
+    both.reserve(announced.saturating_sub(both.len()));
+    both.extend_from_slice(&data);
+    *read = both.freeze();
+}
+
+/// Encodes a message, after its prefix.
+pub(crate) fn prefixed(message: &impl prost::Message) -> Bytes {
+    let length = message.encoded_len();
+    let mut bytes = Vec::with_capacity(PREFIX + length);
+    put_prefix(length, &mut bytes);
+    message.encode(&mut bytes).expect("there is room for the message");
+    bytes.into()
 }
 
 /// Returns the size of the first message in `bytes` with its prefix, once the prefix is there.

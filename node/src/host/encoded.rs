@@ -2,17 +2,13 @@
 
 use std::{pin::Pin, sync::Arc};
 
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use prost::Message;
 use tonic::{Request, Response, Status};
 
 use super::{bulkhead::crossing::Crossing, execution::Work};
-use crate::context::{
-    direct_answer::CallFuture,
-    error::CallError,
-    message::{PREFIX, put_prefix},
-};
+use crate::context::{direct_answer::CallFuture, error::CallError, message::prefixed};
 
 /// The future of an answer whose message is encoded.
 pub type EncodedFuture<'a> = Pin<Box<dyn Future<Output = Result<Response<Bytes>, Status>> + Send + 'a>>;
@@ -69,15 +65,6 @@ where
 /// Returns the answer for a path that names no unary method of the service.
 pub fn carry_nothing<'a>() -> EncodedFuture<'a> {
     Box::pin(std::future::ready(Err(Status::unimplemented(""))))
-}
-
-/// Encodes a message, after its gRPC prefix.
-fn prefixed(message: &impl Message) -> Bytes {
-    let length = message.encoded_len();
-    let mut bytes = BytesMut::with_capacity(PREFIX + length);
-    put_prefix(length, &mut bytes);
-    message.encode(&mut bytes).expect("there is room for the message");
-    bytes.freeze()
 }
 
 #[cfg(test)]

@@ -4,6 +4,7 @@ use std::{any::Any, sync::Arc};
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
+use http::HeaderMap;
 use tonic::body::Body;
 use tower::ServiceExt as _;
 
@@ -97,19 +98,29 @@ impl Local {
         self.direct.as_ref()?.local.downcast_ref()
     }
 
-    /// Returns the service's methods on encoded messages, if they are known and take a message of `size` bytes.
-    pub(crate) fn encoded(&self, size: usize) -> Option<&Arc<dyn EncodedService>> {
-        let (service, most) = self.direct.as_ref()?.encoded.as_ref()?;
-        (size <= *most).then_some(service)
+    /// Returns the service's methods on encoded messages, if they are known. Returns `None` for a request that needs the
+    /// tonic server: only that refuses a message for its `size`, and compresses an answer.
+    pub(crate) fn encoded(&self, size: usize, headers: &HeaderMap) -> Option<&Arc<dyn EncodedService>> {
+        let EncodedMethods { service, most, compresses } = self.direct.as_ref()?.encoded.as_ref()?;
+        let is_compressed = *compresses && headers.contains_key("grpc-accept-encoding");
+        (size <= *most && !is_compressed).then_some(service)
     }
+}
+
+#[derive(Clone)]
+struct EncodedMethods {
+    service: Arc<dyn EncodedService>,
+    /// The size of the largest message that the server takes.
+    most: usize,
+    /// Whether the server compresses answers for the clients that accept that.
+    compresses: bool,
 }
 
 /// An `Arc` of a service's generated, object-safe trait.
 #[derive(Clone)]
 pub struct Direct {
     local: Arc<dyn Any + Send + Sync>,
-    /// The methods on encoded messages, and the size of the largest message that they take.
-    encoded: Option<(Arc<dyn EncodedService>, usize)>,
+    encoded: Option<EncodedMethods>,
 }
 
 impl Direct {
@@ -119,10 +130,10 @@ impl Direct {
         Self { local: Arc::new(local), encoded: None }
     }
 
-    /// Adds the service's methods on encoded messages. They take messages of at most `most` bytes.
+    /// Adds the service's methods on encoded messages. Their server takes messages of at most `most` bytes, and may compress.
     #[must_use]
-    pub fn carrying(self, service: Arc<dyn EncodedService>, most: Option<usize>) -> Self {
-        Self { encoded: Some((service, most.unwrap_or(usize::MAX))), ..self }
+    pub fn carrying(self, service: Arc<dyn EncodedService>, most: Option<usize>, compresses: bool) -> Self {
+        Self { encoded: Some(EncodedMethods { service, most: most.unwrap_or(usize::MAX), compresses }), ..self }
     }
 }
 

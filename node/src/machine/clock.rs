@@ -30,6 +30,12 @@ pub(crate) fn cpu() -> Duration {
     rustix::time::clock_gettime(rustix::time::ClockId::ProcessCPUTime).try_into().unwrap_or_default()
 }
 
+/// Returns the CPU time of this thread.
+#[cfg(target_os = "linux")]
+pub(super) fn cpu_of_thread() -> Duration {
+    rustix::time::clock_gettime(rustix::time::ClockId::ThreadCPUTime).try_into().unwrap_or_default()
+}
+
 /// Returns the time since some moment. It never goes back, and excludes the time for which the machine was suspended.
 pub(crate) fn monotonic() -> Duration {
     #[cfg(feature = "simulation")]

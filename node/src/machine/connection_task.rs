@@ -40,6 +40,8 @@ const MAX_TURNS: usize = 64;
 const MAX_TIME: Duration = Duration::from_micros(500);
 /// Maximum number of polls of a future that itself waits for other tasks to have their turn.
 const TURNS_AWAITING: usize = 4;
+/// Once this many streams have ended, their answers go out. So the client has something to do while the others run.
+const SLICE: usize = 32;
 
 /// Polls a future again at once if it was woken while it was polled, without the scheduler.
 pub(crate) struct PollLoop {
@@ -55,6 +57,8 @@ pub(crate) struct YieldOnce(Arc<YieldState>);
 #[derive(Debug, Default)]
 struct YieldState {
     none: AtomicBool,
+    /// Whether the next wait is left out.
+    is_in_a_hurry: AtomicBool,
     awaited: AtomicBool,
     waiter: AtomicWaker,
 }
@@ -65,9 +69,14 @@ impl YieldOnce {
         self.0.none.store(true, Ordering::Relaxed);
     }
 
+    /// Makes the next [`YieldOnce::wait`] return false: no other task has a part in what is to be sent.
+    pub(crate) fn hurry(&self) {
+        self.0.is_in_a_hurry.store(true, Ordering::Relaxed);
+    }
+
     /// Lets other tasks run before the calling future is polled again. Returns false if there is nobody to wait for.
     pub(crate) fn wait(&self, cx: &Context<'_>) -> bool {
-        if self.0.none.load(Ordering::Relaxed) {
+        if self.0.none.load(Ordering::Relaxed) || self.0.is_in_a_hurry.swap(false, Ordering::Relaxed) {
             return false;
         }
         self.0.waiter.register(cx.waker());
@@ -190,6 +199,7 @@ struct Executor {
     begun: Mutex<Vec<BoxFuture<'static, ()>>>,
     /// The place of a connection that begins on the control threads.
     relocation: Option<Arc<Relocation>>,
+    turn: YieldOnce,
 }
 
 debug_fields!(Executor { all });
@@ -210,6 +220,11 @@ impl StreamExecutor {
         for relocation in self.0.relocation.iter() {
             relocation.request();
         }
+    }
+
+    /// Returns the turn that the connection's writes wait for.
+    pub(crate) fn turn(&self) -> &YieldOnce {
+        &self.0.turn
     }
 
     fn destination(&self) -> Option<&Threads> {
@@ -319,7 +334,10 @@ impl<C: Future> Future for ConnectionTask<C> {
             }
             let staying = |stream| InlineStream { streams: this.streams.clone(), stream: Some(stream) };
             this.running.extend(this.streams.0.begun.lock().drain(..).map(staying));
-            while let Poll::Ready(Some(())) = this.running.poll_next_unpin(cx) {}
+            if (0..SLICE).all(|_| this.running.poll_next_unpin(cx) == Poll::Ready(Some(()))) {
+                cx.waker().wake_by_ref();
+                break;
+            }
             if this.streams.0.begun.lock().is_empty() {
                 break;
             }

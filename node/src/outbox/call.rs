@@ -6,10 +6,9 @@ use http_body_util::Full;
 use outpost_proto::shard::{AsKey, Key};
 use prost::Message;
 use tonic::{Status, body::Body, metadata::MetadataMap};
-use tower::ServiceExt as _;
 
 use crate::{
-    call::channel::Channel,
+    call::{channel::Channel, upload::Upload},
     context::{
         deadline,
         headers::TAKEN,
@@ -78,6 +77,7 @@ pub(crate) async fn attempt(channel: Channel, method: &str, request: &[u8], trac
     let mut body = BytesMut::with_capacity(message::PREFIX + request.len());
     message::put_prefix(request.len(), &mut body);
     body.extend_from_slice(request);
+    let body = body.freeze();
     let mut head = http::Request::post(method)
         .version(http::Version::HTTP_2)
         .header(http::header::CONTENT_TYPE, "application/grpc")
@@ -87,12 +87,12 @@ pub(crate) async fn attempt(channel: Channel, method: &str, request: &[u8], trac
     for (name, value) in [TRACEPARENT, TRACESTATE].into_iter().zip(values) {
         head = head.header(name, value);
     }
-    let mut request = match head.body(Body::new(Full::new(body.freeze()))) {
+    let mut request = match head.body(Body::new(Full::new(body.clone()))) {
         Ok(request) => request,
         Err(error) => return Status::internal(format!("the saved call is damaged: {error}")),
     };
     request.headers_mut().extend(fields);
-    let Ok(response) = channel.oneshot(request).await;
+    let Ok(response) = channel.send(request, Upload::Whole(body)).await;
     let reply = Reply::read(response).await;
     let status = Status::from_header_map(reply.trailers.as_ref().unwrap_or(&reply.headers));
     let mut status = status.unwrap_or_else(|| Status::unknown("the answer has no status"));

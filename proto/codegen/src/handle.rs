@@ -322,18 +322,26 @@ fn reach(names: &Names, carried: bool) -> Vec<Item> {
     let Names { server, service_trait, handle_mod, .. } = names;
     let carrying = carried.then(|| {
         quote! {
-            .carrying(
-                std::sync::Arc::new(OutpostLocal(std::sync::Arc::clone(&self.inner))),
-                self.max_decoding_message_size,
-            )
+            // Only the server itself refuses an answer for its size.
+            let direct = match self.max_encoding_message_size {
+                ::std::option::Option::Some(_) => direct,
+                ::std::option::Option::None => direct.carrying(
+                    std::sync::Arc::new(OutpostLocal(std::sync::Arc::clone(&self.inner))),
+                    self.max_decoding_message_size,
+                    !self.send_compression_encodings.is_empty(),
+                ),
+            };
         }
     });
     vec![parse_quote! {
         impl<T: #service_trait> ::outpost::codegen::Reach for #server<T> {
+            #[allow(clippy::let_and_return)]
             fn direct(&self) -> ::outpost::codegen::Direct {
                 let local: std::sync::Arc<dyn super::#handle_mod::Local> =
                     std::sync::Arc::new(OutpostLocal(std::sync::Arc::clone(&self.inner)));
-                ::outpost::codegen::Direct::new(local)#carrying
+                let direct = ::outpost::codegen::Direct::new(local);
+                #carrying
+                direct
             }
 
             fn with_limits(self, limits: &::outpost::codegen::Limits) -> Self {

@@ -185,6 +185,10 @@ impl CallBody {
                 if let (None, Some(trailers)) = (&self.from, frame.trailers_mut()) {
                     headers::strip(trailers);
                 }
+                // tonic's body may go on behind its trailers: see `findings/tonic-body-goes-on-after-trailers.sh`.
+                if frame.is_trailers() {
+                    panics::discard(self.slot.shard(), self.path.path(), self.body.take());
+                }
                 Poll::Ready(Some(Ok(frame)))
             }
             Ok(frame) => frame,

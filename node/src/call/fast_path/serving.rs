@@ -4,22 +4,23 @@ use std::{mem, pin::pin, sync::Arc};
 
 use arc_swap::Guard;
 use bytes::Bytes;
-use http::{HeaderMap, HeaderName, uri::PathAndQuery};
+use http::{HeaderMap, uri::PathAndQuery};
 use outpost_proto::{
     cluster::v1::{MuxAnswer, MuxCall, MuxOwner, mux_answer::Trailers},
     options::MethodDelivery,
     shard::AsKey as _,
-    v1::Delivery,
 };
 use tokio::time::{Duration, Instant};
 use tonic::{Code, Extensions, Request, Response, Status, body::Body, metadata::MetadataMap};
 
+use super::is_direct;
 use crate::{
     call::{dispatch::response::CallBody, shard::key_field::Lookup, slot::Slot, target::Target},
     context::{
         CallContext,
         call_path::CallPath,
         caller::BaggageGuard,
+        compression::ENCODING,
         deadline,
         direct_answer::{as_from_wire, strip_response},
         message::{self, PREFIX, Reply, message_of},
@@ -41,10 +42,6 @@ use crate::{
         recorder::CallRecorder,
     },
 };
-
-// A name that is a constant is not parsed again for each call.
-const TIMEOUT: HeaderName = HeaderName::from_static(deadline::HEADER);
-const ENCODING: HeaderName = HeaderName::from_static("grpc-encoding");
 
 /// The facts of a call that has come from another node.
 pub(crate) struct MuxRequest {
@@ -68,7 +65,7 @@ impl MuxRequest {
             return None;
         }
         // `frame::call` leaves the deadline in this field.
-        let timeout = fields.get(TIMEOUT).and_then(|timeout| deadline::of(Some(timeout.as_bytes()), None));
+        let timeout = fields.get(deadline::NAME).and_then(|timeout| deadline::of(Some(timeout.as_bytes()), None));
         let arrived = (head.timeout_us.is_some() || timeout.is_some()).then(Instant::now);
         let left = head.timeout_us.map(Duration::from_micros);
         let deadline = arrived.zip(left).and_then(|(arrived, left)| arrived.checked_add(left)).or(timeout);
@@ -106,7 +103,7 @@ impl MuxExecution {
     /// Finds the instance of a call. Gives the call back if it has to take the general path: the module is not here, say,
     /// or keeps its answers.
     pub(crate) fn of(slot: &Arc<Slot>, method: MethodDelivery, call: MuxCall) -> Result<Self, MuxCall> {
-        if !method.unary || method.delivery == Delivery::Dedupe {
+        if !is_direct(method) {
             return Err(call);
         }
         let Some(slot) = shard_of(slot, &call) else { return Err(call) };
@@ -114,11 +111,10 @@ impl MuxExecution {
         // The node that sent the call has chosen among the hosts. A call that meets a closed gate later would leave a
         // span on each path.
         let Some(local) = target.here().filter(|local| !local.gate.is_closing()) else { return Err(call) };
-        // On the general path, the module's server itself refuses a message that is too large.
-        if local.encoded(call.body.len().saturating_sub(PREFIX)).is_none() {
+        let Some(request) = MuxRequest::of(&call) else { return Err(call) };
+        if local.encoded(request.message.len(), &request.fields).is_none() {
             return Err(call);
         }
-        let Some(request) = MuxRequest::of(&call) else { return Err(call) };
         Ok(Self { slot: Arc::clone(slot), target, call, request, pass: None })
     }
 
@@ -131,7 +127,7 @@ impl MuxExecution {
         let Self { slot, target, call, request, pass } = self;
         let MuxRequest { context, claim, fields, message, arrived, .. } = request;
         let local = target.here()?;
-        let service = local.encoded(message.len())?;
+        let service = local.encoded(message.len(), fields)?;
         let shard = slot.shard();
         let path = str::from_utf8(&call.path).unwrap_or_default();
         let module = &shard.module.observer;

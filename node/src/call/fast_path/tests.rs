@@ -1,8 +1,8 @@
-//! Calls between two nodes that must stay on the fast path. Only the general path uses a codec at the caller, and the
-//! gRPC server at the host. So a test sees each fall back.
+//! Calls that must stay on the fast path. Only the general path sends a content type at the caller, and uses the gRPC server
+//! at the host. So a test sees each fall back.
 
 use std::{
-    future::ready,
+    future::{pending, ready},
     net::{Ipv4Addr, SocketAddr},
     sync::{
         Arc,
@@ -11,28 +11,31 @@ use std::{
     time::Duration,
 };
 
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use futures_util::{FutureExt as _, future::BoxFuture};
 use http_body_util::{BodyExt as _, Full};
+use hyper::rt::Executor as _;
 use outpost_proto::{
     id::{Epoch, ModuleName, NodeId},
     options::MethodDelivery,
     v1::Delivery,
 };
-use prost::Message as _;
-use tokio::{task::yield_now, time::timeout};
-use tonic::{Code, Request, Response, Status, body::Body, codec::Codec};
-use tonic_prost::{ProstCodec, ProstDecoder, ProstEncoder};
+use tokio::{sync::oneshot, task::yield_now, time::timeout};
+use tonic::{Code, Request, Response, Status, body::Body};
+use tonic_prost::ProstCodec;
 
-use super::passes_on;
+use super::begins_inline;
 use crate::{
     BoxError,
     call::{
         balance::Hosts, incoming::IncomingCall, module::ModuleFacts, route::Route, slot::Slot, table::Table,
-        target::Target,
+        target::Target, upload::Upload,
     },
     config::Settings,
-    context::{error::CallError, message},
+    context::{
+        error::CallError,
+        message::{self, code_in, prefixed},
+    },
     host::{
         bulkhead::{executor::Executor, limiter::Limiter},
         encoded::{EncodedFuture, EncodedService, carry},
@@ -41,7 +44,7 @@ use crate::{
         queue::QueueLimits,
     },
     link::Links,
-    machine::{TcpListener, Threads},
+    machine::{ConnectionTask, StreamExecutor, TcpListener, Threads},
     security::{Acceptor, NodeTls},
     server::{Front, MuxServer, Server},
 };
@@ -52,10 +55,15 @@ const LIMIT: Duration = Duration::from_secs(30);
 /// The code with which the gRPC server of the module answers.
 const FELL_BACK: Code = Code::DataLoss;
 
+/// The request at which the module waits once.
+const WAITS: &str = "wait";
+
 /// A module that answers with the name of its thread.
 #[derive(Default)]
 struct Echo {
     runs: AtomicUsize,
+    /// The number of runs for which the caller has fallen back.
+    fallbacks: AtomicUsize,
     /// The number of the next calls that are cut off.
     cuts: AtomicUsize,
 }
@@ -65,6 +73,10 @@ impl EncodedService for Echo {
         carry(request, |request: Request<String>| {
             Box::pin(async move {
                 self.runs.fetch_add(1, Ordering::SeqCst);
+                self.fallbacks.fetch_add(request.metadata().contains_key("content-type").into(), Ordering::SeqCst);
+                if request.get_ref() == WAITS {
+                    yield_now().await;
+                }
                 if self.cuts.update(Ordering::SeqCst, Ordering::SeqCst, |cuts| cuts.saturating_sub(1)) > 0 {
                     return Err(CallError::Cut { module: module(), epoch: Epoch(1) }.into_inside_status());
                 }
@@ -80,25 +92,6 @@ struct GeneralPath;
 impl GrpcService for GeneralPath {
     fn call(&self, _: message::Request) -> BoxFuture<'static, Result<message::Response, BoxError>> {
         ready(Ok(Status::new(FELL_BACK, "the host fell back").into_http())).boxed()
-    }
-}
-
-/// A codec that counts the calls that use it.
-struct CountingCodec(Arc<AtomicUsize>);
-
-impl Codec for CountingCodec {
-    type Encode = String;
-    type Decode = String;
-    type Encoder = ProstEncoder<String>;
-    type Decoder = ProstDecoder<String>;
-
-    fn encoder(&mut self) -> Self::Encoder {
-        self.0.fetch_add(1, Ordering::SeqCst);
-        ProstCodec::<String, String>::default().encoder()
-    }
-
-    fn decoder(&mut self) -> Self::Decoder {
-        ProstDecoder::default()
     }
 }
 
@@ -124,8 +117,6 @@ struct Nodes {
     caller: Arc<Slot>,
     host: Arc<Slot>,
     echo: Arc<Echo>,
-    /// The number of calls for which the caller has fallen back.
-    fallbacks: Arc<AtomicUsize>,
     _server: Server,
     _links: Links,
 }
@@ -133,7 +124,7 @@ struct Nodes {
 impl Nodes {
     async fn start(delivery: Delivery, limiter: Option<Arc<Limiter>>, executor: Option<Executor>) -> Self {
         let echo = Arc::new(Echo::default());
-        let direct = Direct::new(Arc::new(())).carrying(Arc::<Echo>::clone(&echo), None);
+        let direct = Direct::new(Arc::new(())).carrying(Arc::<Echo>::clone(&echo), None, false);
         let local = Local::new(Some(direct), Box::new(GeneralPath)).within(limiter, executor);
         let host = slot(delivery, Target::Local(local));
         let front = Front::for_nodes(Arc::new(Table::new([Arc::clone(&host)])));
@@ -145,10 +136,10 @@ impl Nodes {
         let links = Links::new(NodeTls::default(), String::new());
         let link = links.to(&NodeId::parse("host").unwrap(), server.address);
         let caller = slot(delivery, Target::Hosts(Arc::new(Hosts::new(Epoch(1), false, vec![link], 1, None, 0))));
-        let nodes = Self { caller, host, echo, fallbacks: Arc::default(), _server: server, _links: links };
+        let nodes = Self { caller, host, echo, _server: server, _links: links };
         // Only the general path waits for a connection, so the first call takes it.
         nodes.call().await.expect("the host serves the call on the fast path");
-        assert_eq!(nodes.fallbacks.swap(0, Ordering::SeqCst), 1);
+        assert_eq!(nodes.echo.fallbacks.swap(0, Ordering::SeqCst), 1);
         nodes.echo.runs.store(0, Ordering::SeqCst);
         nodes
     }
@@ -158,24 +149,20 @@ impl Nodes {
         let route = Route::new(Arc::clone(&self.caller));
         let mut request = Request::new("hello".to_owned());
         let call = route.begin::<(), _>(PATH, &mut request)?;
-        let codec = CountingCodec(Arc::clone(&self.fallbacks));
+        let codec = ProstCodec::default();
         let answer = call.message::<(), _, _, _>(request, codec, |(), _| unreachable!("the module is elsewhere"));
         timeout(LIMIT, answer).await.unwrap().map(Response::into_inner)
     }
 
     /// Makes a call as the ingress does, and returns the body of its answer.
     async fn forward(&self) -> Bytes {
-        let text = "hello".to_owned();
-        let mut body = BytesMut::new();
-        message::put_prefix(text.encoded_len(), &mut body);
-        text.encode(&mut body).unwrap();
-        let request = http::Request::post(PATH).body(Body::new(Full::new(body.freeze()))).unwrap();
+        let request = http::Request::post(PATH).body(Body::new(Full::new(prefixed(&"hello".to_owned())))).unwrap();
         let response = timeout(LIMIT, IncomingCall::new(Arc::clone(&self.caller), request).serve()).await.unwrap();
         response.into_body().collect().await.unwrap().to_bytes()
     }
 
     fn fallbacks(&self) -> usize {
-        self.fallbacks.load(Ordering::SeqCst)
+        self.echo.fallbacks.load(Ordering::SeqCst)
     }
 
     fn runs(&self) -> usize {
@@ -243,7 +230,7 @@ async fn idempotent_method_takes_the_fast_path() {
     let nodes = Nodes::start(Delivery::Idempotent, None, None).await;
     nodes.call().await.unwrap();
     assert_eq!(nodes.fallbacks(), 0);
-    assert!(passes_on(&nodes.caller, PATH));
+    assert!(begins_inline(&nodes.caller, PATH, nodes.caller.service.deliveries.of(PATH)));
 }
 
 #[tokio::test]
@@ -265,4 +252,62 @@ async fn attempt_on_the_fast_path_counts_as_one_of_five_tries() {
     nodes.echo.cuts.store(usize::MAX, Ordering::SeqCst);
     assert_eq!(nodes.call().await.unwrap_err().code(), Code::Unavailable);
     assert_eq!(nodes.runs(), 5);
+}
+
+/// A module on this node, which is called as the ingress does it.
+struct Here {
+    slot: Arc<Slot>,
+    echo: Arc<Echo>,
+}
+
+impl Here {
+    fn new(delivery: Delivery) -> Self {
+        let echo = Arc::new(Echo::default());
+        let direct = Direct::new(Arc::new(())).carrying(Arc::<Echo>::clone(&echo), None, false);
+        Self { slot: slot(delivery, Target::Local(Local::new(Some(direct), Box::new(GeneralPath)))), echo }
+    }
+
+    /// Begins a call in the task of a connection. Returns whether it was answered there, and the code of an error.
+    async fn call(&self, text: &str) -> (bool, Option<Code>) {
+        let message = prefixed(&text.to_owned());
+        let request = http::Request::post(PATH).body(Body::new(Full::new(message.clone()))).unwrap();
+        let streams = StreamExecutor::staying();
+        let call = IncomingCall {
+            upload: Upload::Whole(message),
+            streams: Some(streams.clone()),
+            ..IncomingCall::new(Arc::clone(&self.slot), request)
+        };
+        let (answer, answered) = oneshot::channel();
+        streams.execute(call.serve().map(|response| drop(answer.send(response))));
+        // The connection is polled only once. So a call that neither ends there nor leaves is never answered.
+        let mut connection = ConnectionTask::new(pending::<()>(), streams);
+        assert!((&mut connection).now_or_never().is_none());
+        let is_inline = !answered.is_empty();
+        (is_inline, code_in(timeout(LIMIT, answered).await.unwrap().unwrap().headers()))
+    }
+}
+
+/// No call takes any time on a paused clock.
+#[tokio::test(start_paused = true)]
+async fn call_stays_with_its_connection_only_if_it_is_small_and_ready_and_its_method_has_proved_quick() {
+    let here = Here::new(Delivery::Once);
+    let is_quick = || begins_inline(&here.slot, PATH, here.slot.service.deliveries.of(PATH));
+    assert!(!is_quick());
+    while !is_quick() {
+        assert_eq!(here.call("hello").await, (false, None));
+    }
+    assert_eq!(here.call("hello").await, (true, None));
+    assert_eq!(here.call(WAITS).await, (false, None));
+    assert_eq!(here.call(&"large".repeat(20_000)).await, (false, None));
+}
+
+#[tokio::test]
+async fn call_that_is_cut_off_here_is_repeated_only_if_the_method_allows() {
+    // Only the general path repeats a call.
+    for (delivery, code) in [(Delivery::Once, Code::Unavailable), (Delivery::Idempotent, FELL_BACK)] {
+        let here = Here::new(delivery);
+        here.echo.cuts.store(1, Ordering::SeqCst);
+        assert_eq!(here.call("hello").await.1, Some(code));
+        assert_eq!(here.echo.runs.load(Ordering::SeqCst), 1);
+    }
 }

@@ -238,7 +238,7 @@ impl Applicant<'_> {
         // The node's own services come last, so that no module can replace them.
         let slots = self.table.slots().filter(|slot| !slot.is_built_in()).cloned();
         let front = Front::for_nodes(Arc::new(Table::new(slots.chain(built_in)))).of_cluster(log.cluster());
-        let front = front.with_intake(self.intake.clone());
+        let front = front.with_intake(self.intake.for_nodes());
         let table = front.table().slots().cloned();
         let carried = MuxServer::new(front.clone()).slot();
         let front = front.with(Arc::new(Table::new(table.chain([carried]))));

@@ -31,7 +31,12 @@ use crate::{
         upload::Upload,
     },
     context::{
-        arrival::Arrival, caller::BaggageGuard, compression::ENCODINGS, error::CallError, headers, origin::Origin,
+        arrival::Arrival,
+        caller::BaggageGuard,
+        compression::{ENCODING, ENCODINGS},
+        error::CallError,
+        headers,
+        origin::Origin,
         requester::Requester,
     },
     machine::StreamExecutor,
@@ -65,6 +70,7 @@ pub(super) struct Calls {
 /// A call that the policy allows.
 pub(super) struct AdmittedCall {
     slot: Arc<Slot>,
+    method: MethodDelivery,
     client: Option<Arc<Client>>,
     upload: Upload,
 }
@@ -192,6 +198,8 @@ impl Calls {
         {
             return Box::pin(ready(Ok(parcel)));
         }
+        // A small message may take long to decompress.
+        let streams = streams.filter(|_| request.headers().get(ENCODING).is_none_or(|name| name == "identity"));
         let admitted = match self.admit(&mut request, grpc_format) {
             Ok(admitted) => admitted,
             Err(status) => return Box::pin(ready(Ok(status.into_http()))),
@@ -218,11 +226,12 @@ impl Calls {
             }
             // The services between nodes have limits of their own, and must work on a node that is full.
             let Some(intake) = self.intake.as_ref().filter(|_| is_client || !slot.is_built_in()) else {
-                return Ok(AdmittedCall { slot: Arc::clone(slot), client, upload: Upload::Trusted });
+                return Ok(AdmittedCall { slot: Arc::clone(slot), method, client, upload: Upload::Trusted });
             };
             let format = format(request)?;
             Ok(AdmittedCall {
                 slot: Arc::clone(slot),
+                method,
                 client,
                 upload: intake.open(request, format, method.single_request)?,
             })
@@ -259,7 +268,7 @@ impl Calls {
     /// Serves a call that was admitted.
     pub(super) fn serve(
         &self,
-        AdmittedCall { slot, client, upload }: AdmittedCall,
+        AdmittedCall { slot, method, client, upload }: AdmittedCall,
         mut request: Request<Body>,
         streams: Option<&StreamExecutor>,
         Peer { cut, requester }: Peer,
@@ -271,9 +280,8 @@ impl Calls {
             Callers::Clients => {
                 headers::strip_request(request.headers_mut());
                 // The entry of another cluster is not in this store, so its call would pass for a repeat.
-                request.headers_mut().remove(headers::ENTRY);
-                // A call that is only forwarded costs less in the connection's task.
-                stays = streams.filter(|_| fast_path::passes_on(&slot, request.uri().path())).cloned();
+                request.headers_mut().remove(const { HeaderName::from_static(headers::ENTRY) });
+                stays = streams.filter(|_| fast_path::begins_inline(&slot, request.uri().path(), method)).cloned();
                 if let Some(streams) = &stays {
                     streams.next_stays();
                 }

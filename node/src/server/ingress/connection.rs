@@ -35,7 +35,6 @@ use crate::{
     link::{CONNECTION_WINDOW, MAX_FORGOTTEN, MAX_HEADERS, MAX_IN_A_FRAME, STREAM_WINDOW},
     machine::{
         CoalescedWrites, ConnectionTask, MovableStream, PollLoop, Relocation, Runtimes, StreamExecutor, TcpStream,
-        YieldOnce,
     },
     security::{Acceptor, ConnectionLifetime, RemoteEnd},
 };
@@ -170,7 +169,7 @@ impl Connection {
     {
         let lifetime = accepted.is_some().then(|| Arc::new(until.clone()));
         let mut lifecycle = Lifecycle::new(&self, Arc::clone(&activity), until);
-        let turn = YieldOnce::default();
+        let turn = streams.turn().clone();
         let service = ConnectionService {
             front: self.front.clone(),
             info: stream.connect_info(),
@@ -181,7 +180,6 @@ impl Connection {
             remote,
             activity,
             streams: streams.clone(),
-            turn: turn.clone(),
         };
         let idle = lifecycle.calls.holders();
         let stream = WatchedStream::new(stream, &self.settings, self.moved, lifecycle.spoke.clone());

@@ -29,12 +29,13 @@ use crate::{
         ending::Signal,
         fast_path::serving::MuxExecution,
         memory::{MemoryLimit, Reservation},
+        quickness::Quickness,
         table::Table,
     },
     config::IngressSettings,
     context::{error::CallError, web::Remote},
     link::{CARRY, cluster_check, received_body::ReceivedBody},
-    machine::{StreamExecutor, YieldOnce},
+    machine::StreamExecutor,
     security::{CallPolicy, ConnectionLifetime, RemoteEnd},
     server::plain_http::Answer,
 };
@@ -199,6 +200,12 @@ impl Front {
         Ok((entered, CarriedCall { _in_flight: self.calls.in_flight.token(), _reservation: reservation }))
     }
 
+    /// Returns the record of a unary method of a module.
+    pub(crate) fn quickness(&self, path: &[u8]) -> Option<&Arc<Quickness>> {
+        let path = str::from_utf8(path).ok()?;
+        self.calls.table.find(path).ok()?.service.quickness(path)
+    }
+
     /// Returns the answers that other nodes may fetch.
     pub(crate) fn parcels(&self) -> &LargeResponses {
         &self.calls.parcels
@@ -245,9 +252,7 @@ pub(super) struct ConnectionService<I> {
     pub(super) peer: Peer,
     pub(super) remote: Remote,
     pub(super) activity: Arc<Activity>,
-    /// Keeps the shared stream in the connection's task. `turn` then lets its answers go out at once.
     pub(super) streams: StreamExecutor,
-    pub(super) turn: YieldOnce,
 }
 
 impl<I: Clone + Send + Sync + 'static> hyper::service::Service<Request<Incoming>> for ConnectionService<I> {
@@ -275,13 +280,13 @@ impl<I: Clone + Send + Sync + 'static> hyper::service::Service<Request<Incoming>
             }
             if request.uri().path() == CARRY {
                 self.streams.next_stays();
-                self.turn.skip();
+                self.streams.turn().skip();
             }
             return self.answer(request);
         }
         // With one request at a time, a turn gathers nothing. And a socket outlasts the loop that gives the turns.
         if version < Version::HTTP_2 {
-            self.turn.skip();
+            self.streams.turn().skip();
         }
         let (mut request, progress) = early_answer::watch(request);
         let connection = Arc::clone(&self.activity);

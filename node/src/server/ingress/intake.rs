@@ -25,7 +25,7 @@ use crate::{
     },
     config::IngressSettings,
     context::{
-        compression::Encoding,
+        compression::{ENCODING, Encoding},
         error::CallError,
         headers,
         message::{PREFIX, Request, framed_size, put_prefix, resetting},
@@ -54,6 +54,8 @@ pub(crate) struct Intake {
     memory: Arc<MemoryLimit>,
     max_message: usize,
     timeout: Duration,
+    /// Whether a message gets all its room as soon as its prefix has come.
+    believes_prefixes: bool,
 }
 
 /// A function that appends the wire bytes of a message, or says why it has none. It may give up at the size that it is told.
@@ -81,7 +83,7 @@ pub(super) enum Pace {
 impl Format {
     /// Reads the format of a gRPC request, and leaves the headers of one that is not compressed.
     pub(super) fn of_grpc(request: &mut Request) -> Result<Self, CallError> {
-        let encoding = request.headers_mut().remove("grpc-encoding");
+        let encoding = request.headers_mut().remove(ENCODING);
         let encoding = encoding.map(|name| Encoding::parse(name.as_bytes())).transpose()?.flatten();
         Ok(Self { has_envelopes: true, encoding, translator: None, pace: Pace::Free })
     }
@@ -93,7 +95,13 @@ impl Intake {
             memory: MemoryLimit::new(settings.max_request_bytes.in_memory()),
             max_message: settings.max_message_size.in_memory(),
             timeout: settings.message_timeout.get(),
+            believes_prefixes: false,
         }
+    }
+
+    /// Returns the same bounds for the calls of other nodes. A node has a whole message before it sends any of it.
+    pub(crate) fn for_nodes(&self) -> Self {
+        Self { believes_prefixes: true, ..self.clone() }
     }
 
     pub(super) fn max_message(&self) -> usize {
@@ -139,6 +147,7 @@ impl Intake {
             format,
             max_message: self.max_message,
             timeout: self.timeout,
+            believes_prefixes: self.believes_prefixes,
             head,
             passed: 0,
             reservation,
@@ -164,6 +173,7 @@ struct Messages {
     format: Format,
     max_message: usize,
     timeout: Duration,
+    believes_prefixes: bool,
     /// The reserved bytes that are no part of a message.
     head: usize,
     /// The bytes of a steady stream that may still be on their way.
@@ -249,6 +259,10 @@ impl Messages {
         self.fill(&mut framed, PREFIX).await?;
         let size = framed_size(framed.bytes()).unwrap_or(PREFIX);
         self.check(size)?;
+        if self.believes_prefixes {
+            self.reserve(size)?;
+            framed.make_room(size);
+        }
         self.fill(&mut framed, size).await?;
         if framed.bytes().len() < size {
             return Err(CallError::BadRequest("it ends within a message".to_owned()).into());
@@ -271,8 +285,8 @@ impl Messages {
         Ok(framed.freeze())
     }
 
-    /// Reads until `buffer` has this size, or the body ends. The buffer grows with what has come, and not with what the
-    /// sender has announced.
+    /// Reads until `buffer` has this size, or the body ends. The buffer grows with what has come, and not with what a
+    /// client has announced.
     async fn fill(&mut self, buffer: &mut MessageBuffer, size: usize) -> Result<(), Status> {
         while let missing @ 1.. = size - buffer.bytes().len()
             && self.has_more().await?

@@ -32,6 +32,13 @@ impl MessageBuffer {
         }
     }
 
+    /// Makes room for a message of this size, so that the buffer need not grow.
+    pub(super) fn make_room(&mut self, size: usize) {
+        if let Self::Heap(bytes) = self {
+            bytes.reserve_exact(size - bytes.len());
+        }
+    }
+
     /// Appends a part of a message that has `size` bytes at most. Fresh pages are slower than the heap, so they are only
     /// for a node that `is_busy`.
     pub(super) fn append(&mut self, part: &[u8], size: usize, is_busy: bool) {

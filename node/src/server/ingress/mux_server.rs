@@ -8,10 +8,7 @@ use std::{
     future::{poll_fn, ready},
     panic::{AssertUnwindSafe, catch_unwind},
     pin::Pin,
-    sync::{
-        Arc,
-        atomic::{AtomicBool, Ordering},
-    },
+    sync::Arc,
     task::{Context, Poll, Waker},
     time::Duration,
 };
@@ -22,10 +19,7 @@ use http::{HeaderValue, StatusCode, header};
 use http_body::Frame;
 use outpost_proto::cluster::v1::{CarryRequest, MuxCall, MuxParcel, carry_request, carry_response, link_server};
 use parking_lot::{Mutex, MutexGuard};
-use tokio::{
-    sync::oneshot,
-    time::{Instant, timeout},
-};
+use tokio::{sync::oneshot, time::timeout};
 use tokio_util::task::JoinMap;
 use tonic::{Status, Streaming, body::Body};
 use tonic_prost::ProstDecoder;
@@ -33,7 +27,7 @@ use tonic_prost::ProstDecoder;
 use super::front::{Ending, Front};
 use crate::{
     BoxError,
-    call::slot::Slot,
+    call::{quickness::Quickness, slot::Slot},
     context::error::CallError,
     host::local::GrpcService,
     link::{CARRY, PARCELS, frame, send_queue::Outbox},
@@ -44,23 +38,11 @@ use crate::{
 const MAX_RUNNING: usize = 4096;
 /// While this many bytes of answers wait for the connection, no call is read.
 const MAX_UNSENT: usize = 1 << 20;
-/// A method is slow after two calls in a row that compute for this long before they first wait. Such calls hold up the
-/// calls behind them.
-const SLOW: Duration = Duration::from_micros(100);
-/// A method is slow after a single call that computes for this long: no thread waits for a core for that long, and no
-/// caller should wait for an answer for that long.
-const FAR_TOO_SLOW: Duration = Duration::from_millis(1);
-/// The number of calls of a slow method that get tasks of their own, for each [`SLOW`] that its call took.
-const SPARED: u64 = 1024;
 /// Once calls have taken this long, their answers go out, so that the other node has something to do while this one
 /// goes on.
 const SLICE: Duration = Duration::from_micros(20);
 /// Once this many frames were read, answers go out even if calls have taken less than [`SLICE`].
 const AT_ONCE: usize = 64;
-/// Maximum number of slow methods that are remembered.
-const MAX_SLOW: usize = 1024;
-/// Maximum number of methods that are remembered for a single slow call.
-const MAX_SUSPECTS: usize = 4;
 /// How long an answer waits to be fetched.
 const PARCEL_TTL: Duration = Duration::from_secs(10);
 
@@ -121,12 +103,11 @@ impl Drop for LargeResponseGuard<'_> {
 #[derive(Debug)]
 pub(crate) struct MuxServer {
     front: Arc<Front>,
-    slow: SlowMethods,
 }
 
 impl MuxServer {
     pub(crate) fn new(front: Front) -> Self {
-        Self { front: Arc::new(front), slow: SlowMethods::default() }
+        Self { front: Arc::new(front) }
     }
 
     /// Returns the slot by which other nodes call the service.
@@ -143,9 +124,8 @@ impl GrpcService for MuxServer {
         }
         let outgoing = AnswerQueue::default();
         let ending = request.extensions().get::<Ending>().cloned().unwrap_or_default();
-        let quick = InlineStarter { slow: self.slow.clone(), ..InlineStarter::default() };
         let calls = Streaming::new_request(ProstDecoder::default(), request.into_body(), None, None);
-        let serving = serve(calls, Arc::clone(&self.front), quick, ending, outgoing.clone()).boxed();
+        let serving = serve(calls, Arc::clone(&self.front), ending, outgoing.clone()).boxed();
         let mut response = http::Response::new(Body::new(Answers::new(outgoing, serving)));
         response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static("application/grpc"));
         ready(Ok(response)).boxed()
@@ -278,14 +258,9 @@ impl http_body::Body for Answers {
 
 /// Serves a stream until the other node ends it. It also ends when this node takes no more calls, or no more on this
 /// connection, and the running calls are over.
-async fn serve(
-    mut calls: Streaming<CarryRequest>,
-    front: Arc<Front>,
-    mut quick: InlineStarter,
-    ending: Ending,
-    to: AnswerQueue,
-) {
+async fn serve(mut calls: Streaming<CarryRequest>, front: Arc<Front>, ending: Ending, to: AnswerQueue) {
     let mut running: JoinMap<u64, ()> = JoinMap::new();
+    let mut slice = Slice::default();
     let mut last = 0;
     let mut open = true;
     let mut told = false;
@@ -315,20 +290,19 @@ async fn serve(
                 Ok(Some(CarryRequest { frame: Some(carry_request::Frame::Call(call)) })) => {
                     let id = call.id;
                     last = last.max(id);
-                    let slow = quick.is_slow(&call.path);
-                    let path = call.path.clone();
+                    let quickness = front.quickness(&call.path);
                     let mut call = run(call, Arc::clone(&front), to.clone());
-                    if slow {
-                        running.spawn(id, call);
-                    } else {
-                        match poll_fn(|cx| Poll::Ready(quick.begin(&path, call.as_mut(), cx))).await {
-                            Ok(Poll::Ready(())) => {}
-                            // Only a call that waits for something gets a task.
-                            Ok(Poll::Pending) => {
-                                running.spawn(id, call);
+                    match quickness {
+                        Some(method) if method.is_quick() => {
+                            match poll_fn(|cx| Poll::Ready(slice.begin(method, &mut call, cx))).await {
+                                Ok(Poll::Ready(())) => {}
+                                // Only a call that waits for something gets a task.
+                                Ok(Poll::Pending) => running.spawn(id, call),
+                                Err(_) => return panicked(id),
                             }
-                            Err(_) => return panicked(id),
                         }
+                        Some(method) => running.spawn(id, on_trial(Arc::clone(method), call)),
+                        None => running.spawn(id, call),
                     }
                 }
                 Ok(Some(CarryRequest { frame: Some(carry_request::Frame::Cancelled(id)) })) => {
@@ -344,7 +318,7 @@ async fn serve(
             () = front.refusing(), if open => {}
             () = ending.given(), if !told => {}
         }
-        if quick.is_full() {
+        if slice.is_full() {
             // Lets answers go out. The loop that polls the connection decides when other tasks have their turn.
             requeue().await;
         }
@@ -357,93 +331,26 @@ fn panicked(call: u64) {
     tracing::error!(call, "a call that another node carried here panicked");
 }
 
-/// The slow methods, and how many of their next calls get tasks. All connections share them. Cheap to clone.
-#[derive(Debug, Clone, Default)]
-struct SlowMethods(Arc<Methods>);
-
+/// The work of the stream's task since answers could last go out.
 #[derive(Debug, Default)]
-struct Methods {
-    any: AtomicBool,
-    spared: Mutex<HashMap<Box<[u8]>, u64>>,
-}
-
-impl SlowMethods {
-    /// Counts a call, and returns whether it gets a task because its method is slow.
-    fn spares<'a>(&self, method: impl FnOnce() -> &'a [u8]) -> bool {
-        // Nearly always, no method is slow.
-        if !self.0.any.load(Ordering::Relaxed) {
-            return false;
-        }
-        let method = method();
-        let mut spared = self.lock();
-        let Some(left) = spared.get_mut(method) else { return false };
-        *left -= 1;
-        if *left == 0 {
-            spared.remove(method);
-            self.0.any.store(!spared.is_empty(), Ordering::Relaxed);
-        }
-        true
-    }
-
-    fn spare(&self, method: &[u8], times: u64) {
-        let mut spared = self.lock();
-        if spared.len() < MAX_SLOW {
-            spared.insert(method.into(), times);
-            self.0.any.store(true, Ordering::Relaxed);
-        }
-    }
-
-    fn lock(&self) -> MutexGuard<'_, HashMap<Box<[u8]>, u64>> {
-        self.0.spared.lock()
-    }
-}
-
-/// Starts calls in the task that reads their stream, unless they are slow: while a call computes, nothing is read.
-#[derive(Debug, Default)]
-struct InlineStarter {
-    slow: SlowMethods,
-    /// The methods whose last call was slow. The thread may only have waited for a core.
-    suspects: Vec<Box<[u8]>>,
-    /// The time that calls have taken since answers could last go out.
+struct Slice {
+    /// The time that calls have taken.
     spent: Duration,
-    /// The number of frames that were read since answers could last go out.
+    /// The number of frames that were read.
     frames: usize,
 }
 
-impl InlineStarter {
-    fn is_slow(&mut self, path: &[u8]) -> bool {
-        self.slow.spares(|| method(path))
-    }
-
+impl Slice {
     /// Polls a call for the first time. A panic of the call is an error.
     fn begin(
         &mut self,
-        path: &[u8],
-        call: Pin<&mut (impl Future<Output = ()> + Send + ?Sized)>,
+        method: &Quickness,
+        call: &mut BoxFuture<'static, ()>,
         cx: &mut Context<'_>,
     ) -> std::thread::Result<Poll<()>> {
-        let began = Instant::now();
-        let polled = catch_unwind(AssertUnwindSafe(|| call.poll(cx)));
-        let took = began.elapsed();
+        let (polled, took) = method.watch(|| catch_unwind(AssertUnwindSafe(|| call.poll_unpin(cx))));
         self.spent += took;
-        if took >= SLOW || !self.suspects.is_empty() {
-            self.judge(method(path), took);
-        }
         polled
-    }
-
-    #[cold]
-    fn judge(&mut self, method: &[u8], took: Duration) {
-        let suspect = self.suspects.iter().position(|suspect| **suspect == *method);
-        let suspected = suspect.map(|suspect| self.suspects.remove(suspect)).is_some();
-        if suspected && took >= SLOW || took >= FAR_TOO_SLOW {
-            // In the long run, such a method delays the calls behind it no more than any other.
-            let times = u64::try_from(took.as_nanos() / SLOW.as_nanos()).unwrap_or(u64::MAX);
-            self.slow.spare(method, times.saturating_mul(SPARED));
-        } else if took >= SLOW {
-            self.suspects.truncate(MAX_SUSPECTS - 1);
-            self.suspects.insert(0, method.into());
-        }
     }
 
     /// Counts a frame, and returns whether it is time to let answers go out.
@@ -458,9 +365,11 @@ impl InlineStarter {
     }
 }
 
-/// Returns the path of a method, without a query that a client may have added.
-fn method(path: &[u8]) -> &[u8] {
-    path.split(|byte| *byte == b'?').next().unwrap_or_default()
+/// Runs a call of a method that has yet to prove quick.
+async fn on_trial(method: Arc<Quickness>, mut call: BoxFuture<'static, ()>) {
+    if poll_fn(|cx| Poll::Ready(method.watch(|| call.poll_unpin(cx)).0)).await.is_pending() {
+        call.await;
+    }
 }
 
 /// Runs a call.
@@ -512,13 +421,14 @@ mod tests {
     use std::{
         future::pending,
         net::{Ipv4Addr, SocketAddr},
+        sync::atomic::Ordering,
     };
 
     use bytes::Bytes;
     use http::HeaderValue;
     use http_body::Body as _;
     use http_body_util::{BodyExt as _, Full};
-    use tokio::sync::watch;
+    use tokio::{sync::watch, time::Instant};
 
     use super::*;
     use crate::{
@@ -889,24 +799,6 @@ mod tests {
             assert_eq!((sent, begun.load(Ordering::Relaxed)), (1, slice));
             assert!(woken.0.swap(0, Ordering::Relaxed) > 0, "it is asked again");
         }
-    }
-
-    #[test]
-    fn method_counts_as_slow_after_two_slow_calls_in_a_row() {
-        const METHOD: &[u8] = b"/a.B/C";
-        let mut quick = InlineStarter::default();
-        for (took, slow) in [(2, false), (0, false), (2, false), (2, true)] {
-            quick.judge(METHOD, took * SLOW);
-            quick.judge(b"/a.B/Other", took * SLOW);
-            assert_eq!(quick.is_slow(METHOD), slow);
-        }
-        assert!(!quick.is_slow(b"/a.B/D"));
-        // The judgement also holds for calls from another connection.
-        let mut other = InlineStarter { slow: quick.slow.clone(), ..InlineStarter::default() };
-        let spared = (0..).take_while(|_| other.is_slow(METHOD)).count();
-        assert_eq!(spared as u64, 2 * SPARED - 1);
-        other.judge(METHOD, FAR_TOO_SLOW);
-        assert!(quick.is_slow(METHOD), "once is enough where it is that slow");
     }
 
     #[tokio::test]

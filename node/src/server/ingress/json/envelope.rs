@@ -1,13 +1,13 @@
 //! Reads and writes the envelopes of responses, which gRPC and Connect's streams share: a byte of flags, four bytes of length, a message.
 
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use http::HeaderMap;
 use http_body_util::BodyExt as _;
 use tonic::{Status, body::Body};
 
 use crate::context::{
     error::CallError,
-    message::{PREFIX, framed_size},
+    message::{PREFIX, append, framed_size},
 };
 
 /// The flag of the last envelope of a Connect stream.
@@ -56,16 +56,5 @@ impl Envelopes {
                 None => return Err(CallError::BadResponse("it ends within a message".to_owned()).into()),
             }
         }
-    }
-}
-
-/// Appends a part of a body. The first part is not copied.
-fn append(read: &mut Bytes, data: Bytes) {
-    if read.is_empty() {
-        *read = data;
-    } else {
-        let mut both = BytesMut::from(std::mem::take(read));
-        both.extend_from_slice(&data);
-        *read = both.freeze();
     }
 }

@@ -1,0 +1,122 @@
+//! Serves a unary call that has come as a request of HTTP, by the trait of the module on this node.
+//!
+//! The listener has read the whole message. So the call needs no tonic server, and its answer no body that watches over it.
+
+use std::{future::poll_fn, mem, pin::pin, task::Poll};
+
+use arc_swap::Guard;
+use bytes::{Buf as _, Bytes};
+use http::header;
+use tonic::{Status, metadata::MetadataMap};
+
+use super::NOT_SENT;
+use crate::{
+    call::{
+        attempt::{Answer, Attempt},
+        slot::Slot,
+        target::Target,
+    },
+    context::{
+        direct_answer::{as_from_wire, strip_response},
+        headers,
+        message::{PREFIX, Request},
+    },
+    host::{
+        admission::{AdmissionRequest, WholeRequest},
+        encoded::EncodedWork,
+    },
+    link::frame,
+    machine::{StreamExecutor, probes},
+};
+
+/// The first attempt of a call whose module was here a moment ago.
+pub(crate) struct LocalAttempt<'a> {
+    pub(crate) slot: &'a Slot,
+    pub(crate) admission: AdmissionRequest<'a, 'a>,
+    /// The message, with its prefix.
+    pub(crate) message: Bytes,
+    /// Whether another node has sent the call.
+    pub(crate) is_forwarded: bool,
+    /// Whether this node makes the call again if its answer is lost.
+    pub(crate) may_repeat: bool,
+}
+
+impl LocalAttempt<'_> {
+    /// Runs the call. Leaves `request` whole if the module does not run, or if the call may be repeated. `streams` says
+    /// that the call is in the task of its connection. It stays there only if it is quick, and does not wait.
+    ///
+    /// # Errors
+    /// The module has no room, has panicked or was cut off, or a layer has refused the call.
+    /// # Cancel safety
+    /// Dropping the future ends the call.
+    pub(crate) async fn make(
+        self,
+        request: &mut Request,
+        streams: &mut Option<StreamExecutor>,
+    ) -> Result<Attempt, Status> {
+        // A large message takes long in any method.
+        let is_small = self.message.len() <= frame::MAX_SIZE;
+        let quickness = self.slot.service.quickness(self.admission.path).filter(|_| is_small);
+        if let Some(streams) = streams.take_if(|_| !quickness.is_some_and(|method| method.is_quick())) {
+            streams.leave().await;
+        }
+        let mut running = pin!(self.run(request));
+        if let Some(method) = quickness
+            && let Poll::Ready(ended) = poll_fn(|cx| Poll::Ready(method.watch(|| running.as_mut().poll(cx)).0)).await
+        {
+            if let Some(streams) = streams {
+                streams.turn().hurry();
+            }
+            return ended;
+        }
+        if let Some(streams) = streams.take() {
+            streams.leave().await;
+        }
+        running.await
+    }
+
+    async fn run(self, request: &mut Request) -> Result<Attempt, Status> {
+        let Self { slot, admission, mut message, is_forwarded, may_repeat } = self;
+        let target = Guard::into_inner(slot.target());
+        let Target::Local(local) = &*target else { return Ok(NOT_SENT) };
+        let size = message.len();
+        let Some(service) = local.encoded(size - PREFIX, request.headers()) else { return Ok(NOT_SENT) };
+        let (mut fields, mut extensions) = match may_repeat {
+            true => (request.headers().clone(), request.extensions().clone()),
+            false => (mem::take(request.headers_mut()), mem::take(request.extensions_mut())),
+        };
+        let mut whole = WholeRequest { headers: &mut fields, extensions: &mut extensions, size };
+        let Some(mut execution) = local.admit(&admission, &mut whole, || slot.leaves(local)).await? else {
+            *request.headers_mut() = fields;
+            *request.extensions_mut() = extensions;
+            return Ok(NOT_SENT);
+        };
+        if !may_repeat {
+            // The module need not keep a large message beside its own copy.
+            drop(mem::take(request.body_mut()));
+        }
+
+        message.advance(PREFIX);
+        let request = tonic::Request::from_parts(MetadataMap::from_headers(fields), extensions, message);
+        let mut response = match execution.run(EncodedWork { service, path: admission.path, request }).await? {
+            Ok(response) => response,
+            Err(status) => {
+                let answer = Answer::of(as_from_wire(status).into_http());
+                return Ok(Attempt::Response(Answer { pass: Some(execution.pass), ..answer }));
+            }
+        };
+        strip_response(&mut response);
+        let (metadata, body, _) = response.into_parts();
+        let mut fields = metadata.into_headers();
+        fields.remove(header::CONTENT_LENGTH);
+        let epoch = execution.pass.epoch();
+        if is_forwarded {
+            headers::write_epoch(&mut fields, epoch, slot.shard().fence());
+        }
+        if may_repeat {
+            slot.service.retries.answered();
+        }
+        probes::passes(slot.module(), epoch, None, Some(&body));
+        Ok(Attempt::Message(fields, body))
+    }
+}
