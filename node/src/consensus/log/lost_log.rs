@@ -28,9 +28,13 @@ pub(crate) async fn run(shared: Arc<SharedState>) {
     let mut since = None;
     loop {
         sleep(shared.timing.ask * 2).await;
-        let gone = if is_led(&shared) { None } else { look(&shared).await };
-        // Nobody should join a cluster that may be gone.
-        shared.doubtful.store(gone.is_some(), Ordering::Relaxed);
+        let is_led = is_led(&shared);
+        let gone = if is_led { None } else { look(&shared).await };
+        // Nobody should join a cluster that may be gone. Only a leader ends the doubt: a voter is also silent while it starts
+        // anew, and would then learn of the lost cluster again.
+        if is_led || gone.is_some() {
+            shared.doubtful.store(!is_led, Ordering::Relaxed);
+        }
         since = gone.as_ref().map(|_| since.unwrap_or_else(Instant::now));
         let lost = match (gone, since) {
             (Some(gone), Some(since)) if since.elapsed() >= shared.timing.dead_after => {
