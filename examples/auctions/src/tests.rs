@@ -69,8 +69,10 @@ async fn invoice_comes_after_a_crash_and_although_mail_fails() -> Result<(), Sta
 #[tokio::test]
 async fn special_opens_each_night() -> Result<(), Status> {
     let cluster = nodes(1).start(crate::app).await;
-    cluster.advance(DAY + Duration::from_secs(3600)).await;
-    let day = cluster.now().duration_since(UNIX_EPOCH).unwrap().as_secs() / DAY.as_secs();
+    // The clock goes to noon in two days. So a night has passed, and no midnight comes during the test.
+    let now = cluster.now().duration_since(UNIX_EPOCH).unwrap();
+    let day = now.as_secs() / DAY.as_secs() + 2;
+    cluster.advance(Duration::from_secs(day * DAY.as_secs()) + DAY / 2 - now).await;
     let auctions: AuctionHandle = cluster.handle("n1");
     assert!(auctions.get(LotId { id: format!("special-{day}") }).await?.get_ref().is_open);
     Ok(())
