@@ -101,7 +101,7 @@ pub fn deliveries(descriptors: &[u8], service: &str) -> Result<HashMap<String, M
 /// Returns each event that a method of a service subscribes to, by its full name, with the path of that method.
 ///
 /// # Errors
-/// As for [`deliveries`].
+/// It fails as [`deliveries`] does.
 pub fn subscriptions(descriptors: &[u8], service: &str) -> Result<Vec<(String, String)>, DecodeError> {
     let mut methods = methods(descriptors, service)?;
     methods.retain(|method| method.options.as_ref().is_some_and(|options| options.subscribe));

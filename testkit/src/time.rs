@@ -24,7 +24,7 @@ impl TestCluster {
     /// Reminders, jobs and `Context::now` follow this clock. Timeouts, leases and `SystemTime::now` do not.
     ///
     /// # Panics
-    /// As [`TestCluster::idle`] does.
+    /// It panics as [`TestCluster::idle`] does.
     pub async fn advance(&self, time: Duration) {
         // A new job must know the time before the turn.
         self.idle().await;

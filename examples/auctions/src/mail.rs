@@ -11,7 +11,7 @@ use crate::v1::{
 /// A mail, with the id by which a provider knows a repeat.
 #[derive(Debug)]
 pub struct Letter {
-    /// The same in each attempt.
+    /// Each attempt has the same id.
     pub id: String,
     /// The buyer.
     pub to: String,

@@ -11,7 +11,7 @@ use tokio::{
 use super::{CallContext, error::CallError};
 
 pub(crate) const HEADER: &str = "grpc-timeout";
-/// The same as a name of HTTP, which is not parsed again for each call.
+/// A lookup by this name does not parse [`HEADER`] again.
 pub(crate) const NAME: HeaderName = HeaderName::from_static(HEADER);
 
 /// Returns how long the call that is being served may still take, or `None` if it has no deadline.

@@ -69,7 +69,7 @@ struct Bucket {
     due: Option<Tick>,
     /// The time of the oldest entry that is not parked, in milliseconds since 1970.
     oldest_ms: Option<u64>,
-    /// The same for the visit that is under way, if one is.
+    /// A visit that is under way keeps the time of its oldest entry here.
     visit: Option<Option<u64>>,
     parked: u64,
     /// Whether the last visit has met an error, and has left an entry for the next one.

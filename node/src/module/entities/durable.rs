@@ -93,7 +93,7 @@ impl<T: EntityState> Durable<T> {
     /// Changes the value like [`Durable::try_change`], and saves the events and calls of `edit` with it.
     ///
     /// # Errors
-    /// As for [`DurableMap::change_entity`].
+    /// It fails as [`DurableMap::change_entity`] does.
     pub async fn change_entity<R>(&self, edit: impl FnOnce(&mut Entity<T>) -> Result<R, Status>) -> Result<R, Status> {
         self.0.change_entity(ONLY_KEY, edit).await
     }
@@ -143,7 +143,8 @@ impl<T: EntityState> DurableMap<T> {
     /// [publish](crate::Topic::publish) events and [send](crate::Outbox::send) calls with the change.
     ///
     /// # Errors
-    /// As for [`DurableMap::try_change`]. INTERNAL if `edit` sets a reminder, since a value has no methods.
+    /// It fails as [`DurableMap::try_change`] does. It returns INTERNAL if `edit` sets a reminder, since a value has no
+    /// methods.
     pub async fn change_entity<R>(
         &self,
         key: &(impl AsKey + ?Sized),
