@@ -122,7 +122,7 @@ impl<'a> FastPath<'a> {
         location: &CallLocation,
     ) -> Result<Attempt, Status> {
         let fields = request.metadata().as_ref();
-        if request.get_ref().encoded_len() > frame::MAX_SIZE - PREFIX || !frame::fits(fields) {
+        if request.get_ref().encoded_len() > frame::max_size() - PREFIX || !frame::fits(fields) {
             return Ok(NOT_SENT);
         }
         let call = EncodedCall::with(

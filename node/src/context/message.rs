@@ -36,15 +36,24 @@ impl Reply {
         let (parts, mut frames) = response.into_parts();
         let mut body = Bytes::new();
         let mut trailers = None;
+        let mut more = Vec::new();
         while trailers.is_none()
             && let Some(frame) = frames.frame().await
         {
             match frame.map(Frame::into_data) {
-                Ok(Ok(data)) => append(&mut body, data),
+                Ok(Ok(data)) if body.is_empty() && more.is_empty() => body = data,
+                Ok(Ok(data)) => {
+                    if more.is_empty() {
+                        more = crate::machine::buffer::take(framed_size(&body).unwrap_or_default().min(MAX_ANNOUNCED));
+                        more.extend_from_slice(&std::mem::take(&mut body));
+                    }
+                    more.extend_from_slice(&data);
+                }
                 Ok(Err(frame)) => trailers = frame.into_trailers().ok(),
                 Err(status) => return Self::of(status),
             }
         }
+        if !more.is_empty() { body = crate::machine::buffer::freeze(more); }
         Self { status: parts.status, headers: parts.headers, body, trailers }
     }
 
@@ -114,10 +123,10 @@ pub(crate) fn append(read: &mut Bytes, data: Bytes) {
 /// Encodes a message, after its prefix.
 pub(crate) fn prefixed(message: &impl prost::Message) -> Bytes {
     let length = message.encoded_len();
-    let mut bytes = Vec::with_capacity(PREFIX + length);
+    let mut bytes = crate::machine::buffer::take(PREFIX + length);
     put_prefix(length, &mut bytes);
     message.encode(&mut bytes).expect("there is room for the message");
-    bytes.into()
+    crate::machine::buffer::freeze(bytes)
 }
 
 /// Returns the size of the first message in `bytes` with its prefix, once the prefix is there.

@@ -35,6 +35,7 @@ use crate::context::{
 
 /// The largest message on a shared stream, in bytes. Larger ones gain little, and would hold up small ones.
 pub(crate) const MAX_SIZE: usize = 32 << 10;
+pub(crate) fn max_size() -> usize { if crate::machine::xf('m') { 2 << 20 } else { MAX_SIZE } }
 /// The most bytes of header fields in a call or an answer on a shared stream.
 const MAX_FIELDS: usize = 8 << 10;
 
@@ -258,7 +259,7 @@ pub(crate) fn answer(id: u64, reply: Reply) -> MuxAnswer {
 /// Returns whether an answer is small enough for a shared stream.
 pub(crate) fn small_enough(answer: &MuxAnswer) -> bool {
     let size = |fields: &[MuxField]| -> usize { fields.iter().map(|field| field.name.len() + field.value.len()).sum() };
-    answer.body.len() <= MAX_SIZE && size(&answer.headers) <= MAX_FIELDS
+    answer.body.len() <= max_size() && size(&answer.headers) <= MAX_FIELDS
 }
 
 /// Writes the head of a call as header fields.

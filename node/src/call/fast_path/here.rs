@@ -55,7 +55,7 @@ impl LocalAttempt<'_> {
         streams: &mut Option<StreamExecutor>,
     ) -> Result<Attempt, Status> {
         // A large message takes long in any method.
-        let is_small = self.message.len() <= frame::MAX_SIZE;
+        let is_small = self.message.len() <= if crate::machine::xf('j') { 128 << 10 } else { frame::MAX_SIZE };
         let quickness = self.slot.service.quickness(self.admission.path).filter(|_| is_small);
         if let Some(streams) = streams.take_if(|_| !quickness.is_some_and(|method| method.is_quick())) {
             streams.leave().await;

@@ -276,7 +276,11 @@ impl Calls {
         let in_flight = InFlight::new((!slot.is_built_in()).then(|| self.in_flight.token()), cut.clone());
         let mut stays = None;
         let (origin, (arrival, held)) = match self.callers {
-            Callers::Nodes => (Origin::Node, Arrival::take(request.headers_mut())),
+            Callers::Nodes => {
+                stays = streams.filter(|_| crate::machine::xf('i') && method.unary && !slot.is_built_in() && matches!(**slot.target(), crate::call::target::Target::Local(_))).cloned();
+                if let Some(streams) = &stays { streams.next_stays(); }
+                (Origin::Node, Arrival::take(request.headers_mut()))
+            }
             Callers::Clients => {
                 headers::strip_request(request.headers_mut());
                 // The entry of another cluster is not in this store, so its call would pass for a repeat.
