@@ -198,7 +198,7 @@ impl<'s> Reader<'s> {
         self.has_room()?;
         let before = self.out.len();
         let is_group = matches!(field.kind, Kind::Group(_));
-        put_key(field.number, field.kind.wire_type(), self.out);
+        put_key(field.number, field.wire_type, self.out);
         // Most lengths fit into one byte.
         self.out.extend((!is_group).then_some(0));
         let start = self.out.len();
@@ -243,7 +243,7 @@ impl<'s> Reader<'s> {
                 Some(index) => {
                     next = index + 1;
                     let field = &message.fields[index];
-                    map.next_value_seed(Seed(self, Part::Field(field))).and_then(|is_set| match field.oneof {
+                    self.member(field, &mut map).and_then(|is_set| match field.oneof {
                         _ if !fields.insert(index) => Err(Error::custom("it is given twice")),
                         Some(oneof) if is_set && !oneofs.insert(oneof) => {
                             Err(Error::custom("another field of its oneof is set"))
@@ -258,6 +258,29 @@ impl<'s> Reader<'s> {
             })?;
         }
         Ok(true)
+    }
+
+    /// Reads the value of a field. Returns whether it sets the field.
+    #[inline(always)]
+    fn member<'de, A: MapAccess<'de>>(&mut self, field: &'s Field, map: &mut A) -> Result<bool, A::Error> {
+        match &field.kind {
+            Kind::String if field.is_scalar() => {
+                let Some(Text(text)) = map.next_value()? else { return Ok(false) };
+                put_bytes(field.number, text.as_bytes(), self.out);
+            }
+            kind @ (Kind::Bool | Kind::Integer(_)) if field.is_scalar() => {
+                let token = map.next_value::<&RawValue>()?.get();
+                let bits = match (kind, token) {
+                    (_, "null") => return Ok(false),
+                    (Kind::Integer(integer), _) => integer.read_short(token),
+                    _ => token.parse::<bool>().ok().map(u64::from),
+                };
+                let Some(bits) = bits else { return self.token(field, token) };
+                put_number(field, bits, self.out);
+            }
+            _ => return map.next_value_seed(Seed(self, Part::Field(field))),
+        }
+        self.has_room().map(|()| true)
     }
 
     fn entries<'de, A: MapAccess<'de>>(

@@ -63,16 +63,17 @@ pub(crate) fn no_value(kind: &Kind, text: &str) -> String {
     format!("its enum has no value `{text:.40}` (it has {}{more})", names.join(", "))
 }
 
+#[inline]
 pub(crate) fn put_bytes(field: u32, bytes: &[u8], out: &mut Vec<u8>) {
     put_key(field, WireType::LengthDelimited, out);
     put_varint(bytes.len() as u64, out);
     out.extend_from_slice(bytes);
 }
 
+#[inline]
 pub(crate) fn put_number(field: &Field, bits: u64, out: &mut Vec<u8>) {
-    let wire_type = field.kind.wire_type();
-    put_key(field.number, wire_type, out);
-    match wire_type {
+    put_key(field.number, field.wire_type, out);
+    match field.wire_type {
         WireType::SixtyFourBit => out.extend(bits.to_le_bytes()),
         WireType::ThirtyTwoBit => out.extend((bits as u32).to_le_bytes()),
         _ => put_varint(bits, out),
@@ -80,13 +81,24 @@ pub(crate) fn put_number(field: &Field, bits: u64, out: &mut Vec<u8>) {
 }
 
 /// Appends the JSON of a value, which has `bits` or `bytes` on the wire.
+#[inline(always)]
 pub(crate) fn write(kind: &Kind, bits: u64, bytes: &[u8], out: &mut Vec<u8>) -> Result<(), String> {
     match kind {
-        Kind::String if bytes.iter().all(is_plain) => {
+        Kind::String if bytes.iter().all(|byte| IS_PLAIN[usize::from(*byte)]) => {
             out.push(b'"');
             out.extend_from_slice(bytes);
             out.push(b'"');
         }
+        Kind::Bool if bits == 0 => out.extend_from_slice(b"false"),
+        Kind::Bool => out.extend_from_slice(b"true"),
+        Kind::Integer(integer @ Integer { bits: 32, .. }) => put_json(&(integer.value(bits) as i64), out),
+        _ => return write_rare(kind, bits, bytes, out),
+    }
+    Ok(())
+}
+
+fn write_rare(kind: &Kind, bits: u64, bytes: &[u8], out: &mut Vec<u8>) -> Result<(), String> {
+    match kind {
         Kind::String => put_json(text(bytes)?, out),
         Kind::Bytes => put_json(&BASE64.encode(bytes), out),
         Kind::Bool => put_json(&(bits != 0), out),
@@ -117,10 +129,16 @@ pub(crate) fn write(kind: &Kind, bits: u64, bytes: &[u8], out: &mut Vec<u8>) -> 
     Ok(())
 }
 
-/// Returns whether a byte is a character that JSON does not escape.
-fn is_plain(byte: &u8) -> bool {
-    matches!(byte, b' ' | b'!' | b'#'..=b'[' | b']'..=b'~')
-}
+/// Whether a byte is a character that JSON does not escape.
+const IS_PLAIN: [bool; 256] = {
+    let mut table = [false; 256];
+    let mut byte = b' ';
+    while byte <= b'~' {
+        table[byte as usize] = byte != b'"' && byte != b'\\';
+        byte += 1;
+    }
+    table
+};
 
 pub(crate) fn text(bytes: &[u8]) -> Result<&str, String> {
     str::from_utf8(bytes).map_err(|_| "a string is not UTF-8".to_owned())
@@ -178,11 +196,20 @@ impl Integer {
         least..=least + (1 << self.bits) - 1
     }
 
+    /// Reads a number that has nothing but digits. Nine of them fit into each type.
+    #[inline]
+    pub(crate) fn read_short(self, text: &str) -> Option<u64> {
+        if !(1..=9).contains(&text.len()) {
+            return None;
+        }
+        let append = |value, digit: u8| digit.is_ascii_digit().then(|| 10 * value + u64::from(digit - b'0'));
+        let value = text.bytes().try_fold(0, append)?;
+        Some(if self.encoding == Encoding::ZigZag { value << 1 } else { value })
+    }
+
     fn read(self, text: &str) -> Result<u64, String> {
-        // Nine digits fit into each type.
-        if (1..=9).contains(&text.len()) && text.bytes().all(|byte| byte.is_ascii_digit()) {
-            let value = text.bytes().fold(0, |value, digit| 10 * value + u64::from(digit - b'0'));
-            return Ok(if self.encoding == Encoding::ZigZag { value << 1 } else { value });
+        if let Some(bits) = self.read_short(text) {
+            return Ok(bits);
         }
         let range = self.range();
         match whole(text).filter(|value| range.contains(value)) {

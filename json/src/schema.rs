@@ -52,6 +52,7 @@ pub(crate) struct Field {
     pub(crate) key: String,
     pub(crate) number: u32,
     pub(crate) kind: Kind,
+    pub(crate) wire_type: WireType,
     pub(crate) shape: Shape,
     /// The index of the field's `oneof`, if that has other fields too.
     pub(crate) oneof: Option<usize>,
@@ -201,7 +202,14 @@ impl Message {
 impl Field {
     fn new(name: &str, json_name: &str, number: u32, kind: Kind, shape: Shape) -> Self {
         let key = format!("{}:", serde_json::Value::from(json_name));
-        Self { name: name.to_owned(), json_name: json_name.to_owned(), key, number, kind, shape, oneof: None }
+        let wire_type = kind.wire_type();
+        Self { name: name.to_owned(), json_name: json_name.to_owned(), key, number, kind, wire_type, shape, oneof: None }
+    }
+
+    /// Returns whether the field has one value, which is no message. Most fields do, so they take few steps.
+    #[inline]
+    pub(crate) fn is_scalar(&self) -> bool {
+        matches!(self.shape, Shape::Implicit | Shape::Optional) && !matches!(self.kind, Kind::Message(_) | Kind::Group(_))
     }
 }
 
@@ -231,7 +239,7 @@ impl Kind {
         }
     }
 
-    pub(crate) fn wire_type(&self) -> WireType {
+    fn wire_type(&self) -> WireType {
         match self {
             Self::Double | Self::Integer(Integer { bits: 64, encoding: Encoding::Fixed, .. }) => WireType::SixtyFourBit,
             Self::Float | Self::Integer(Integer { encoding: Encoding::Fixed, .. }) => WireType::ThirtyTwoBit,

@@ -2,17 +2,17 @@
 
 use prost::encoding::{WireType, decode_key, decode_varint, encode_varint};
 
-#[inline]
+#[inline(always)]
 pub(crate) fn put_varint(value: u64, out: &mut Vec<u8>) {
     if value < 0x80 { out.push(value as u8) } else { encode_varint(value, out) }
 }
 
-#[inline]
+#[inline(always)]
 pub(crate) fn put_key(number: u32, wire_type: WireType, out: &mut Vec<u8>) {
     put_varint(u64::from(number) << 3 | wire_type as u64, out);
 }
 
-#[inline]
+#[inline(always)]
 pub(crate) fn take_varint(rest: &mut &[u8]) -> Option<u64> {
     match **rest {
         [value @ ..0x80, ref tail @ ..] => {
@@ -24,7 +24,7 @@ pub(crate) fn take_varint(rest: &mut &[u8]) -> Option<u64> {
 }
 
 /// Takes the number of a field, and its wire type.
-#[inline]
+#[inline(always)]
 pub(crate) fn take_key(rest: &mut &[u8]) -> Option<(u32, WireType)> {
     match **rest {
         // No field has the number 0.

@@ -77,7 +77,10 @@ impl<'a> Writer<'a> {
         if message.has_oneofs {
             self.drop_replaced(message, start);
         }
-        self.stack[start..].sort_by_key(|record| record.field);
+        let records = &mut self.stack[start..];
+        if !records.is_sorted_by_key(|record| record.field) {
+            records.sort_by_key(|record| record.field);
+        }
         Ok(start..self.stack.len())
     }
 
@@ -86,13 +89,13 @@ impl<'a> Writer<'a> {
             let (number, wire_type) = take_key(&mut rest)?;
             let record = take(number, wire_type, &mut rest)?;
             let Some(field) = message.numbered(number) else { continue };
-            let Field { kind, shape, .. } = &message.fields[field];
-            if wire_type == kind.wire_type() {
+            let Field { wire_type: expected, shape, .. } = message.fields[field];
+            if wire_type == expected {
                 self.stack.push(Record { field, ..record });
-            } else if *shape == Shape::List && wire_type == WireType::LengthDelimited {
+            } else if shape == Shape::List && wire_type == WireType::LengthDelimited {
                 let mut packed = record.bytes;
                 while !packed.is_empty() {
-                    self.stack.push(Record { field, ..take(number, kind.wire_type(), &mut packed)? });
+                    self.stack.push(Record { field, ..take(number, expected, &mut packed)? });
                 }
             }
         }
@@ -171,37 +174,46 @@ impl<'a> Writer<'a> {
     }
 
     /// Writes the fields that are set, and closes the object.
-    fn members(&mut self, message: &Message, mut records: Records) -> Result<(), String> {
-        let mut next = 0;
-        while let Some(&Record { field: index, .. }) = self.stack[records.clone()].first() {
-            self.defaults(&message.fields[next..index])?;
-            next = index + 1;
-            let count = self.stack[records.clone()].iter().take_while(|record| record.field == index).count();
-            let field = &message.fields[index];
-            let own = records.start..records.start + count;
-            records.start = own.end;
-            let is_default =
-                field.shape == Shape::Implicit && matches!(self.last(own.clone()), Record { bits: 0, bytes: [], .. });
-            if !is_default || self.options.emit_defaults {
-                self.member(field, own)?;
+    fn members(&mut self, message: &Message, records: Records) -> Result<(), String> {
+        let mut next_field = 0;
+        let mut first = records.start;
+        for at in records.clone() {
+            let last = self.stack[at];
+            if at + 1 < records.end && self.stack[at + 1].field == last.field {
+                continue;
             }
+            let field = &message.fields[last.field];
+            if self.options.emit_defaults {
+                self.defaults(&message.fields[next_field..last.field])?;
+            }
+            let is_default = field.shape == Shape::Implicit && matches!(last, Record { bits: 0, bytes: [], .. });
+            if !is_default || self.options.emit_defaults {
+                self.member(field, first..at + 1)?;
+            }
+            next_field = last.field + 1;
+            first = at + 1;
         }
-        self.defaults(&message.fields[next..])?;
+        if self.options.emit_defaults {
+            self.defaults(&message.fields[next_field..])?;
+        }
         self.close(b'}');
         Ok(())
     }
 
-    /// Writes fields that are not on the wire, if the options ask for them.
+    /// Writes fields that are not on the wire.
     fn defaults(&mut self, fields: &[Field]) -> Result<(), String> {
-        if self.options.emit_defaults {
-            for field in fields.iter().filter(|field| field.shape != Shape::Optional) {
-                self.member(field, 0..0)?;
-            }
-        }
-        Ok(())
+        fields.iter().filter(|field| field.shape != Shape::Optional).try_for_each(|field| self.member(field, 0..0))
     }
 
+    #[inline(always)]
     fn member(&mut self, field: &Field, records: Records) -> Result<(), String> {
+        if field.is_scalar() {
+            let Record { bits, bytes, .. } = self.last(records);
+            self.out.extend_from_slice(field.key.as_bytes());
+            scalar::write(&field.kind, bits, bytes, self.out)?;
+            self.out.push(b',');
+            return Ok(());
+        }
         let write = |writer: &mut Self| {
             writer.out.extend_from_slice(field.key.as_bytes());
             writer.field(field, records)
@@ -333,7 +345,7 @@ pub(crate) fn occurrences(mut message: &[u8], field: u32) -> Option<Vec<&[u8]>> 
 }
 
 /// Takes the value of a record whose key was read.
-#[inline]
+#[inline(always)]
 fn take<'a>(number: u32, wire_type: WireType, rest: &mut &'a [u8]) -> Option<Record<'a>> {
     let mut record = Record::default();
     match wire_type {

@@ -17,6 +17,7 @@
 //! stream.
 
 pub(crate) mod activity;
+pub(crate) mod answer;
 pub(crate) mod attempt;
 pub(crate) mod balance;
 pub(crate) mod channel;
@@ -39,5 +40,6 @@ pub(crate) mod startup;
 pub(crate) mod stream;
 pub(crate) mod table;
 pub(crate) mod target;
+pub(crate) mod task;
 pub(crate) mod upload;
 pub(crate) mod waiting;

@@ -182,11 +182,19 @@ pub(crate) struct SupervisionSettings {
     pub(crate) stuck: Span,
     /// Whether an overloaded node refuses calls that it would not answer within their deadlines.
     pub(crate) shed: bool,
+    /// A method whose calls compute for less than this may run in the task of a connection. With `"0s"`, none does.
+    pub(crate) quick: Span,
 }
 
 impl Default for SupervisionSettings {
     fn default() -> Self {
-        Self { stall: Span::milliseconds(250), eject: false, stuck: Span::seconds(60), shed: true }
+        Self {
+            stall: Span::milliseconds(250),
+            eject: false,
+            stuck: Span::seconds(60),
+            shed: true,
+            quick: Span::microseconds(100),
+        }
     }
 }
 

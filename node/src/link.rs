@@ -611,7 +611,8 @@ fn connect_streams(link: &Link) -> ConnectFuture<'_, Sender> {
             let turn = YieldOnce::default();
             let new = connect(link, StreamExecutor::staying(), Some(turn.clone())).await?;
             Ok(NewConnection { connection: PollLoop::with(turn).around(new.connection).boxed(), ..new })
-        }.boxed();
+        }
+        .boxed();
     }
     connect(link, StreamExecutor::default(), None).boxed()
 }
@@ -715,7 +716,13 @@ async fn connect(
             .timer(TokioTimer::new())
             .initial_stream_window_size(if crate::machine::xf('w') { 4 << 20 } else { STREAM_WINDOW })
             .initial_connection_window_size(CONNECTION_WINDOW)
-            .max_frame_size(if crate::machine::xf('f') { 2 << 20 } else if crate::machine::xf('g') { 512 << 10 } else { MAX_IN_A_FRAME })
+            .max_frame_size(if crate::machine::xf('f') {
+                2 << 20
+            } else if crate::machine::xf('g') {
+                512 << 10
+            } else {
+                MAX_IN_A_FRAME
+            })
             .max_header_list_size(MAX_HEADERS)
             .max_concurrent_reset_streams(MAX_FORGOTTEN)
             // By default, 1,024 frames for streams that are no longer remembered end the connection.

@@ -20,6 +20,7 @@ mod relocation;
 #[cfg(feature = "simulation")]
 #[doc(hidden)]
 pub(crate) mod simulated;
+mod standby;
 mod stopwatch;
 mod stream_end;
 mod switch;
@@ -30,13 +31,14 @@ pub(crate) mod write_coalescing;
 
 pub(crate) use clock::CoarseInstant;
 pub(crate) use cluster_clock::{ClockVerdict, ClusterClock};
-pub(crate) use connection_task::{ConnectionTask, PollLoop, StreamExecutor, YieldOnce};
+pub(crate) use connection_task::{ConnectionTask, PollLoop, StreamExecutor, StreamPlace, YieldOnce};
 pub(crate) use lag::{Lag, requeue};
 pub(crate) use lease_end::LeaseEnd;
 pub(crate) use net::{TcpListener, TcpSocket, TcpStream, UdpTransport};
 pub(crate) use opaque::Opaque;
 pub(crate) use read_body::ReadBody;
 pub(crate) use relocation::{MovableStream, Relocation, Runtimes};
+pub(crate) use standby::Standby;
 pub(crate) use stopwatch::Stopwatch;
 pub(crate) use stream_end::end_stream_at;
 pub use switch::Switch;
@@ -49,8 +51,12 @@ pub(crate) fn xf(flag: char) -> bool {
     static F: std::sync::OnceLock<u64> = std::sync::OnceLock::new();
     let bits = F.get_or_init(|| {
         let text = std::fs::read_to_string("/tmp/xflags").unwrap_or_default();
-        if text.contains('a') { drop(std::hint::black_box(Vec::<u8>::with_capacity(4 << 20))); }
-        if text.contains('b') { drop(std::hint::black_box(Vec::<u8>::with_capacity(16 << 20))); }
+        if text.contains('a') {
+            drop(std::hint::black_box(Vec::<u8>::with_capacity(4 << 20)));
+        }
+        if text.contains('b') {
+            drop(std::hint::black_box(Vec::<u8>::with_capacity(16 << 20)));
+        }
         text.bytes().filter(u8::is_ascii_lowercase).fold(0, |bits, flag| bits | 1 << (flag - b'a'))
     });
     bits >> (flag as u8 - b'a') & 1 == 1

@@ -47,10 +47,14 @@ enum Layout {
     ClientToOtherNode,
     /// A handle on a module in this process that has threads of its own and a limit of calls.
     HandleToOwnThreads,
+    /// A stock tonic client over a socket, whose unary method has proved quick. It runs in the task of the connection.
+    ClientOfQuickMethod,
+    /// A handle on a node that does not host the module, whose unary method has proved quick.
+    HandleOfQuickMethod,
 }
 
 impl Layout {
-    const ALL: [Self; 10] = [
+    const ALL: [Self; 12] = [
         Self::Direct,
         Self::Intercepted,
         Self::HandleOverChannel,
@@ -61,16 +65,22 @@ impl Layout {
         Self::ChannelToOtherNode,
         Self::ClientToOtherNode,
         Self::HandleToOwnThreads,
+        Self::ClientOfQuickMethod,
+        Self::HandleOfQuickMethod,
     ];
 
     /// Whether a tonic channel of the caller's own enforces the deadline too.
     fn has_tonic_channel(self) -> bool {
-        matches!(self, Self::ClientOverSocket | Self::ClientToOtherNode)
+        matches!(self, Self::ClientOverSocket | Self::ClientToOtherNode | Self::ClientOfQuickMethod)
     }
 
     /// Whether the module is on another node than the caller.
     fn is_apart(self) -> bool {
-        matches!(self, Self::HandleToOtherNode | Self::ChannelToOtherNode | Self::ClientToOtherNode)
+        matches!(self, Self::HandleToOtherNode | Self::ChannelToOtherNode | Self::ClientToOtherNode | Self::HandleOfQuickMethod)
+    }
+
+    fn is_quick(self) -> bool {
+        matches!(self, Self::ClientOfQuickMethod | Self::HandleOfQuickMethod)
     }
 }
 
@@ -142,6 +152,8 @@ struct Fixture {
     kinds: Kinds,
     relay: Relay,
     obedient: Obedient,
+    /// The calls that have proved the method quick.
+    trials: usize,
 }
 
 impl Fixture {
@@ -161,9 +173,12 @@ impl Fixture {
             Layout::HandleToOwnThreads => on_own_threads(kinds.clone()),
             _ => app(kinds.clone()),
         };
-        let cluster = nodes(if layout.is_apart() { 2 } else { 1 }).start(move || change(program())).await;
+        // The speed of the machine must not choose the path.
+        let quick = if layout.is_quick() { "1h" } else { "0s" };
+        let setup = nodes(if layout.is_apart() { 2 } else { 1 }).set("supervision.quick", quick);
+        let cluster = setup.start(move || change(program())).await;
         let node = if layout.is_apart() { cluster.node("n2") } else { cluster.node("n1") };
-        if layout == Layout::HandleToOtherNode {
+        if matches!(layout, Layout::HandleToOtherNode | Layout::HandleOfQuickMethod) {
             cluster.move_module("relay", "n2").await;
             cluster.host_of("relay").await;
         }
@@ -173,7 +188,7 @@ impl Fixture {
             transport::Endpoint::try_from(address).unwrap().connect_lazy()
         };
         let (kinds, relay) = match layout {
-            Layout::Direct | Layout::Intercepted | Layout::HandleToOtherNode | Layout::HandleToOwnThreads => {
+            Layout::Direct | Layout::Intercepted | Layout::HandleToOtherNode | Layout::HandleToOwnThreads | Layout::HandleOfQuickMethod => {
                 (Kinds::Handle(node.handle().unwrap()), Relay::Handle(node.handle().unwrap()))
             }
             Layout::HandleOverChannel => {
@@ -186,16 +201,29 @@ impl Fixture {
             Layout::HandleOverSocket => {
                 (Kinds::Handle(KindsHandle::over(socket())), Relay::Handle(RelayHandle::over(socket())))
             }
-            Layout::ClientOverSocket | Layout::ClientToOtherNode => {
+            Layout::ClientOverSocket | Layout::ClientToOtherNode | Layout::ClientOfQuickMethod => {
                 (Kinds::OverSocket(KindsClient::new(socket())), Relay::OverSocket(RelayClient::new(socket())))
             }
         };
-        Self { layout, cluster, kinds, relay, obedient }
+        let trials = if layout.is_quick() { prove_quick(&kinds, &obedient.seen).await } else { 0 };
+        Self { layout, cluster, kinds, relay, obedient, trials }
     }
 
     fn seen(&self) -> &CallCounters {
         &self.obedient.seen
     }
+}
+
+/// Calls until two calls in a row have run in the same task, and returns the number of calls.
+async fn prove_quick(kinds: &Kinds, seen: &CallCounters) -> usize {
+    for calls in 1..100 {
+        let before = seen.last_task();
+        kinds.unary(ask(Deed::Unspecified).into_request()).await.unwrap();
+        if seen.last_task() == before {
+            return calls;
+        }
+    }
+    panic!("each call has had a task of its own");
 }
 
 fn intercepted(kinds: Obedient) -> App {

@@ -103,6 +103,7 @@ impl Relay for Patient {
     async fn unary(&self, request: Request<Ask>) -> Result<Response<Answer>, Status> {
         match request.get_ref().text.as_str() {
             "panic" => panic!("the test asks for it"),
+            "task" => return Ok(Response::new(Answer { text: tokio::task::id().to_string(), ..Answer::default() })),
             "block" => self.script.block(),
             "compute" => std::thread::sleep(20 * MS),
             "wait" => {

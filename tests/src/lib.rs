@@ -37,14 +37,14 @@ pub mod witness;
 use std::{
     pin::Pin,
     sync::{
-        Arc,
+        Arc, Mutex,
         atomic::{AtomicBool, AtomicUsize, Ordering},
     },
     time::{SystemTime, UNIX_EPOCH},
 };
 
 use outpost::{App, BoxError, Caller, Client, Module};
-use tokio::sync::Notify;
+use tokio::{sync::Notify, task};
 use tokio_stream::{Stream, StreamExt as _};
 use tonic::{Code, Request, Response, Status, Streaming, metadata::MetadataMap};
 
@@ -86,6 +86,7 @@ pub struct CallCounters {
     /// The number of `ClientStream` calls whose requests came to their end.
     uploads: AtomicUsize,
     changed: Notify,
+    last_task: Mutex<Option<task::Id>>,
 }
 
 impl CallCounters {
@@ -102,6 +103,11 @@ impl CallCounters {
     /// Returns the number of `ClientStream` calls that received all of their requests.
     pub fn uploads(&self) -> usize {
         self.uploads.load(Ordering::SeqCst)
+    }
+
+    /// Returns the task in which the last call has begun.
+    pub fn last_task(&self) -> Option<task::Id> {
+        *self.last_task.lock().expect("nothing panics with the lock")
     }
 
     async fn until(&self, count: &AtomicUsize, wanted: usize, what: &str) {
@@ -126,6 +132,7 @@ impl CallCounters {
     }
 
     fn enter(self: &Arc<Self>) -> RunningCall {
+        *self.last_task.lock().expect("nothing panics with the lock") = task::try_id();
         self.running.fetch_add(1, Ordering::SeqCst);
         self.changed.notify_waiters();
         RunningCall(Arc::clone(self))

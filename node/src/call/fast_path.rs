@@ -55,7 +55,7 @@ use crate::{
         Link, MuxResponse, SendError,
         frame::{self, EncodedCall, RequestBody},
     },
-    machine::probes,
+    machine::{StreamPlace, probes},
     observe::{figures::Locality, recorder::CallLocation},
 };
 
@@ -74,15 +74,15 @@ pub(crate) struct FastPath<'a> {
     context: CallContext,
 }
 
-/// Returns whether a client's call should begin in the task of its connection. That costs less for a call that is only
+/// Returns the place in which a client's call begins. The task of its connection costs less for a call that is only
 /// forwarded, and for one that is answered at once.
-pub(crate) fn begins_inline(slot: &Slot, path: &str, method: MethodDelivery) -> bool {
+pub(crate) fn first_place(slot: &Slot, path: &str, method: MethodDelivery) -> StreamPlace {
     match &**slot.target() {
-        Target::Hosts(hosts) => takes_fast_path(hosts, method),
-        // The call leaves the task if its shard turns out to be here, and its method is slow.
-        Target::Split => is_direct(method),
-        Target::Local(_) => slot.service.quickness(path).is_some_and(|method| method.is_quick()),
-        _ => false,
+        Target::Hosts(hosts) if takes_fast_path(hosts, method) => StreamPlace::WithConnection,
+        // The call moves on if its shard turns out to be here.
+        Target::Split if is_direct(method) => StreamPlace::WithConnection,
+        Target::Local(_) if slot.service.quickness(path).is_some_and(|method| method.is_quick()) => StreamPlace::Aside,
+        _ => StreamPlace::OwnTask,
     }
 }
 

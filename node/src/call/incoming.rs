@@ -20,6 +20,7 @@ use tokio::time::{Instant, sleep};
 use tonic::{Code, Status, body::Body};
 
 use super::{
+    answer::CallAnswer,
     attempt::{Answer, Attempt},
     dispatch::{
         Dispatch,
@@ -32,6 +33,7 @@ use super::{
     slot::Slot,
     stream::request_stream,
     target::Target,
+    task::CallTask,
     upload::{RequestStream, Upload},
 };
 use crate::{
@@ -47,8 +49,7 @@ use crate::{
         web::Page,
     },
     host::{admission::AdmissionRequest, fair_queue::Claim},
-    link::frame,
-    machine::{StreamExecutor, end_stream_at},
+    machine::end_stream_at,
     observe::{
         figures::{Locality, Source},
         observation::{CallStart, Observation},
@@ -71,8 +72,7 @@ pub(crate) struct IncomingCall {
     /// Keeps the client's identity for as long as the call lasts.
     pub(crate) client: Option<BaggageGuard>,
     pub(crate) in_flight: Option<InFlight>,
-    /// The streams of the call's connection, if the call runs in the connection's task.
-    pub(crate) streams: Option<StreamExecutor>,
+    pub(crate) task: CallTask,
     pub(crate) first_attempt: Option<Box<FirstAttempt>>,
     pub(crate) is_impatient: bool,
 }
@@ -119,7 +119,7 @@ impl IncomingCall {
             arrival: Arrival::default(),
             client: None,
             in_flight: None,
-            streams: None,
+            task: CallTask::Own,
             first_attempt: None,
             is_impatient: false,
         }
@@ -130,7 +130,12 @@ impl IncomingCall {
     ///
     /// The future always returns a response. Dropping the future, or the response's body, ends the call. It also ends the
     /// stream of requests, wherever the module keeps that.
-    pub(crate) fn serve(mut self) -> impl Future<Output = Response> + Send {
+    pub(crate) fn serve(self) -> impl Future<Output = Response> + Send {
+        self.answer().map(CallAnswer::into_response)
+    }
+
+    /// Serves the call as [`IncomingCall::serve`] does, for a door that can use a bare message.
+    pub(crate) fn answer(mut self) -> impl Future<Output = CallAnswer> + Send {
         let path = self.request.uri().path_and_query().cloned().unwrap_or_else(|| PathAndQuery::from_static("/"));
         let method = self.slot.service.deliveries.of(path.path());
         // The recorder opens before the call has a task, so it tells how long the call has waited for a thread.
@@ -141,18 +146,18 @@ impl IncomingCall {
         async move {
             let CallTerms { context, deadline, call_id } = match self.begin(path.path(), method, &mut recorder) {
                 Ok(terms) => terms,
-                Err(error) => return refuse(error.into(), &mut recorder, None),
+                Err(error) => return CallAnswer::Response(refuse(error.into(), &mut recorder, None)),
             };
             // The request counts against the node's memory until its answer begins.
             let (_reservation, requests) = match self.receive(deadline).await {
                 Ok(received) => received,
-                Err(status) => return refuse(status, &mut recorder, call_id),
+                Err(status) => return CallAnswer::Response(refuse(status, &mut recorder, call_id)),
             };
             let mut address = None;
             if self.slot.router().is_some() {
                 address = match deadline::within(deadline, Box::pin(self.address(path.path())).as_mut()).await {
                     Ok(address) => address,
-                    Err(status) => return refuse(status, &mut recorder, call_id),
+                    Err(status) => return CallAnswer::Response(refuse(status, &mut recorder, call_id)),
                 };
             }
             let first = match (first, address) {
@@ -166,14 +171,14 @@ impl IncomingCall {
             match first {
                 Ok(Attempt::Message(fields, message)) => {
                     recorder.close(Code::Ok);
-                    frame::message(fields, message, self.in_flight)
+                    CallAnswer::Message { fields, message, in_flight: self.in_flight }
                 }
                 first => {
                     let terms = CallTerms { context, deadline, call_id };
                     let first = first.map(|attempt| attempt.into_answer().ok()).transpose();
+                    let call = ReceivedCall { path, method, terms, recorder, address, requests };
                     // The rest is boxed, so that calls of the fast path do not carry its size.
-                    Box::pin(self.dispatch(ReceivedCall { path, method, terms, recorder, address, requests }, first))
-                        .await
+                    CallAnswer::Response(Box::pin(self.dispatch(call, first)).await)
                 }
             }
         }
@@ -188,9 +193,7 @@ impl IncomingCall {
             Some(ended) if method.delivery == Delivery::Once || self.arrival.hops > 0 => ended,
             first => {
                 // A module may compute for long, so the call leaves the task of its connection.
-                if let Some(streams) = self.streams.take() {
-                    streams.leave().await;
-                }
+                self.task.leave().await;
                 let (goes_on, ended) = request_stream::ongoing();
                 ongoing = Some(goes_on);
                 let request = self.request.map(|body| Body::new(request_stream::ResettingBody::new(body, ended)));
@@ -356,7 +359,7 @@ impl IncomingCall {
         deadline: Option<Instant>,
         location: &CallLocation,
     ) -> Result<Attempt, Status> {
-        let Self { slot, request, arrival, origin, streams, .. } = self;
+        let Self { slot, request, arrival, origin, task, .. } = self;
         let upload = mem::take(&mut self.upload);
         let is_forwarded = arrival.hops > 0;
         let hosts = match &**slot.target() {
@@ -380,7 +383,7 @@ impl IncomingCall {
         };
         let may_repeat = method.delivery != Delivery::Once && !is_forwarded;
         let attempt = LocalAttempt { slot, admission, message, is_forwarded, may_repeat };
-        deadline::within(deadline, pin!(attempt.make(request, streams))).await
+        deadline::within(deadline, pin!(attempt.make(request, task))).await
     }
 }
 
@@ -428,7 +431,11 @@ mod tests {
     use tokio::{sync::oneshot, task::yield_now, time::timeout};
 
     use super::*;
-    use crate::{BoxError, host::local::GrpcService, machine::ConnectionTask};
+    use crate::{
+        BoxError,
+        host::local::GrpcService,
+        machine::{ConnectionTask, StreamExecutor},
+    };
 
     struct Here;
 
@@ -442,9 +449,9 @@ mod tests {
     async fn call_to_local_module_leaves_its_connection_task() {
         let slot = Arc::new(Slot::built_in("a.B", Box::new(Here)));
         let streams = StreamExecutor::staying();
-        let stays = Some(streams.clone());
+        let task = CallTask::WithConnection(streams.clone());
         let (answer, answered) = oneshot::channel();
-        let call = IncomingCall { streams: stays, ..IncomingCall::new(slot, Request::default()) };
+        let call = IncomingCall { task, ..IncomingCall::new(slot, Request::default()) };
         streams.execute(call.serve().map(|response| drop(answer.send(response))));
         let mut together = ConnectionTask::new(pending::<()>(), streams);
         assert!((&mut together).now_or_never().is_none());

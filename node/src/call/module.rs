@@ -1,6 +1,9 @@
 //! The facts that the services of one module share.
 
-use std::sync::{Arc, OnceLock};
+use std::{
+    sync::{Arc, OnceLock},
+    time::Duration,
+};
 
 use outpost_proto::{id::ModuleName, shard::HashRange};
 use tokio::sync::Notify;
@@ -44,6 +47,7 @@ pub(crate) struct ModuleFacts {
     pub(super) waiting: Queue,
     pub(crate) queue_limits: QueueLimits,
     pub(super) hinted: Arc<Notify>,
+    pub(super) quick: Duration,
     #[cfg(feature = "simulation")]
     pub(crate) waits: crate::machine::simulated::Waits,
 }
@@ -58,6 +62,8 @@ pub(crate) struct ModuleTerms {
     pub(crate) hinted: Arc<Notify>,
     /// The lag of the shared workers; `None` if no call is refused for overload.
     pub(crate) lag: Option<Arc<Lag>>,
+    /// The time below which a call is quick.
+    pub(crate) quick: Duration,
     pub(crate) layers: Interceptors,
 }
 
@@ -75,13 +81,14 @@ impl ModuleFacts {
             queue_limits: QueueLimits::default(),
             hinted: Arc::default(),
             lag: None,
+            quick: Duration::ZERO,
             layers: Vec::new(),
         };
         Self::at(Site::default(), name, terms)
     }
 
     fn at(site: Site, name: ModuleName, terms: ModuleTerms) -> Arc<Self> {
-        let ModuleTerms { answers_travel, exposed, callers, queue_limits, hinted, lag, layers } = terms;
+        let ModuleTerms { answers_travel, exposed, callers, queue_limits, hinted, lag, quick, layers } = terms;
         let observer = ModuleObserver::new(name.clone(), layers);
         let host = HostedModule::new(Arc::clone(&observer), site, lag);
         Arc::new(Self {
@@ -99,6 +106,7 @@ impl ModuleFacts {
             waiting: Queue::default(),
             queue_limits,
             hinted,
+            quick,
             #[cfg(feature = "simulation")]
             waits: Default::default(),
         })

@@ -3,6 +3,7 @@
 use std::{
     collections::HashMap,
     sync::{Arc, OnceLock},
+    time::Duration,
 };
 
 use outpost_proto::options::MethodDelivery;
@@ -34,12 +35,14 @@ pub(crate) struct ServiceFacts {
     /// Whether this is the service of a web module.
     pub(crate) is_web: bool,
     observer: Arc<ModuleObserver>,
+    /// The time below which a call is quick. With zero, no method has a record.
+    quick: Duration,
     /// The record of each unary method, once the methods are known.
     quickness: OnceLock<HashMap<String, Arc<Quickness>, foldhash::fast::FixedState>>,
 }
 
 impl ServiceFacts {
-    pub(crate) fn new(name: String, observer: Arc<ModuleObserver>) -> Arc<Self> {
+    pub(crate) fn new(name: String, observer: Arc<ModuleObserver>, quick: Duration) -> Arc<Self> {
         let is_web = web::is_service(&name);
         let deliveries = Deliveries::known(&name);
         Arc::new(Self {
@@ -48,6 +51,7 @@ impl ServiceFacts {
             retries: RetryBudget::default(),
             is_web,
             observer,
+            quick,
             quickness: OnceLock::new(),
         })
     }
@@ -59,8 +63,9 @@ impl ServiceFacts {
             return methods.get(path);
         }
         let paths = Some(self.deliveries.paths()).filter(|paths| !paths.is_empty())?;
-        let unary = paths.into_iter().filter(|path| self.deliveries.of(path).unary);
-        self.quickness.get_or_init(|| unary.map(|path| (path, Arc::default())).collect()).get(path)
+        let unary = paths.into_iter().filter(|path| self.deliveries.of(path).unary && !self.quick.is_zero());
+        let records = unary.map(|path| (path, Arc::new(Quickness::new(self.quick))));
+        self.quickness.get_or_init(|| records.collect()).get(path)
     }
 
     /// Counts a direct call that an instance here has admitted, and that has failed.

@@ -26,6 +26,10 @@ impl Span {
         Self(Duration::from_millis(milliseconds))
     }
 
+    pub(crate) const fn microseconds(microseconds: u64) -> Self {
+        Self(Duration::from_micros(microseconds))
+    }
+
     /// Returns the duration.
     #[must_use]
     pub const fn get(self) -> Duration {

@@ -53,7 +53,9 @@ impl Reply {
                 Err(status) => return Self::of(status),
             }
         }
-        if !more.is_empty() { body = crate::machine::buffer::freeze(more); }
+        if !more.is_empty() {
+            body = crate::machine::buffer::freeze(more);
+        }
         Self { status: parts.status, headers: parts.headers, body, trailers }
     }
 

@@ -35,7 +35,9 @@ use crate::context::{
 
 /// The largest message on a shared stream, in bytes. Larger ones gain little, and would hold up small ones.
 pub(crate) const MAX_SIZE: usize = 32 << 10;
-pub(crate) fn max_size() -> usize { if crate::machine::xf('m') { 2 << 20 } else { MAX_SIZE } }
+pub(crate) fn max_size() -> usize {
+    if crate::machine::xf('m') { 2 << 20 } else { MAX_SIZE }
+}
 /// The most bytes of header fields in a call or an answer on a shared stream.
 const MAX_FIELDS: usize = 8 << 10;
 

@@ -11,6 +11,7 @@
 //! ```
 
 use std::{
+    collections::VecDeque,
     future::poll_fn,
     mem,
     pin::{Pin, pin},
@@ -186,28 +187,49 @@ impl PollLoop {
     }
 }
 
-/// The executor to which hyper gives its streams. Each becomes a task, or stays with its connection. Cheap to clone.
+/// The places in which a stream can run.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) enum StreamPlace {
+    #[default]
+    OwnTask,
+    /// The stream is a part of its connection, so it must not compute.
+    WithConnection,
+    /// The task of the connection polls the stream once, while a [`Standby`](super::Standby) has the connection. A stream
+    /// that then waits gets a task of its own.
+    Aside,
+}
+
+/// The executor to which hyper gives its streams. Each gets one of the [`StreamPlace`]s. Cheap to clone.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct StreamExecutor(Arc<Executor>);
 
 #[derive(Default)]
 struct Executor {
-    all: bool,
-    next: AtomicBool,
-    /// Whether the stream that is polled now asks for a task of its own.
-    leaves: AtomicBool,
-    begun: Mutex<Vec<BoxFuture<'static, ()>>>,
+    /// The place of a stream for which nobody asks.
+    usual: StreamPlace,
+    streams: Mutex<Streams>,
     /// The place of a connection that begins on the control threads.
     relocation: Option<Arc<Relocation>>,
     turn: YieldOnce,
 }
 
-debug_fields!(Executor { all });
+debug_fields!(Executor { usual });
+
+/// The streams that are on their way to a place.
+#[derive(Default)]
+struct Streams {
+    /// The place of the stream that hyper begins next.
+    next: Option<StreamPlace>,
+    /// The place that the stream asks for which is polled with its connection now.
+    asked: Option<StreamPlace>,
+    begun: Vec<BoxFuture<'static, ()>>,
+    aside: VecDeque<BoxFuture<'static, ()>>,
+}
 
 impl StreamExecutor {
     /// Makes an executor whose streams all stay with their connection.
     pub(crate) fn staying() -> Self {
-        Self(Arc::new(Executor { all: true, ..Executor::default() }))
+        Self(Arc::new(Executor { usual: StreamPlace::WithConnection, ..Executor::default() }))
     }
 
     /// Makes an executor whose streams follow their connection to the workers.
@@ -231,42 +253,66 @@ impl StreamExecutor {
         self.0.relocation.as_ref()?.destination()
     }
 
-    /// Keeps the next stream with the connection. hyper starts a stream right after it calls the connection's service
-    /// for it.
-    pub(crate) fn next_stays(&self) {
-        self.0.next.store(true, Ordering::Relaxed);
+    /// Chooses the place of the next stream. hyper starts a stream right after it calls the connection's service for it.
+    pub(crate) fn place_next(&self, place: StreamPlace) {
+        self.0.streams.lock().next = Some(place);
     }
 
-    /// Moves the calling stream into a task of its own. Only a stream that stays may call it. A stream that computes
-    /// would hold up the others.
-    pub(crate) async fn leave(self) {
-        let mut left = false;
-        poll_fn(|cx| {
-            if mem::replace(&mut left, true) {
-                return Poll::Ready(());
+    /// Moves the calling stream away from its connection. Only a stream that is with its connection may call it.
+    pub(crate) async fn move_to(self, place: StreamPlace) {
+        let mut asked = Some(place);
+        // Each new place polls the stream, so nobody has to wake it.
+        poll_fn(|_| match asked.take() {
+            Some(place) => {
+                self.0.streams.lock().asked = Some(place);
+                Poll::Pending
             }
-            self.0.leaves.store(true, Ordering::Relaxed);
-            cx.waker().wake_by_ref();
-            Poll::Pending
+            None => Poll::Ready(()),
         })
         .await;
+    }
+
+    pub(super) fn has_aside(&self) -> bool {
+        !self.0.streams.lock().aside.is_empty()
+    }
+
+    /// Polls a [`SLICE`] of the streams that are aside. Wakes the connection if there may be more.
+    pub(super) fn run_aside(&self, connection: &Context<'_>) {
+        for _ in 0..SLICE {
+            let Some(mut stream) = self.0.streams.lock().aside.pop_front() else { return };
+            // A task polls its stream again at once, with a waker of its own.
+            match stream.as_mut().poll(&mut Context::from_waker(Waker::noop())) {
+                Poll::Ready(()) => self.0.turn.hurry(),
+                Poll::Pending => self.spawn(stream),
+            }
+        }
+        connection.waker().wake_by_ref();
+    }
+
+    fn put(&self, stream: impl Future<Output = ()> + Send + 'static, place: StreamPlace) {
+        match place {
+            StreamPlace::OwnTask => self.spawn(stream),
+            StreamPlace::WithConnection => self.0.streams.lock().begun.push(Box::pin(stream)),
+            StreamPlace::Aside => self.0.streams.lock().aside.push_back(Box::pin(stream)),
+        }
+    }
+
+    fn spawn(&self, stream: impl Future<Output = ()> + Send + 'static) {
+        match self.destination() {
+            Some(workers) => workers.enter(|| TokioExecutor::new().execute(stream)),
+            None => TokioExecutor::new().execute(stream),
+        }
     }
 }
 
 impl<F: Future<Output = ()> + Send + 'static> hyper::rt::Executor<F> for StreamExecutor {
     fn execute(&self, stream: F) {
-        let stream = EndableStream::new(stream);
-        if self.0.all || self.0.next.swap(false, Ordering::Relaxed) {
-            self.0.begun.lock().push(Box::pin(stream));
-        } else if let Some(workers) = self.destination() {
-            workers.enter(|| TokioExecutor::new().execute(stream));
-        } else {
-            TokioExecutor::new().execute(stream);
-        }
+        let place = self.0.streams.lock().next.take().unwrap_or(self.0.usual);
+        self.put(EndableStream::new(stream), place);
     }
 }
 
-/// A stream that stays, until it asks for a task of its own.
+/// A stream that is with its connection, until it asks for another place.
 struct InlineStream {
     streams: StreamExecutor,
     stream: Option<BoxFuture<'static, ()>>,
@@ -279,12 +325,11 @@ impl Future for InlineStream {
         let Some(stream) = &mut self.stream else { return Poll::Ready(()) };
         let polled = stream.as_mut().poll(cx);
         // Streams of a connection are polled one after the other, so this stream has asked.
-        let leaves = self.streams.0.leaves.swap(false, Ordering::Relaxed);
-        if leaves
-            && polled.is_pending()
+        let asked = self.streams.0.streams.lock().asked.take();
+        if let Some(place) = asked.filter(|_| polled.is_pending())
             && let Some(stream) = self.stream.take()
         {
-            TokioExecutor::new().execute(stream);
+            self.streams.put(stream, place);
             return Poll::Ready(());
         }
         polled
@@ -314,6 +359,14 @@ impl<C: Future> ConnectionTask<C> {
     }
 }
 
+impl<C: Future> Drop for ConnectionTask<C> {
+    fn drop(&mut self) {
+        // A stream may hold its executor, and would keep itself alive.
+        let unplaced = mem::take(&mut *self.streams.0.streams.lock());
+        drop(unplaced);
+    }
+}
+
 impl<C: Future> Future for ConnectionTask<C> {
     type Output = C::Output;
 
@@ -333,12 +386,12 @@ impl<C: Future> Future for ConnectionTask<C> {
                 return Poll::Pending;
             }
             let staying = |stream| InlineStream { streams: this.streams.clone(), stream: Some(stream) };
-            this.running.extend(this.streams.0.begun.lock().drain(..).map(staying));
+            this.running.extend(this.streams.0.streams.lock().begun.drain(..).map(staying));
             if (0..SLICE).all(|_| this.running.poll_next_unpin(cx) == Poll::Ready(Some(()))) {
                 cx.waker().wake_by_ref();
                 break;
             }
-            if this.streams.0.begun.lock().is_empty() {
+            if this.streams.0.streams.lock().begun.is_empty() {
                 break;
             }
         }
@@ -501,7 +554,7 @@ pub(crate) mod tests {
         let leaving = streams.clone();
         streams.execute(async move {
             first.send(()).unwrap();
-            leaving.leave().await;
+            leaving.move_to(StreamPlace::OwnTask).await;
             second.send(()).unwrap();
         });
         let (end, ended) = oneshot::channel::<()>();
@@ -524,7 +577,7 @@ pub(crate) mod tests {
     #[tokio::test]
     async fn only_one_stream_stays_in_the_connection_task() {
         let streams = StreamExecutor::default();
-        streams.next_stays();
+        streams.place_next(StreamPlace::WithConnection);
         let [(first, is_first), (second, is_second)] = [oneshot::channel(), oneshot::channel()];
         streams.execute(async move { first.send(()).unwrap() });
         streams.execute(async move { second.send(()).unwrap() });

@@ -299,6 +299,7 @@ fn facts(
             queue_limits,
             hinted: Arc::clone(wake),
             lag,
+            quick: settings.supervision.quick.get(),
             layers: app.interceptors.clone(),
         };
         Supervisor::new(

@@ -16,7 +16,7 @@ use crate::{
     call::table::Table,
     config::SupervisionSettings,
     context::marks::{self, Site},
-    machine::{Lag, Threads},
+    machine::{Lag, Standby, Threads},
     membership::{Lifecycle, Membership, Trouble},
     module::{ACTIVATION, FACTORY},
     server::{Facts, Phase, View},
@@ -42,6 +42,7 @@ pub(super) struct Monitor {
     pub(super) phase: watch::Sender<Phase>,
     pub(super) workers: Threads,
     pub(super) lag: Arc<Lag>,
+    pub(super) standby: Arc<Standby>,
     pub(super) settings: SupervisionSettings,
     /// The means to end a node with a stuck module; `None` if the node only reports such a module.
     pub(super) evacuation: Option<Evacuation>,
@@ -69,6 +70,7 @@ impl Monitor {
                 let lag = Arc::clone(&self.lag);
                 jobs.spawn_on(async move { lag.probe().await }.boxed(), self.workers.handle());
             }
+            self.standby.relieve(self.workers.handle());
             let mut holds = marks::sample(sample, |site| modules.contains_key(&site));
             let shares = |site: Site| modules[&site.module()].threads() == 0;
             let horizon = stalls.horizon(sample, self.workers.worked());

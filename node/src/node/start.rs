@@ -36,7 +36,7 @@ use crate::{
     config::{Configuration, IncompatibleVersions, ModuleValues, Settings},
     consensus::LogLoss,
     host::{dedupe::book::Bounds, local::Tonic},
-    machine::{ClusterClock, Runtimes, TcpListener},
+    machine::{ClusterClock, Runtimes, Standby, TcpListener},
     migration::{Checkpoints, Deps, Driver, Order, Preference, Runnable, Trial},
     module::{Limits, Program, Resources, StartError, build_resources},
     observe::{
@@ -137,6 +137,7 @@ struct Startup<'a> {
     modules: Modules,
     storage: Storage,
     intake: Intake,
+    standby: Arc<Standby>,
     telemetry: Arc<Telemetry>,
     own_metrics: Metrics,
     topics: Arc<Hub>,
@@ -186,6 +187,7 @@ impl<'a> Startup<'a> {
             modules,
             storage,
             intake,
+            standby: Arc::default(),
             telemetry: Arc::new(telemetry),
             own_metrics: Metrics::default(),
             topics: Arc::default(),
@@ -335,6 +337,7 @@ impl<'a> Startup<'a> {
             phase: self.phase.clone(),
             workers: self.runtimes.workers.clone(),
             lag: Arc::clone(&self.modules.lag),
+            standby: Arc::clone(&self.standby),
             settings: settings.supervision.clone(),
             evacuation: settings.cluster.abort_when_stuck.then_some(evacuation),
         };
@@ -397,6 +400,7 @@ impl<'a> Startup<'a> {
         let settings = &self.settings.ingress;
         let front = Front::new(Arc::clone(&served), settings, self.credentials.callers.clone(), self.calls.clone())
             .with_intake(self.intake.clone())
+            .with_standby(Arc::clone(&self.standby))
             .with_json(reflection.known(), settings);
         let sites = modules::sites(self.app, program, |path| front.is_api(path))?;
         Ok((front.with_sites(sites, Arc::clone(table), Arc::clone(&self.sockets)), served))

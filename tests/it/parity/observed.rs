@@ -81,6 +81,11 @@ async fn interceptors_spans_and_figures_see_each_call_once() {
         let mut witnesses = vec![layer.clone()];
         let setup = |nodes| exporting(nodes, &collector, "parentbased_always_off");
         let mut fixture = Fixture::with(layout, setup, move |app| app.interceptor(layer.clone())).await;
+        let trials = async || {
+            let mut seen = witnesses[0].1.lock().unwrap();
+            (seen.len() == fixture.trials).then(|| seen.clear()).ok_or(format!("{seen:?}"))
+        };
+        until("the outcomes of the trials", trials).await;
         if let Kinds::Handle(handle) = &mut fixture.kinds {
             witnesses.insert(0, Witness("handle", Arc::default()));
             *handle = handle.with_interceptor(witnesses[0].clone());
@@ -99,7 +104,7 @@ async fn interceptors_spans_and_figures_see_each_call_once() {
             |code: Code| nodes.iter().flat_map(|node| &node.calls).map(|it| it.codes[code as usize]).sum::<u64>();
         assert_eq!(
             [Code::Ok, Code::Aborted, Code::Cancelled, Code::PermissionDenied].map(count),
-            [3, 2, 2, 1],
+            [3 + fixture.trials as u64, 2, 2, 1],
             "{layout:?}"
         );
 
@@ -112,7 +117,7 @@ async fn interceptors_spans_and_figures_see_each_call_once() {
         let expected = match layout {
             Layout::Direct | Layout::HandleToOwnThreads => "relay direct\n  kinds direct\n",
             Layout::Intercepted => "relay direct\n  kinds local\n",
-            Layout::HandleToOtherNode => "relay direct\n  kinds remote\n    kinds local\n",
+            Layout::HandleToOtherNode | Layout::HandleOfQuickMethod => "relay direct\n  kinds remote\n    kinds local\n",
             Layout::ChannelToOtherNode | Layout::ClientToOtherNode => "relay remote\n  relay local\n    kinds direct\n",
             _ => "relay local\n  kinds direct\n",
         };

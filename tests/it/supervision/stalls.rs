@@ -1,5 +1,7 @@
 //! Modules that hold shared threads: for a while, or for ever.
 
+use std::collections::HashSet;
+
 use outpost::{Budget, Failure};
 use outpost_proto::admin::v1::{CordonRequest, admin_client::AdminClient};
 use outpost_tests::{cluster::connection, measure::runtime};
@@ -45,6 +47,28 @@ async fn module_that_holds_all_workers_costs_no_lease_and_no_call_of_an_operator
     );
     assert!(troubles.contains("set `threads = 1` in [module.patient]"), "{troubles}");
     ward.event("module-stalled", "/kinds.v1.Relay/Unary").await;
+}
+
+/// A proxy has the calls of many clients on one connection.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn quick_method_that_blocks_in_the_task_of_its_connection_holds_up_no_other_call() {
+    let ward = Ward::start(nodes(1).set("supervision.quick", "1h"), |it| it, |_| {}).await;
+    let client = RelayClient::new(connection(ward.node("n1").ingress_address()));
+    let call = |text| {
+        let mut client = client.clone();
+        async move { client.unary(ask(text)).await.unwrap().into_inner() }
+    };
+    let mut tasks = HashSet::new();
+    for held in 1..=2 {
+        // Only the task of a connection runs several calls.
+        until("a quick call", async || (!tasks.insert(call("task").await.text)).then_some(()).ok_or("none")).await;
+        let blocked = JoinSet::from_iter([call("block")]);
+        ward.script_shows(|script| script.held.load(SeqCst) == held).await;
+        within("a call on the same connection", call("")).await;
+        ward.release();
+        within("the answer of the call that has blocked", blocked.join_all()).await;
+        ward.script.released.send_replace(false);
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

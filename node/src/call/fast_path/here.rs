@@ -2,7 +2,7 @@
 //!
 //! The listener has read the whole message. So the call needs no tonic server, and its answer no body that watches over it.
 
-use std::{future::poll_fn, mem, pin::pin, task::Poll};
+use std::{future::poll_fn, mem, pin::pin};
 
 use arc_swap::Guard;
 use bytes::{Buf as _, Bytes};
@@ -15,6 +15,7 @@ use crate::{
         attempt::{Answer, Attempt},
         slot::Slot,
         target::Target,
+        task::CallTask,
     },
     context::{
         direct_answer::{as_from_wire, strip_response},
@@ -26,7 +27,7 @@ use crate::{
         encoded::EncodedWork,
     },
     link::frame,
-    machine::{StreamExecutor, probes},
+    machine::probes,
 };
 
 /// The first attempt of a call whose module was here a moment ago.
@@ -42,37 +43,28 @@ pub(crate) struct LocalAttempt<'a> {
 }
 
 impl LocalAttempt<'_> {
-    /// Runs the call. Leaves `request` whole if the module does not run, or if the call may be repeated. `streams` says
-    /// that the call is in the task of its connection. It stays there only if it is quick, and does not wait.
+    /// Runs the call. Leaves `request` whole if the module does not run, or if the call may be repeated. The call stays
+    /// in the task of its connection only if it is quick, and does not wait.
     ///
     /// # Errors
     /// The module has no room, has panicked or was cut off, or a layer has refused the call.
     /// # Cancel safety
     /// Dropping the future ends the call.
-    pub(crate) async fn make(
-        self,
-        request: &mut Request,
-        streams: &mut Option<StreamExecutor>,
-    ) -> Result<Attempt, Status> {
+    pub(crate) async fn make(self, request: &mut Request, task: &mut CallTask) -> Result<Attempt, Status> {
         // A large message takes long in any method.
         let is_small = self.message.len() <= if crate::machine::xf('j') { 128 << 10 } else { frame::MAX_SIZE };
-        let quickness = self.slot.service.quickness(self.admission.path).filter(|_| is_small);
-        if let Some(streams) = streams.take_if(|_| !quickness.is_some_and(|method| method.is_quick())) {
-            streams.leave().await;
+        let is_watched = is_small && task.is_watched();
+        let mut quickness = is_watched.then(|| self.slot.service.quickness(self.admission.path)).flatten();
+        match quickness {
+            Some(method) if method.is_quick() => task.step_aside().await,
+            _ => task.leave().await,
         }
         let mut running = pin!(self.run(request));
-        if let Some(method) = quickness
-            && let Poll::Ready(ended) = poll_fn(|cx| Poll::Ready(method.watch(|| running.as_mut().poll(cx)).0)).await
-        {
-            if let Some(streams) = streams {
-                streams.turn().hurry();
-            }
-            return ended;
-        }
-        if let Some(streams) = streams.take() {
-            streams.leave().await;
-        }
-        running.await
+        poll_fn(|cx| match quickness.take() {
+            Some(method) => method.watch(|| running.as_mut().poll(cx)).0,
+            None => running.as_mut().poll(cx),
+        })
+        .await
     }
 
     async fn run(self, request: &mut Request) -> Result<Attempt, Status> {

@@ -24,12 +24,12 @@ use tokio::{sync::oneshot, task::yield_now, time::timeout};
 use tonic::{Code, Request, Response, Status, body::Body};
 use tonic_prost::ProstCodec;
 
-use super::begins_inline;
+use super::first_place;
 use crate::{
     BoxError,
     call::{
         balance::Hosts, incoming::IncomingCall, module::ModuleFacts, route::Route, slot::Slot, table::Table,
-        target::Target, upload::Upload,
+        target::Target, task::CallTask, upload::Upload,
     },
     config::Settings,
     context::{
@@ -44,7 +44,7 @@ use crate::{
         queue::QueueLimits,
     },
     link::Links,
-    machine::{ConnectionTask, StreamExecutor, TcpListener, Threads},
+    machine::{ConnectionTask, Standby, StreamExecutor, StreamPlace, TcpListener, Threads},
     security::{Acceptor, NodeTls},
     server::{Front, MuxServer, Server},
 };
@@ -100,7 +100,9 @@ fn module() -> ModuleName {
 }
 
 fn slot(delivery: Delivery, target: Target) -> Arc<Slot> {
-    let slot = Slot::starting("test.Echo".to_owned(), ModuleFacts::plain(module()), Arc::default());
+    let mut facts = ModuleFacts::plain(module());
+    Arc::get_mut(&mut facts).unwrap().quick = LIMIT;
+    let slot = Slot::starting("test.Echo".to_owned(), facts, Arc::default());
     slot.service
         .deliveries
         .declare(PATH, MethodDelivery { delivery, unary: true, single_request: true, internal: false });
@@ -268,37 +270,40 @@ impl Here {
     }
 
     /// Begins a call in the task of a connection. Returns whether it was answered there, and the code of an error.
-    async fn call(&self, text: &str) -> (bool, Option<Code>) {
+    async fn call(&self, place: StreamPlace, text: &str) -> (bool, Option<Code>) {
         let message = prefixed(&text.to_owned());
         let request = http::Request::post(PATH).body(Body::new(Full::new(message.clone()))).unwrap();
-        let streams = StreamExecutor::staying();
+        let streams = StreamExecutor::default();
         let call = IncomingCall {
             upload: Upload::Whole(message),
-            streams: Some(streams.clone()),
+            task: CallTask::of_stream(&streams, place),
             ..IncomingCall::new(Arc::clone(&self.slot), request)
         };
         let (answer, answered) = oneshot::channel();
         streams.execute(call.serve().map(|response| drop(answer.send(response))));
         // The connection is polled only once. So a call that neither ends there nor leaves is never answered.
-        let mut connection = ConnectionTask::new(pending::<()>(), streams);
+        let connection = ConnectionTask::new(pending::<()>(), streams.clone()).boxed();
+        let mut connection = Arc::new(Standby::default()).run(connection, streams).boxed();
         assert!((&mut connection).now_or_never().is_none());
         let is_inline = !answered.is_empty();
         (is_inline, code_in(timeout(LIMIT, answered).await.unwrap().unwrap().headers()))
     }
 }
 
-/// No call takes any time on a paused clock.
-#[tokio::test(start_paused = true)]
-async fn call_stays_with_its_connection_only_if_it_is_small_and_ready_and_its_method_has_proved_quick() {
-    let here = Here::new(Delivery::Once);
-    let is_quick = || begins_inline(&here.slot, PATH, here.slot.service.deliveries.of(PATH));
-    assert!(!is_quick());
-    while !is_quick() {
-        assert_eq!(here.call("hello").await, (false, None));
+#[tokio::test]
+async fn call_stays_in_the_task_of_its_connection_only_if_it_is_small_and_ready_and_its_method_has_proved_quick() {
+    // The call of a shard begins with its connection, since nobody knows yet where the shard is.
+    for place in [StreamPlace::Aside, StreamPlace::WithConnection] {
+        let here = Here::new(Delivery::Once);
+        let is_quick = || first_place(&here.slot, PATH, here.slot.service.deliveries.of(PATH)) == StreamPlace::Aside;
+        assert!(!is_quick());
+        while !is_quick() {
+            assert_eq!(here.call(place, "hello").await, (false, None));
+        }
+        assert_eq!(here.call(place, "hello").await, (true, None));
+        assert_eq!(here.call(place, WAITS).await, (false, None));
+        assert_eq!(here.call(place, &"large".repeat(20_000)).await, (false, None));
     }
-    assert_eq!(here.call("hello").await, (true, None));
-    assert_eq!(here.call(WAITS).await, (false, None));
-    assert_eq!(here.call(&"large".repeat(20_000)).await, (false, None));
 }
 
 #[tokio::test]
@@ -307,7 +312,7 @@ async fn call_that_is_cut_off_here_is_repeated_only_if_the_method_allows() {
     for (delivery, code) in [(Delivery::Once, Code::Unavailable), (Delivery::Idempotent, FELL_BACK)] {
         let here = Here::new(delivery);
         here.echo.cuts.store(1, Ordering::SeqCst);
-        assert_eq!(here.call("hello").await.1, Some(code));
+        assert_eq!(here.call(StreamPlace::Aside, "hello").await.1, Some(code));
         assert_eq!(here.echo.runs.load(Ordering::SeqCst), 1);
     }
 }

@@ -16,13 +16,14 @@ use tonic::{Code, Extensions, Status, body::Body, client::Grpc, codec::Codec, me
 use crate::{
     BoxError,
     call::{
+        answer::CallAnswer,
         incoming::{self, FirstAttempt, IncomingCall},
         slot::Slot,
         stream::request_stream::{self, CallEnd},
         target::RemoteTransport,
         upload::Upload,
     },
-    context::message::{Reply, Request, Response, code_in, message_of, prefixed},
+    context::message::{PREFIX, Reply, Request, Response, code_in, message_of, prefixed},
     observe::{figures::Source, observation::Observation},
 };
 
@@ -89,18 +90,25 @@ impl Transport {
         drop(message);
         let request = grpc_request(path.clone(), metadata, Body::new(Full::new(encoded.clone())));
         let call = IncomingCall { upload: Upload::Whole(encoded), ..way.call(request) };
-        let reply = Reply::read(call.serve().await).await;
-        let is_ok = reply.status == StatusCode::OK && reply.trailers.as_ref().and_then(code_in) == Some(Code::Ok);
-        let Some(message) = message_of(&reply.body).filter(|_| is_ok) else {
-            // tonic knows what each other answer means.
-            let answered = tower::service_fn(move |_| ready(Ok::<_, Infallible>(reply.response())));
-            let mut client = Grpc::new(answered).max_decoding_message_size(usize::MAX);
-            return Box::pin(client.unary(tonic::Request::new(Req::default()), path, codec)).await;
+        let (fields, message) = match call.answer().await {
+            CallAnswer::Message { fields, message, .. } => (fields, message.slice(PREFIX..)),
+            CallAnswer::Response(response) => {
+                let reply = Reply::read(response).await;
+                let is_ok =
+                    reply.status == StatusCode::OK && reply.trailers.as_ref().and_then(code_in) == Some(Code::Ok);
+                let Some(message) = message_of(&reply.body).filter(|_| is_ok) else {
+                    // tonic knows what each other answer means.
+                    let answered = tower::service_fn(move |_| ready(Ok::<_, Infallible>(reply.response())));
+                    let mut client = Grpc::new(answered).max_decoding_message_size(usize::MAX);
+                    return Box::pin(client.unary(tonic::Request::new(Req::default()), path, codec)).await;
+                };
+                let Reply { mut headers, trailers, .. } = reply;
+                headers.extend(trailers.unwrap_or_default());
+                (headers, message)
+            }
         };
-        let Reply { mut headers, trailers, .. } = reply;
-        headers.extend(trailers.unwrap_or_default());
         let message = Res::decode(message).map_err(|error| Status::internal(error.to_string()))?;
-        Ok(tonic::Response::from_parts(MetadataMap::from_headers(headers), message, Extensions::default()))
+        Ok(tonic::Response::from_parts(MetadataMap::from_headers(fields), message, Extensions::default()))
     }
 }
 

@@ -23,11 +23,13 @@ use super::{
 };
 use crate::{
     call::{
+        answer::CallAnswer,
         ending::{CutOff, InFlight, Signal},
         fast_path::{self, page::PageCall},
         incoming::IncomingCall,
         slot::Slot,
         table::Table,
+        task::CallTask,
         upload::Upload,
     },
     context::{
@@ -205,7 +207,10 @@ impl Calls {
             Err(status) => return Box::pin(ready(Ok(status.into_http()))),
         };
         let callers = self.callers;
-        let finish = move |response| Ok(if callers == Callers::Clients { with_trailers(response) } else { response });
+        let finish = move |answer: CallAnswer| match answer {
+            CallAnswer::Response(response) if callers == Callers::Clients => Ok(with_trailers(response)),
+            answer => Ok(answer.into_response()),
+        };
         self.serve(admitted, request, streams, peer).map(finish).boxed()
     }
 
@@ -272,22 +277,27 @@ impl Calls {
         mut request: Request<Body>,
         streams: Option<&StreamExecutor>,
         Peer { cut, requester }: Peer,
-    ) -> impl Future<Output = Response<Body>> + Send + use<> {
+    ) -> impl Future<Output = CallAnswer> + Send + use<> {
         let in_flight = InFlight::new((!slot.is_built_in()).then(|| self.in_flight.token()), cut.clone());
-        let mut stays = None;
+        let mut task = CallTask::Own;
         let (origin, (arrival, held)) = match self.callers {
             Callers::Nodes => {
-                stays = streams.filter(|_| crate::machine::xf('i') && method.unary && !slot.is_built_in() && matches!(**slot.target(), crate::call::target::Target::Local(_))).cloned();
-                if let Some(streams) = &stays { streams.next_stays(); }
+                if let Some(streams) = streams.filter(|_| {
+                    crate::machine::xf('i')
+                        && method.unary
+                        && !slot.is_built_in()
+                        && matches!(**slot.target(), crate::call::target::Target::Local(_))
+                }) {
+                    task = CallTask::of_stream(streams, crate::machine::StreamPlace::WithConnection);
+                }
                 (Origin::Node, Arrival::take(request.headers_mut()))
             }
             Callers::Clients => {
                 headers::strip_request(request.headers_mut());
                 // The entry of another cluster is not in this store, so its call would pass for a repeat.
                 request.headers_mut().remove(const { HeaderName::from_static(headers::ENTRY) });
-                stays = streams.filter(|_| fast_path::begins_inline(&slot, request.uri().path(), method)).cloned();
-                if let Some(streams) = &stays {
-                    streams.next_stays();
+                if let Some(streams) = streams {
+                    task = CallTask::of_stream(streams, fast_path::first_place(&slot, request.uri().path(), method));
                 }
                 let requester = self.requester(requester, client.as_deref(), request.headers());
                 let held = client.map(BaggageGuard::of);
@@ -307,13 +317,13 @@ impl Calls {
             arrival,
             client: held,
             in_flight: Some(in_flight),
-            streams: stays,
+            task,
             first_attempt: None,
             is_impatient: false,
         }
-        .serve();
-        let cut_off = || Status::from(CallError::NodeStops { module }).into_http();
-        cut.unless_cut(Box::pin(served)).map(|response| response.unwrap_or_else(cut_off))
+        .answer();
+        let cut_off = || CallAnswer::Response(Status::from(CallError::NodeStops { module }).into_http());
+        cut.unless_cut(Box::pin(served)).map(|answer| answer.unwrap_or_else(cut_off))
     }
 }
 

@@ -6,7 +6,6 @@
 mod lifecycle;
 
 use std::{
-    future::poll_fn,
     io,
     net::Ipv4Addr,
     sync::{Arc, atomic::AtomicUsize},
@@ -33,9 +32,7 @@ use crate::{
     config::IngressSettings,
     context::{requester::Requester, web::Remote},
     link::{CONNECTION_WINDOW, MAX_FORGOTTEN, MAX_HEADERS, MAX_IN_A_FRAME, STREAM_WINDOW},
-    machine::{
-        CoalescedWrites, ConnectionTask, MovableStream, PollLoop, Relocation, Runtimes, StreamExecutor, TcpStream,
-    },
+    machine::{CoalescedWrites, ConnectionTask, MovableStream, Relocation, Runtimes, StreamExecutor, TcpStream},
     security::{Acceptor, ConnectionLifetime, RemoteEnd},
 };
 use lifecycle::{Lifecycle, Step};
@@ -73,7 +70,13 @@ fn http(settings: &IngressSettings, front: &Front, streams: StreamExecutor) -> a
             .max_header_list_size(MAX_HEADERS)
             .initial_stream_window_size(if crate::machine::xf('w') { 4 << 20 } else { STREAM_WINDOW })
             .initial_connection_window_size(CONNECTION_WINDOW)
-            .max_frame_size(if crate::machine::xf('f') { 2 << 20 } else if crate::machine::xf('g') { 512 << 10 } else { MAX_IN_A_FRAME });
+            .max_frame_size(if crate::machine::xf('f') {
+                2 << 20
+            } else if crate::machine::xf('g') {
+                512 << 10
+            } else {
+                MAX_IN_A_FRAME
+            });
     }
     http.http1()
         .timer(TokioTimer::new())
@@ -123,9 +126,11 @@ impl Connection {
         let relocation = self.runtimes.clone().map(Relocation::new);
         let stream = MovableStream::new(stream, relocation.clone());
         let streams = StreamExecutor::following(relocation.clone());
+        let standby = Arc::clone(&self.front.standby);
+        let serving = standby.run(self.serve_tls(stream, streams.clone(), admission).boxed(), streams);
         match relocation {
-            Some(relocation) => relocation.run(self.serve_tls(stream, streams, admission)).await,
-            None => self.serve_tls(stream, streams, admission).await,
+            Some(relocation) => relocation.run(serving).await,
+            None => serving.await,
         }
     }
 
@@ -183,16 +188,15 @@ impl Connection {
         };
         let idle = lifecycle.calls.holders();
         let stream = WatchedStream::new(stream, &self.settings, self.moved, lifecycle.spoke.clone());
-        let stream = TokioIo::new(CoalescedWrites::new(stream, Some(turn.clone())));
+        let stream = TokioIo::new(CoalescedWrites::new(stream, Some(turn)));
         let http = http(&self.settings, &self.front, streams.clone());
-        let inward = PollLoop::with(turn);
         let mut connection = ConnectionTask::new(http.serve_connection_with_upgrades(stream, service), streams);
         loop {
             // The set polls its future only when that was woken, and not with each request.
             let mut steps = FuturesUnordered::from_iter([lifecycle.next(idle)]);
             let step = tokio::select! {
                 biased; // what has come is read first
-                ended = poll_fn(|cx| inward.poll(cx, |cx| connection.poll_unpin(cx))) => {
+                ended = &mut connection => {
                     if let Err(error) = ended {
                         tracing::debug!(%error, "a connection ended with an error");
                     }

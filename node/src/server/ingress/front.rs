@@ -35,7 +35,7 @@ use crate::{
     config::IngressSettings,
     context::{error::CallError, web::Remote},
     link::{CARRY, cluster_check, received_body::ReceivedBody},
-    machine::StreamExecutor,
+    machine::{Standby, StreamExecutor, StreamPlace},
     security::{CallPolicy, ConnectionLifetime, RemoteEnd},
     server::plain_http::Answer,
 };
@@ -55,6 +55,7 @@ pub(crate) struct Front {
     origins: Arc<Origins>,
     /// The memory for answers that clients have yet to read.
     pub(super) answers: Arc<MemoryLimit>,
+    pub(super) standby: Arc<Standby>,
 }
 
 /// The service for all requests that are neither gRPC nor gRPC-Web.
@@ -94,12 +95,17 @@ impl Front {
         let origins = Arc::new(Origins::new(&settings.grpc_web_origins));
         let web = settings.grpc_web.then(|| origins.cors());
         let answers = MemoryLimit::new(settings.max_response_bytes.in_memory());
-        Self { calls, web, json: None, sites: None, origins, answers }
+        Self { calls, web, json: None, sites: None, origins, answers, standby: Arc::default() }
     }
 
     /// Receives requests within these bounds.
     pub(crate) fn with_intake(self, intake: Intake) -> Self {
         Self { calls: Calls { intake: Some(intake), ..self.calls }, ..self }
+    }
+
+    /// Leaves connections with this standby while their tasks run calls.
+    pub(crate) fn with_standby(self, standby: Arc<Standby>) -> Self {
+        Self { standby, ..self }
     }
 
     /// Serves the Connect protocol and HTTP rules too, if the settings allow it. Each service comes with its descriptors.
@@ -135,6 +141,7 @@ impl Front {
             sites: None,
             origins: Arc::default(),
             answers: MemoryLimit::new(usize::MAX),
+            standby: Arc::default(),
         }
     }
 
@@ -279,7 +286,7 @@ impl<I: Clone + Send + Sync + 'static> hyper::service::Service<Request<Incoming>
                 self.streams.leave_control();
             }
             if request.uri().path() == CARRY {
-                self.streams.next_stays();
+                self.streams.place_next(StreamPlace::WithConnection);
                 self.streams.turn().skip();
             }
             return self.answer(request);

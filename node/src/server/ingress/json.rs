@@ -22,6 +22,7 @@ use outpost_proto::descriptors::decode;
 
 use super::calls::{Calls, Peer};
 use crate::{
+    call::answer::CallAnswer,
     config::IngressSettings,
     context::{
         error::CallError,
@@ -102,16 +103,15 @@ impl JsonIngress {
         };
         let answer = match calls.admit(&mut request, |request| translation.apply(request)) {
             Ok(admitted) => calls.serve(admitted, request, None, peer).await,
-            Err(status) => status.into_http(),
+            Err(status) => CallAnswer::Response(status.into_http()),
         };
         let Translation { codec, streams, gzip, is_get, .. } = translation;
-        // A plain HTTP client learns of an early error by the status.
-        let fails = answer.headers().get(tonic::Status::GRPC_STATUS).is_some_and(|code| code != "0");
-        let mut response = match &codec {
-            Codec::Rule(..) if fails => response::unary(&codec, gzip, answer).await,
-            Codec::Rule(_, rule) if streams && rule.gives_bytes => response::download(codec, answer).await,
-            _ if streams => response::stream(codec, answer),
-            _ => response::unary(&codec, gzip, answer).await,
+        let mut response = match answer {
+            CallAnswer::Message { fields, message, .. } if !streams => {
+                response::message(&codec, gzip, fields, &message)
+            }
+            // The rest is boxed, so that calls of the fast path do not carry its size.
+            answer => Box::pin(response::translate(codec, streams, gzip, answer.into_response())).await,
         };
         if is_get {
             response.headers_mut().append(header::VARY, HeaderValue::from_static("accept-encoding, origin"));

@@ -35,7 +35,9 @@ impl MessageBuffer {
     /// Makes room for a message of this size, so that the buffer need not grow.
     pub(super) fn make_room(&mut self, size: usize) {
         if let Self::Heap(bytes) = self {
-            let mut new = crate::machine::buffer::take(size); new.extend_from_slice(bytes); *bytes = new;
+            let mut new = crate::machine::buffer::take(size);
+            new.extend_from_slice(bytes);
+            *bytes = new;
         }
     }
 

@@ -171,7 +171,7 @@ impl WebIngress {
         let admitted = calls.admit(&mut request, |_| Ok(format))?;
         // They would not reach a module on another node.
         request.extensions_mut().clear();
-        let (mut head, body) = calls.serve(admitted, request, None, visitor.peer).await.into_parts();
+        let (mut head, body) = calls.serve(admitted, request, None, visitor.peer).await.into_response().into_parts();
 
         let Some(Page { status, .. }) = Page::of(&head.headers) else {
             return Err(Status::from_header_map(&head.headers).unwrap_or_else(|| Status::internal("it is no page")));

@@ -17,7 +17,10 @@ use super::{
     error,
 };
 use crate::context::web::error::http_status;
-use crate::context::{error::CallError, message::Response};
+use crate::context::{
+    error::CallError,
+    message::{PREFIX, Response},
+};
 
 /// The size from which a response is worth compressing.
 const COMPRESS_FROM: usize = 1 << 10;
@@ -61,23 +64,46 @@ async fn next(messages: &mut Envelopes) -> Result<Option<Bytes>, Status> {
     Err(CallError::BadResponse(problem.to_owned()).into())
 }
 
-pub(super) async fn unary(codec: &Codec, gzip: bool, answer: Response) -> Response {
-    let (mut headers, mut messages) = open(answer);
+/// Translates any response of gRPC. `streams` says that its method answers with a stream.
+pub(super) async fn translate(codec: Codec, streams: bool, gzip: bool, answer: Response) -> Response {
+    // A plain HTTP client learns of an early error by the status.
+    let fails = answer.headers().get(Status::GRPC_STATUS).is_some_and(|code| code != "0");
+    match &codec {
+        Codec::Rule(..) if fails => unary(&codec, gzip, answer).await,
+        Codec::Rule(_, rule) if streams && rule.gives_bytes => download(codec, answer).await,
+        _ if streams => stream(codec, answer),
+        _ => unary(&codec, gzip, answer).await,
+    }
+}
+
+/// Translates an answer that is known to be one message, which has its prefix.
+pub(super) fn message(codec: &Codec, gzip: bool, fields: HeaderMap, message: &[u8]) -> Response {
+    success(codec, gzip, metadata(fields), &message[PREFIX..], HeaderMap::new())
+}
+
+async fn unary(codec: &Codec, gzip: bool, answer: Response) -> Response {
+    let (headers, mut messages) = open(answer);
     let read = async {
         match next(&mut messages).await? {
-            Some(message) if next(&mut messages).await?.is_none() => {
-                let mut body = Vec::with_capacity(2 * message.len() + 64);
-                let media_type = codec.write(&message, &mut body)?;
-                Ok::<_, Status>((body, media_type))
-            }
+            Some(message) if next(&mut messages).await?.is_none() => Ok::<_, Status>(message),
             _ => Err(CallError::BadResponse("it is not exactly one message".to_owned()).into()),
         }
     };
-    let (mut body, media_type) = match read.await {
-        Ok(read) => read,
-        Err(status) => return failure(codec, headers, &status),
+    match read.await {
+        Ok(message) => success(codec, gzip, headers, &message, messages.trailers),
+        Err(status) => failure(codec, headers, &status),
+    }
+}
+
+/// Returns the only message of a call, as the client reads it.
+fn success(codec: &Codec, gzip: bool, mut headers: HeaderMap, message: &[u8], trailers: HeaderMap) -> Response {
+    // JSON has the names of the fields too.
+    let mut body = Vec::with_capacity(3 * message.len() + 64);
+    let media_type = match codec.write(message, &mut body) {
+        Ok(media_type) => media_type,
+        Err(error) => return failure(codec, headers, &error.into()),
     };
-    add_trailers(&mut headers, messages.trailers);
+    add_trailers(&mut headers, trailers);
     let mut packed = Vec::new();
     // A body of another type may be compressed already.
     if gzip
@@ -121,7 +147,7 @@ fn add_trailers(headers: &mut HeaderMap, trailers: HeaderMap) {
 
 /// Returns a stream of `google.api.HttpBody` as one body, with the type of the first message. A later error breaks the
 /// body off, since it has no place for one.
-pub(super) async fn download(codec: Codec, answer: Response) -> Response {
+async fn download(codec: Codec, answer: Response) -> Response {
     async fn part(codec: &Codec, messages: &mut Envelopes) -> Result<Option<(Frame<Bytes>, HeaderValue)>, Status> {
         let Some(message) = next(messages).await? else { return Ok(None) };
         let mut data = Vec::new();
@@ -141,7 +167,7 @@ pub(super) async fn download(codec: Codec, answer: Response) -> Response {
 }
 
 /// Returns a stream. It has HTTP status 200, and any error at its end.
-pub(super) fn stream(codec: Codec, answer: Response) -> Response {
+fn stream(codec: Codec, answer: Response) -> Response {
     let (headers, messages) = open(answer);
     let media_type = match codec {
         Codec::Proto => "application/connect+proto",

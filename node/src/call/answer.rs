@@ -1,0 +1,25 @@
+//! The end of a call that has come as a request.
+
+use bytes::Bytes;
+use http::HeaderMap;
+
+use super::ending::InFlight;
+use crate::{context::message::Response, link::frame};
+
+/// The answer for a door, which gives it the form that its caller reads.
+pub(crate) enum CallAnswer {
+    /// One message with its prefix, and the code OK. Only the fast path knows that much.
+    Message { fields: HeaderMap, message: Bytes, in_flight: Option<InFlight> },
+    /// Any other response of gRPC.
+    Response(Response),
+}
+
+impl CallAnswer {
+    /// Returns the answer as a response of gRPC.
+    pub(crate) fn into_response(self) -> Response {
+        match self {
+            Self::Message { fields, message, in_flight } => frame::message(fields, message, in_flight),
+            Self::Response(response) => response,
+        }
+    }
+}
