@@ -17,7 +17,7 @@ use crate::{
     rounds::{middle, progress, ratio},
     targets::Target,
 };
-use app::{PlainHandle, ScoreHandle, player};
+use app::{PlainHandle, SHARDS, ScoreHandle, player};
 pub(crate) use shards::{run as run_shards, serve};
 
 const MILLION: usize = 1_000_000;
@@ -62,7 +62,7 @@ pub(crate) fn idle(what: &str) {
             "actix" => keep((), count, actors::actix(count)).await,
             "ractor" => keep((), count, actors::ractor(count).await).await,
             _ => {
-                let node = app::app(None).start(&Sources::on_free_ports()).await.expect("it starts");
+                let node = app::app(None, SHARDS).start(&Sources::on_free_ports()).await.expect("it starts");
                 let scores = node.handle().expect("the program has it");
                 keep(node, count, async |number| app::add(&scores, number).await).await;
             }
@@ -81,13 +81,17 @@ async fn time(keys: usize, call: &impl AsyncFn(usize) -> u64) -> f64 {
 }
 
 async fn calls(plan: &Plan, report: &mut Report) {
-    let node = app::app(None).start(&Sources::on_free_ports()).await.expect("it starts");
+    let node = app::app(None, SHARDS).start(&Sources::on_free_ports()).await.expect("it starts");
     let scores: ScoreHandle = node.handle().expect("it is there");
     let plain: PlainHandle = node.handle().expect("it is there");
     let plain = async |number| plain.add(player(number)).await.expect("an answer").get_ref().points;
     let entity = async |number| app::add(&scores, number).await;
+    let read = async |number| scores.get(player(number)).await.expect("an answer").get_ref().points;
+    let unsplit = app::app(None, 1).start(&Sources::on_free_ports()).await.expect("it starts");
+    let of_unsplit = unsplit.handle().expect("it is there");
+    let in_one_shard = async |number| app::add(&of_unsplit, number).await;
     // The million has a node of its own: the plain module and the actors have only their thousand keys in memory too.
-    let large = app::app(None).start(&Sources::on_free_ports()).await.expect("it starts");
+    let large = app::app(None, SHARDS).start(&Sources::on_free_ports()).await.expect("it starts");
     let many = large.handle().expect("it is there");
     let of_million = async |number| app::add(&many, number).await;
     let pass = async || {
@@ -102,18 +106,29 @@ async fn calls(plan: &Plan, report: &mut Report) {
     let actix = actors::actix(BUSY);
     let ractor = actors::ractor(BUSY).await;
     let xtra = actors::xtra(BUSY);
-    let mut rounds = [const { Vec::new() }; 6];
+    let mut rounds = [const { Vec::new() }; 8];
     for round in 0..plan.rounds {
         progress("entities", round, plan.rounds);
         rounds[0].push(time(BUSY, &plain).await);
         rounds[1].push(time(BUSY, &entity).await);
-        rounds[2].push(time(MILLION, &of_million).await);
+        rounds[2].push(time(BUSY, &read).await);
+        rounds[3].push(time(BUSY, &in_one_shard).await);
+        rounds[4].push(time(MILLION, &of_million).await);
         sleep(SWEEP).await;
-        rounds[3].push(time(BUSY, &actix).await);
-        rounds[4].push(time(BUSY, &ractor).await);
-        rounds[5].push(time(BUSY, &xtra).await);
+        rounds[5].push(time(BUSY, &actix).await);
+        rounds[6].push(time(BUSY, &ractor).await);
+        rounds[7].push(time(BUSY, &xtra).await);
     }
-    let names = ["a plain module with a locked map", "an entity", "an entity of a million", "actix", "ractor", "xtra"];
+    let names = [
+        "a plain module with a locked map",
+        "an entity",
+        "an entity that is only read",
+        "an entity of a module with one shard",
+        "an entity of a million",
+        "actix",
+        "ractor",
+        "xtra",
+    ];
     let rows = names.into_iter().zip(&rounds).map(|(name, own)| {
         let times = |other: usize| hundredths(ratio(own, &rounds[other], |it| *it));
         vec![name.into(), whole(middle(own, |it| *it)), times(0), times(1)]

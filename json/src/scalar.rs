@@ -89,30 +89,21 @@ pub(crate) fn write(kind: &Kind, bits: u64, bytes: &[u8], out: &mut Vec<u8>) -> 
             out.extend_from_slice(bytes);
             out.push(b'"');
         }
-        Kind::Bool if bits == 0 => out.extend_from_slice(b"false"),
-        Kind::Bool => out.extend_from_slice(b"true"),
-        Kind::Integer(integer @ Integer { bits: 32, .. }) => put_json(&(integer.value(bits) as i64), out),
-        _ => return write_rare(kind, bits, bytes, out),
-    }
-    Ok(())
-}
-
-fn write_rare(kind: &Kind, bits: u64, bytes: &[u8], out: &mut Vec<u8>) -> Result<(), String> {
-    match kind {
         Kind::String => put_json(text(bytes)?, out),
         Kind::Bytes => put_json(&BASE64.encode(bytes), out),
-        Kind::Bool => put_json(&(bits != 0), out),
+        Kind::Bool if bits == 0 => out.extend_from_slice(b"false"),
+        Kind::Bool => out.extend_from_slice(b"true"),
         Kind::Double => put_float(f64::from_bits(bits), out),
         Kind::Float => put_float(f32::from_bits(bits as u32), out),
+        Kind::Integer(integer) if integer.bits == 32 => put_json(&(integer.value(bits) as i64), out),
+        // JavaScript would round a bare number of 64 bits.
         Kind::Integer(integer) => {
-            // JavaScript would round a bare number of 64 bits.
-            let quote = (integer.bits == 64).then_some(b'"');
-            out.extend(quote);
+            out.push(b'"');
             match integer.value(bits) {
                 value @ 0.. => put_json(&(value as u64), out),
                 value => put_json(&(value as i64), out),
             }
-            out.extend(quote);
+            out.push(b'"');
         }
         Kind::Enum(values) => {
             // The first of several names counts.

@@ -203,13 +203,23 @@ impl Field {
     fn new(name: &str, json_name: &str, number: u32, kind: Kind, shape: Shape) -> Self {
         let key = format!("{}:", serde_json::Value::from(json_name));
         let wire_type = kind.wire_type();
-        Self { name: name.to_owned(), json_name: json_name.to_owned(), key, number, kind, wire_type, shape, oneof: None }
+        Self {
+            name: name.to_owned(),
+            json_name: json_name.to_owned(),
+            key,
+            number,
+            kind,
+            wire_type,
+            shape,
+            oneof: None,
+        }
     }
 
     /// Returns whether the field has one value, which is no message. Most fields do, so they take few steps.
     #[inline]
     pub(crate) fn is_scalar(&self) -> bool {
-        matches!(self.shape, Shape::Implicit | Shape::Optional) && !matches!(self.kind, Kind::Message(_) | Kind::Group(_))
+        matches!(self.shape, Shape::Implicit | Shape::Optional)
+            && !matches!(self.kind, Kind::Message(_) | Kind::Group(_))
     }
 }
 

@@ -23,6 +23,7 @@ pub(crate) mod balance;
 pub(crate) mod channel;
 pub(crate) mod dispatch;
 pub(crate) mod ending;
+mod external;
 pub(crate) mod fast_path;
 pub(crate) mod handle;
 pub(crate) mod incoming;

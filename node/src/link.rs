@@ -1,4 +1,4 @@
-//! The connections to another node: one for the shared stream of small unary calls, one for streams of a single call each.
+//! The connections to another node: one for each [`Lane`] of unary calls, and one for streams of a single call each.
 //!
 //! ```text
 //! (not used) ─ first call ─▶ connecting ─▶ up ─▶ (lost) ─▶ connecting ...
@@ -13,6 +13,7 @@ pub(crate) mod backoff;
 pub(crate) mod cluster_check;
 pub(crate) mod external;
 pub(crate) mod frame;
+pub(crate) mod lane;
 pub(crate) mod mux_client;
 pub(crate) mod outgoing_stream;
 pub(crate) mod received_body;
@@ -69,6 +70,7 @@ use crate::{
     security::{ConnectionLifetime, LifetimeEvent, NodeTls},
 };
 use frame::EncodedCall;
+use lane::Lane;
 use mux_client::{MuxClient, MuxOutcome};
 use received_body::ReceivedBody;
 
@@ -107,15 +109,15 @@ pub(crate) const CARRY: &str = "/outpost.cluster.v1.Link/Carry";
 
 type Sender = http2::SendRequest<Body>;
 
-/// The connections to one node. Small unary calls share one stream. Other calls have a stream each, on another connection,
-/// so that no small call waits behind a large message.
+/// The connections to one node. The unary calls of a lane share one stream. Other calls have a stream each.
 #[derive(Debug)]
 pub(crate) struct Link {
     pub(crate) node: NodeId,
     pub(crate) address: SocketAddr,
     streams: Opaque<KeptConnection<Sender>>,
-    /// The client of the shared stream.
+    /// The clients of the shared streams, for small calls and for larger ones.
     carrier: KeptConnection<MuxClient>,
+    bulk: KeptConnection<MuxClient>,
     in_flight: AtomicUsize,
     /// A moving average of the node's response time, in microseconds.
     latency: AtomicU32,
@@ -199,6 +201,7 @@ impl Link {
             address,
             streams: Opaque::new(KeptConnection::new()),
             carrier: KeptConnection::new(),
+            bulk: KeptConnection::new(),
             in_flight: AtomicUsize::new(0),
             latency: AtomicU32::new(0),
             answered: AtomicU64::new(0),
@@ -218,9 +221,9 @@ impl Link {
         self.in_flight.load(Ordering::Relaxed)
     }
 
-    /// Returns the state of the connection with the shared stream, and of the one for streams of a single call.
-    pub(crate) fn connections(&self) -> [(&'static str, Connections); 2] {
-        [("carrier", self.carrier.look()), ("streams", self.streams.look())]
+    /// Returns the name and the state of each connection.
+    pub(crate) fn connections(&self) -> [(&'static str, Connections); 3] {
+        [("carrier", self.carrier.look()), ("bulk", self.bulk.look()), ("streams", self.streams.look())]
     }
 
     /// Returns the time that one more call is expected to wait: the node's latency times its load (after Finagle's "peak
@@ -279,7 +282,7 @@ impl Link {
             Err(error) => return Err(SendError::NotSent(Box::new(request), error)),
         };
         let (parts, body) = request.into_parts();
-        let body = match frame::small(body).await {
+        let body = match frame::request_body(body, Lane::Small).await {
             Ok(frame::RequestBody::Whole(body)) => body,
             Ok(frame::RequestBody::Larger(body)) => {
                 return self.stream(message::Request::from_parts(parts, body), way).await;
@@ -304,12 +307,20 @@ impl Link {
         }
     }
 
-    /// Sends a call on the shared stream. Returns `None` if that stream cannot take the call at once.
+    /// Sends a call on the shared stream of its lane. Returns `None` if that stream cannot take the call at once.
     ///
     /// # Cancel safety
     /// Dropping the future ends the call at the peer.
     pub(crate) async fn call(&self, module: &ModuleName, call: EncodedCall) -> Option<Result<MuxResponse, SendError>> {
-        let carrier = self.carrier.now(MuxClient::takes_calls)?;
+        let connection = match call.lane {
+            Lane::Small => &self.carrier,
+            Lane::Bulk => &self.bulk,
+        };
+        let Some(carrier) = connection.now(MuxClient::takes_calls) else {
+            // This call goes another way, and the next one finds the connection.
+            connection.wanted.notify_one();
+            return None;
+        };
         let _counted = CountGuard::new(&self.in_flight);
         self.carried(&carrier, module, call).await
     }
@@ -396,8 +407,9 @@ impl Link {
     async fn keep_connected(self: Arc<Self>) {
         // A connection ends when its last sender is dropped.
         let streams = self.streams.keep(&self, connect_streams, is_open, drop);
-        let carried = self.carrier.keep(&self, connect_carrier, MuxClient::takes_calls, |carrier| carrier.retire());
-        tokio::join!(streams, carried);
+        let [small, bulk] = [&self.carrier, &self.bulk]
+            .map(|lane| lane.keep(&self, connect_carrier, MuxClient::takes_calls, |carrier| carrier.retire()));
+        tokio::join!(streams, small, bulk);
     }
 }
 
@@ -606,14 +618,6 @@ type ConnectFuture<'a, T> = BoxFuture<'a, Result<NewConnection<T>, String>>;
 
 /// Makes a connection for streams of a single call each.
 fn connect_streams(link: &Link) -> ConnectFuture<'_, Sender> {
-    if crate::machine::xf('s') {
-        return async {
-            let turn = YieldOnce::default();
-            let new = connect(link, StreamExecutor::staying(), Some(turn.clone())).await?;
-            Ok(NewConnection { connection: PollLoop::with(turn).around(new.connection).boxed(), ..new })
-        }
-        .boxed();
-    }
     connect(link, StreamExecutor::default(), None).boxed()
 }
 
@@ -714,15 +718,9 @@ async fn connect(
         let stream = InspectReader::new(stream, move |_| heard.store(millis_since(made), Ordering::Relaxed));
         let (up, connection) = http2::Builder::new(streams.clone())
             .timer(TokioTimer::new())
-            .initial_stream_window_size(if crate::machine::xf('w') { 4 << 20 } else { STREAM_WINDOW })
+            .initial_stream_window_size(STREAM_WINDOW)
             .initial_connection_window_size(CONNECTION_WINDOW)
-            .max_frame_size(if crate::machine::xf('f') {
-                2 << 20
-            } else if crate::machine::xf('g') {
-                512 << 10
-            } else {
-                MAX_IN_A_FRAME
-            })
+            .max_frame_size(MAX_IN_A_FRAME)
             .max_header_list_size(MAX_HEADERS)
             .max_concurrent_reset_streams(MAX_FORGOTTEN)
             // By default, 1,024 frames for streams that are no longer remembered end the connection.
@@ -831,6 +829,7 @@ impl Drop for OpenLink {
         self.task.abort();
         self.link.streams.close();
         self.link.carrier.close();
+        self.link.bulk.close();
     }
 }
 

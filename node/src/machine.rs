@@ -9,6 +9,7 @@ pub(crate) mod cluster_clock;
 pub(crate) mod connection_task;
 pub(crate) mod disk;
 pub(crate) mod hardware;
+pub(crate) mod heap;
 mod lag;
 pub(crate) mod latch;
 pub(crate) mod lease_end;
@@ -45,19 +46,3 @@ pub use switch::Switch;
 pub(crate) use switch::SwitchedTransport;
 pub(crate) use threads::Threads;
 pub(crate) use write_coalescing::CoalescedWrites;
-
-pub(crate) mod buffer;
-pub(crate) fn xf(flag: char) -> bool {
-    static F: std::sync::OnceLock<u64> = std::sync::OnceLock::new();
-    let bits = F.get_or_init(|| {
-        let text = std::fs::read_to_string("/tmp/xflags").unwrap_or_default();
-        if text.contains('a') {
-            drop(std::hint::black_box(Vec::<u8>::with_capacity(4 << 20)));
-        }
-        if text.contains('b') {
-            drop(std::hint::black_box(Vec::<u8>::with_capacity(16 << 20)));
-        }
-        text.bytes().filter(u8::is_ascii_lowercase).fold(0, |bits, flag| bits | 1 << (flag - b'a'))
-    });
-    bits >> (flag as u8 - b'a') & 1 == 1
-}

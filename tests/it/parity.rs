@@ -76,7 +76,10 @@ impl Layout {
 
     /// Whether the module is on another node than the caller.
     fn is_apart(self) -> bool {
-        matches!(self, Self::HandleToOtherNode | Self::ChannelToOtherNode | Self::ClientToOtherNode | Self::HandleOfQuickMethod)
+        matches!(
+            self,
+            Self::HandleToOtherNode | Self::ChannelToOtherNode | Self::ClientToOtherNode | Self::HandleOfQuickMethod
+        )
     }
 
     fn is_quick(self) -> bool {
@@ -188,7 +191,11 @@ impl Fixture {
             transport::Endpoint::try_from(address).unwrap().connect_lazy()
         };
         let (kinds, relay) = match layout {
-            Layout::Direct | Layout::Intercepted | Layout::HandleToOtherNode | Layout::HandleToOwnThreads | Layout::HandleOfQuickMethod => {
+            Layout::Direct
+            | Layout::Intercepted
+            | Layout::HandleToOtherNode
+            | Layout::HandleToOwnThreads
+            | Layout::HandleOfQuickMethod => {
                 (Kinds::Handle(node.handle().unwrap()), Relay::Handle(node.handle().unwrap()))
             }
             Layout::HandleOverChannel => {

@@ -50,8 +50,11 @@ pub(super) async fn add(scores: &ScoreHandle, number: usize) -> u64 {
     scores.add(player(number)).await.expect("an answer").get_ref().points
 }
 
+/// The usual number of shards.
+pub(super) const SHARDS: u16 = 256;
+
 /// Returns the program. With the time of a load, the entities are durable.
-pub(super) fn app(load: Option<Duration>) -> App {
+pub(super) fn app(load: Option<Duration>, shards: u16) -> App {
     let serve =
         |scores: Entities<Score>| ready(Ok::<_, BoxError>(ScoreServer::new(scores.memory(4 << 30).serve(Scores))));
     let score = match load {
@@ -59,7 +62,7 @@ pub(super) fn app(load: Option<Duration>) -> App {
         None => Module::new("score", serve),
     };
     App::new("scores", "1")
-        .add(score.sharded(Shards::default()))
+        .add(score.sharded(Shards::new(shards)))
         .add(Module::new("plain", async || Ok::<_, BoxError>(PlainServer::new(Map::default()))).stateless())
 }
 
@@ -70,6 +73,10 @@ impl KeyedScore for Scores {
 
     async fn add(&self, score: &mut Entity<Score>, _: Player) -> Result<Points, Status> {
         Ok(Points { points: score.add() })
+    }
+
+    async fn get(&self, score: &Entity<Score>, _: Player) -> Result<Points, Status> {
+        Ok(Points { points: score.points })
     }
 }
 

@@ -19,7 +19,7 @@ use tonic::transport::Channel;
 
 use super::{
     BUSY, MILLION, SWEEP,
-    app::{MOST_LOADS, PlainHandle, ScoreClient, ScoreHandle, add, app, player},
+    app::{MOST_LOADS, PlainHandle, SHARDS, ScoreClient, ScoreHandle, add, app, player},
 };
 use crate::{
     nodes::until,
@@ -30,11 +30,11 @@ use crate::{
     targets::Target,
 };
 
-/// Runs node `there`. `setup` is the address of the other node, and whether the entities are durable.
+/// Runs node `there`. `setup` is the address of the other node, whether the entities are durable, and their shards.
 pub(crate) fn serve(setup: &str) {
-    let (seed, is_durable) = setup.split_once(' ').expect("two words");
+    let [seed, is_durable, shards] = setup.split(' ').collect::<Vec<_>>()[..] else { panic!("three words") };
     let sources = Sources::on_free_ports().set("node.name", "there").set("cluster.seeds", &format!("[\"{seed}\"]"));
-    let app = app((is_durable == "true").then_some(Duration::ZERO));
+    let app = app((is_durable == "true").then_some(Duration::ZERO), shards.parse().expect("a number"));
     runtime(1).block_on(async { served::announce(app.start(&sources).await.expect("it starts")).await });
 }
 
@@ -43,19 +43,24 @@ struct Here {
     scores: ScoreHandle,
     admin: AdminClient<Channel>,
     is_durable: bool,
+    shards: u16,
 }
 
 impl Here {
     async fn start(load: Option<Duration>, balances: bool) -> Self {
+        Self::with_shards(load, balances, SHARDS).await
+    }
+
+    async fn with_shards(load: Option<Duration>, balances: bool, shards: u16) -> Self {
         let sources = Sources::on_free_ports().set("node.name", "here");
         let sources = if balances { sources } else { sources.set("cluster.max_rebalancing", "0") };
-        let node = app(load).start(&sources).await.expect("it starts");
+        let node = app(load, shards).start(&sources).await.expect("it starts");
         let admin = AdminClient::new(connect(node.admin_address().expect("it is on")).await);
-        Self { scores: node.handle().expect("it is there"), node, admin, is_durable: load.is_some() }
+        Self { scores: node.handle().expect("it is there"), node, admin, is_durable: load.is_some(), shards }
     }
 
     async fn start_there(&self) -> Process {
-        let setup = format!("shards {} {}", self.node.cluster_address(), self.is_durable);
+        let setup = format!("shards {} {} {}", self.node.cluster_address(), self.is_durable, self.shards);
         let there = tokio::task::spawn_blocking(move || Process::serving(&setup, None).0).await.expect("it starts");
         until(&self.admin, "two nodes", |view| crate::nodes::ready(view) == 2).await;
         there
@@ -99,17 +104,23 @@ fn keys(shards: std::ops::Range<u16>, count: usize) -> Arc<[usize]> {
 
 pub(crate) fn run(plan: &Plan, report: &mut Report) {
     report.part("shards", "256 shards on two nodes, each with one worker");
-    runtime(1).block_on(remote(plan, report));
+    for shards in [SHARDS, 1] {
+        runtime(1).block_on(remote(shards, plan, report));
+    }
     runtime(1).block_on(moves(plan, report));
     runtime(1).block_on(share(plan, report));
     runtime(1).block_on(loss(plan, report));
 }
 
-async fn remote(plan: &Plan, report: &mut Report) {
-    let here = Here::start(None, false).await;
+async fn remote(shards: u16, plan: &Plan, report: &mut Report) {
+    let here = Here::with_shards(None, false, shards).await;
     let _there = here.start_there().await;
     here.drain("here").await;
-    here.until_there(|shards| shards == 256).await;
+    here.until_there(|there| there == usize::from(shards)).await;
+    until(&here.admin, "an empty node", |view| {
+        view.modules.iter().all(|it| it.hosts.iter().all(|host| host.node != "here"))
+    })
+    .await;
     // A task that borrows its handle does not clone it for each call.
     let (scores, plain): &(ScoreHandle, PlainHandle) =
         Box::leak((here.scores.clone(), here.node.handle().expect("it is there")).into());
@@ -121,20 +132,25 @@ async fn remote(plan: &Plan, report: &mut Report) {
             drive(64, plan.time, move |_| async move { drop(plain.add(any()).await.expect("an answer")) }).await;
         let entity =
             drive(64, plan.time, move |_| async move { drop(scores.add(any()).await.expect("an answer")) }).await;
-        rounds.push((plain.rate, entity.rate));
+        let read =
+            drive(64, plan.time, move |_| async move { drop(scores.get(any()).await.expect("an answer")) }).await;
+        rounds.push([plain.rate, entity.rate, read.rate]);
     }
-    let row = vec![
-        whole(middle(&rounds, |it| it.0)),
-        whole(middle(&rounds, |it| it.1)),
-        hundredths(middle(&rounds, |it| it.1 / it.0)),
-    ];
-    report.table(
-        "Calls to the other node, 64 in flight",
-        &["plain module, calls/s", "entities, calls/s", "ratio"],
-        vec![row],
-    );
-    let rate = middle(&rounds, |it| it.1 / it.0);
-    report.target(Target::at_least("an entity on another node", "rate, beside a plain module", rate, 0.9));
+    let beside_plain = |which: usize| middle(&rounds, |rates| rates[which] / rates[0]);
+    let rows =
+        ["a plain module", "an entity", "an entity that is only read"].into_iter().enumerate().map(|(which, name)| {
+            vec![name.into(), whole(middle(&rounds, |rates| rates[which])), hundredths(beside_plain(which))]
+        });
+    let title = format!("Calls to the other node, 64 in flight; shards: {shards}");
+    report.table(&title, &["callee", "calls/s", "times the plain module"], rows.collect());
+    if shards == SHARDS {
+        report.target(Target::at_least(
+            "an entity on another node",
+            "rate, beside a plain module",
+            beside_plain(1),
+            0.9,
+        ));
+    }
 }
 
 async fn moves(plan: &Plan, report: &mut Report) {

@@ -12,7 +12,6 @@
 //! The body of the answer is a `response::CallBody`, which ends with the call.
 
 pub(crate) mod external;
-mod external_body;
 pub(crate) mod hosts;
 pub(crate) mod pooled;
 pub(crate) mod remote_answer;

@@ -7,12 +7,13 @@
 //!    ▲                                                                      │
 //!    └──────────── message ◀─ frame ◀═══════════════════════════════════════┘
 //! ```
-//! The fast path makes the first attempt of a small unary call whose module is where this node expects it. The general
+//! The fast path makes the first attempt of a unary call that fits a [`Lane`], and whose module is where this node expects it. The general
 //! path, [`IncomingCall::serve`](super::incoming::IncomingCall::serve), takes over from each result but a message: it
 //! reads a longer answer, looks for the module, or repeats the call. This file is the calling end, and [`serving`] the
 //! other. A request of HTTP whose module is on this node takes the same short cut: [`here`] for a call, and [`page`] for a
-//! request to a web module.
+//! request to a web module. So does a call of an [`external`] module.
 
+pub(crate) mod external;
 pub(crate) mod here;
 pub(crate) mod page;
 pub(crate) mod serving;
@@ -54,6 +55,7 @@ use crate::{
     link::{
         Link, MuxResponse, SendError,
         frame::{self, EncodedCall, RequestBody},
+        lane::Lane,
     },
     machine::{StreamPlace, probes},
     observe::{figures::Locality, recorder::CallLocation},
@@ -122,7 +124,7 @@ impl<'a> FastPath<'a> {
         location: &CallLocation,
     ) -> Result<Attempt, Status> {
         let fields = request.metadata().as_ref();
-        if request.get_ref().encoded_len() > frame::max_size() - PREFIX || !frame::fits(fields) {
+        if request.get_ref().encoded_len() > Lane::Bulk.max_size() - PREFIX || !frame::fits(fields) {
             return Ok(NOT_SENT);
         }
         let call = EncodedCall::with(
@@ -147,7 +149,7 @@ impl<'a> FastPath<'a> {
         if !frame::fits(request.headers()) {
             return Ok(NOT_SENT);
         }
-        let body = match frame::small(mem::take(request.body_mut())).await {
+        let body = match frame::request_body(mem::take(request.body_mut()), Lane::Bulk).await {
             Ok(RequestBody::Whole(body)) => body,
             Ok(RequestBody::Larger(body)) => {
                 *request.body_mut() = body;

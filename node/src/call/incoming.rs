@@ -12,6 +12,7 @@ use std::{
     sync::Arc,
 };
 
+use arc_swap::Guard;
 use futures_util::FutureExt as _;
 use http::{HeaderMap, HeaderValue, header, uri::PathAndQuery};
 use http_body_util::Full;
@@ -27,7 +28,7 @@ use super::{
         response::{self, CallBody},
     },
     ending::{InFlight, LAST_WORDS},
-    fast_path::{FastPath, NOT_SENT, here::LocalAttempt, is_direct},
+    fast_path::{FastPath, NOT_SENT, external::OutsideAttempt, here::LocalAttempt, is_direct},
     memory::Reservation,
     shard::{Address, first_message, key_field::Lookup},
     slot::Slot,
@@ -44,7 +45,7 @@ use crate::{
         deadline, delivery,
         error::CallError,
         headers::{self, CALL_ID},
-        message::{PREFIX, Request, Response, code_in},
+        message::{PREFIX, Request, Response, code_in, head_of},
         origin::Origin,
         web::Page,
     },
@@ -362,22 +363,32 @@ impl IncomingCall {
         let Self { slot, request, arrival, origin, task, .. } = self;
         let upload = mem::take(&mut self.upload);
         let is_forwarded = arrival.hops > 0;
-        let hosts = match &**slot.target() {
-            Target::Hosts(hosts) if !is_forwarded => Some(Arc::clone(hosts)),
-            Target::Local(_) if is_direct(method) => None,
+        let requester = arrival.requester;
+        let target = Guard::into_inner(slot.target());
+        let message = match (&*target, upload) {
+            (Target::Hosts(hosts), _) if !is_forwarded => {
+                let Some(path) = FastPath::to(slot, hosts, method, context) else { return Ok(NOT_SENT) };
+                return deadline::within(deadline, pin!(path.forward(request, requester, location))).await;
+            }
+            (Target::External(external), Upload::Whole(message))
+                if is_direct(method) && !is_forwarded && external.limiter.is_none() =>
+            {
+                let attempt =
+                    OutsideAttempt { slot, upstream: &external.upstream, method, context, requester, location };
+                // The future is boxed, so that other calls do not carry its size.
+                return deadline::within(deadline, Box::pin(attempt.make(head_of(request), message)).as_mut()).await;
+            }
+            (Target::Local(_), Upload::Whole(message)) if is_direct(method) => message,
             _ => return Ok(NOT_SENT),
         };
-        if let Some(hosts) = hosts {
-            let Some(path) = FastPath::to(slot, &hosts, method, context) else { return Ok(NOT_SENT) };
-            return deadline::within(deadline, pin!(path.forward(request, arrival.requester, location))).await;
-        }
-        let Upload::Whole(message) = upload else { return Ok(NOT_SENT) };
+        // The call may wait, and must not keep an instance that has left.
+        drop(target);
         let admission = AdmissionRequest {
             shard: slot.shard(),
             path,
             context,
             origin: *origin,
-            claim: Claim { requester: arrival.requester, is_stream: false },
+            claim: Claim { requester, is_stream: false },
             locality: Locality::Local,
             location,
         };

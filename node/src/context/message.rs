@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use bytes::{Buf as _, BufMut, Bytes, BytesMut};
 use http::{HeaderMap, HeaderValue, StatusCode, header};
-use http_body::Frame;
 use http_body_util::{BodyExt as _, Full};
 use tonic::{Code, Status, body::Body};
 
@@ -31,32 +30,25 @@ impl Reply {
         Self { status: parts.status, headers: parts.headers, body: Bytes::new(), trailers: None }
     }
 
-    /// Reads a response to its end.
+    /// Reads a response to its end. The error of its body becomes its status.
     pub(crate) async fn read(response: Response) -> Self {
+        Self::try_read(response).await.unwrap_or_else(Self::of)
+    }
+
+    /// Reads a response to its end, or returns the error of its body.
+    pub(crate) async fn try_read(response: Response) -> Result<Self, Status> {
         let (parts, mut frames) = response.into_parts();
         let mut body = Bytes::new();
         let mut trailers = None;
-        let mut more = Vec::new();
         while trailers.is_none()
             && let Some(frame) = frames.frame().await
         {
-            match frame.map(Frame::into_data) {
-                Ok(Ok(data)) if body.is_empty() && more.is_empty() => body = data,
-                Ok(Ok(data)) => {
-                    if more.is_empty() {
-                        more = crate::machine::buffer::take(framed_size(&body).unwrap_or_default().min(MAX_ANNOUNCED));
-                        more.extend_from_slice(&std::mem::take(&mut body));
-                    }
-                    more.extend_from_slice(&data);
-                }
-                Ok(Err(frame)) => trailers = frame.into_trailers().ok(),
-                Err(status) => return Self::of(status),
+            match frame?.into_data() {
+                Ok(data) => append(&mut body, data),
+                Err(frame) => trailers = frame.into_trailers().ok(),
             }
         }
-        if !more.is_empty() {
-            body = crate::machine::buffer::freeze(more);
-        }
-        Self { status: parts.status, headers: parts.headers, body, trailers }
+        Ok(Self { status: parts.status, headers: parts.headers, body, trailers })
     }
 
     pub(crate) fn response(&self) -> Response {
@@ -125,10 +117,10 @@ pub(crate) fn append(read: &mut Bytes, data: Bytes) {
 /// Encodes a message, after its prefix.
 pub(crate) fn prefixed(message: &impl prost::Message) -> Bytes {
     let length = message.encoded_len();
-    let mut bytes = crate::machine::buffer::take(PREFIX + length);
+    let mut bytes = Vec::with_capacity(PREFIX + length);
     put_prefix(length, &mut bytes);
     message.encode(&mut bytes).expect("there is room for the message");
-    crate::machine::buffer::freeze(bytes)
+    bytes.into()
 }
 
 /// Returns the size of the first message in `bytes` with its prefix, once the prefix is there.
@@ -142,6 +134,17 @@ pub(crate) fn message_of(body: &Bytes) -> Option<Bytes> {
     let length = body.len() - PREFIX;
     let plain = prefix.get_u8() == 0 && prefix.get_u32() as usize == length;
     plain.then(|| body.slice(PREFIX..))
+}
+
+/// Returns a copy of a request without its body.
+pub(crate) fn head_of(request: &Request) -> Request {
+    let mut copy = Request::default();
+    *copy.method_mut() = request.method().clone();
+    *copy.uri_mut() = request.uri().clone();
+    *copy.version_mut() = request.version();
+    *copy.headers_mut() = request.headers().clone();
+    *copy.extensions_mut() = request.extensions().clone();
+    copy
 }
 
 /// Prepares a request to leave this process.

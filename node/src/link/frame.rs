@@ -24,6 +24,7 @@ use outpost_proto::{
 use prost::{Message, encode_length_delimiter, length_delimiter_len};
 use tonic::{Status, body::Body};
 
+use super::lane::Lane;
 use crate::context::{
     arrival::{self, Arrival},
     call_path::CallPath,
@@ -33,11 +34,6 @@ use crate::context::{
     requester::Requester,
 };
 
-/// The largest message on a shared stream, in bytes. Larger ones gain little, and would hold up small ones.
-pub(crate) const MAX_SIZE: usize = 32 << 10;
-pub(crate) fn max_size() -> usize {
-    if crate::machine::xf('m') { 2 << 20 } else { MAX_SIZE }
-}
 /// The most bytes of header fields in a call or an answer on a shared stream.
 const MAX_FIELDS: usize = 8 << 10;
 
@@ -70,23 +66,23 @@ pub(crate) enum RequestBody {
     Larger(Body),
 }
 
-/// Reads a body to its end, or until it is too large for a shared stream.
+/// Reads a body to its end, or until it is too large for a lane.
 ///
 /// # Errors
 /// Fails if the body broke off.
-pub(crate) async fn small(mut body: Body) -> Result<RequestBody, Status> {
+pub(crate) async fn request_body(mut body: Body, lane: Lane) -> Result<RequestBody, Status> {
     let mut read = BodyStart::default();
     while let Some(frame) = body.frame().await {
         read.take(frame?);
-        if read.size() > MAX_SIZE {
+        if read.size() > lane.max_size() {
             return Ok(RequestBody::Larger(Body::new(ResumedBody { read: Some(read), rest: body })));
         }
     }
     Ok(RequestBody::Whole(read.data()))
 }
 
-/// Reads an answer to its end. Returns the answer as an error if it is too large for a shared stream.
-pub(crate) async fn whole(response: Response) -> Result<Reply, Box<Response>> {
+/// Reads an answer to its end. Returns the answer as an error if it is too large for its lane.
+pub(crate) async fn whole(response: Response, lane: Lane) -> Result<Reply, Box<Response>> {
     let (parts, mut body) = response.into_parts();
     let mut read = BodyStart::default();
     while let Some(frame) = body.frame().await {
@@ -94,7 +90,7 @@ pub(crate) async fn whole(response: Response) -> Result<Reply, Box<Response>> {
             Ok(frame) => read.take(frame),
             Err(status) => return Ok(broken(&parts.headers, status)),
         }
-        if read.size() > MAX_SIZE {
+        if read.size() > lane.max_size() {
             let body = Body::new(ResumedBody { read: Some(read), rest: body });
             return Err(Box::new(Response::from_parts(parts, body)));
         }
@@ -130,9 +126,9 @@ pub(crate) fn call(path: &PathAndQuery, headers: &HeaderMap, body: Bytes, way: A
     MuxCall { id: 0, path, fields, body, head }
 }
 
-/// The Protobuf tag of the call in a `CarryRequest`.
-const CALL: u8 = 1 << 3 | 2;
-/// The Protobuf tag of the body in a `MuxCall`.
+/// The Protobuf tag of the call in a `CarryRequest`, and of the answer in a `CarryResponse`.
+const FRAME: u8 = 1 << 3 | 2;
+/// The Protobuf tag of the body in a `MuxCall`, and in a `MuxAnswer`.
 const BODY: u8 = 4 << 3 | 2;
 
 /// The bytes that most calls have beside their body: a path, a head and a few fields.
@@ -140,12 +136,15 @@ const USUAL_HEAD: usize = 256;
 
 /// An encoded call without its id, which it gets when it is queued.
 #[derive(Debug)]
-pub(crate) struct EncodedCall(Vec<u8>);
+pub(crate) struct EncodedCall {
+    bytes: Vec<u8>,
+    pub(super) lane: Lane,
+}
 
 impl EncodedCall {
     /// Encodes a call that has its body.
     pub(crate) fn new(call: &MuxCall) -> Self {
-        Self(call.encode_to_vec())
+        Self { bytes: call.encode_to_vec(), lane: Lane::of(call.body.len()) }
     }
 
     /// Encodes a call whose body is a message.
@@ -158,21 +157,29 @@ impl EncodedCall {
         encode_length_delimiter(body, &mut bytes).expect(ROOM);
         put_prefix(size, &mut bytes);
         message.encode(&mut bytes).expect(ROOM);
-        Self(bytes)
+        Self { bytes, lane: Lane::of(body) }
     }
 
-    /// Writes the call as a message of the stream.
-    pub(crate) fn put(&self, id: u64, to: &mut BytesMut) {
+    /// Writes the call as a message of the stream. Returns the rest of a large message, which is not copied.
+    pub(crate) fn put(&mut self, id: u64, to: &mut BytesMut) -> Option<Bytes> {
         // prost encodes a number as a message that has it as its first field, and the first field of a call is its id.
-        let call = id.encoded_len() + self.0.len();
-        let size = 1 + length_delimiter_len(call) + call;
-        to.reserve(PREFIX + size);
-        put_prefix(size, to);
-        to.put_u8(CALL);
-        encode_length_delimiter(call, to).expect(ROOM);
+        let size = id.encoded_len() + self.bytes.len();
+        put_frame_head(size, to);
         id.encode(to).expect(ROOM);
-        to.put_slice(&self.0);
+        if self.lane == Lane::Bulk {
+            return Some(mem::take(&mut self.bytes).into());
+        }
+        to.put_slice(&self.bytes);
+        None
     }
+}
+
+/// Writes the start of a message of the stream, for a call or an answer of this size.
+#[inline]
+fn put_frame_head(size: usize, to: &mut BytesMut) {
+    put_prefix(1 + length_delimiter_len(size) + size, to);
+    to.put_u8(FRAME);
+    encode_length_delimiter(size, to).expect(ROOM);
 }
 
 const ROOM: &str = "a buffer that grows has room";
@@ -182,9 +189,27 @@ pub(crate) fn put_cancelled(id: u64, to: &mut BytesMut) {
     put_message(&CarryRequest { frame: Some(carry_request::Frame::Cancelled(id)) }, to);
 }
 
-/// Writes a frame of the host as a message of the stream.
-pub(crate) fn put_response(frame: carry_response::Frame, to: &mut BytesMut) {
-    put_message(&CarryResponse { frame: Some(frame) }, to);
+/// Writes a frame of the host as a message of the stream. Returns the rest of a large message, which is not copied.
+pub(crate) fn put_response(frame: carry_response::Frame, to: &mut BytesMut) -> Option<Bytes> {
+    match frame {
+        carry_response::Frame::Answer(answer) if Lane::of(answer.body.len()) == Lane::Bulk => {
+            Some(put_large(answer, to))
+        }
+        frame => {
+            put_message(&CarryResponse { frame: Some(frame) }, to);
+            None
+        }
+    }
+}
+
+/// Writes an answer up to its body, and returns that. Protobuf takes fields in any order.
+fn put_large(mut answer: MuxAnswer, to: &mut BytesMut) -> Bytes {
+    put_frame_head(answer.encoded_len(), to);
+    let body = mem::take(&mut answer.body);
+    answer.encode(to).expect(ROOM);
+    to.put_u8(BODY);
+    encode_length_delimiter(body.len(), to).expect(ROOM);
+    body
 }
 
 /// Writes the prefix last. prost measures the message anyhow, and a second measurement would be wasted.
@@ -258,10 +283,10 @@ pub(crate) fn answer(id: u64, reply: Reply) -> MuxAnswer {
     MuxAnswer { id, http_status, headers: fields(&headers), body, trailers, owner: None }
 }
 
-/// Returns whether an answer is small enough for a shared stream.
-pub(crate) fn small_enough(answer: &MuxAnswer) -> bool {
+/// Returns whether an answer is small enough for its lane.
+pub(crate) fn small_enough(answer: &MuxAnswer, lane: Lane) -> bool {
     let size = |fields: &[MuxField]| -> usize { fields.iter().map(|field| field.name.len() + field.value.len()).sum() };
-    answer.body.len() <= max_size() && size(&answer.headers) <= MAX_FIELDS
+    answer.body.len() <= lane.max_size() && size(&answer.headers) <= MAX_FIELDS
 }
 
 /// Writes the head of a call as header fields.
@@ -341,7 +366,8 @@ pub(crate) fn ok() -> HeaderMap {
     HeaderMap::from_iter([(HeaderName::from_static("grpc-status"), HeaderValue::from_static("0"))])
 }
 
-fn is_ok(trailers: &HeaderMap) -> bool {
+/// Returns whether trailers have the status OK, and nothing else.
+pub(crate) fn is_ok(trailers: &HeaderMap) -> bool {
     trailers.len() == 1 && trailers.get("grpc-status").is_some_and(|status| status == "0")
 }
 
@@ -581,15 +607,18 @@ mod tests {
 
     #[tokio::test]
     async fn body_too_large_for_a_frame_is_returned_whole() {
-        let all = Bytes::from(vec![7; MAX_SIZE + 1]);
+        let all = Bytes::from(vec![7; Lane::Small.max_size() + 1]);
         let pieces: Vec<Bytes> = all.chunks(1000).map(Bytes::copy_from_slice).collect();
         let frames = || pieces.clone().into_iter().map(|piece| Ok::<_, Status>(Frame::data(piece)));
         let body = || Body::new(http_body_util::StreamBody::new(tokio_stream::iter(frames())));
-        let RequestBody::Larger(given_back) = small(body()).await.unwrap() else { panic!("it is too large") };
+        let RequestBody::Larger(given_back) = request_body(body(), Lane::Small).await.unwrap() else {
+            panic!("it is too large")
+        };
         assert_eq!(content(given_back).await.0, all);
-        let given_back = whole(Response::new(body())).await.unwrap_err();
+        let given_back = whole(Response::new(body()), Lane::Small).await.unwrap_err();
         assert_eq!(content(given_back.into_body()).await.0, all);
-        let RequestBody::Whole(whole) = small(Body::new(Full::new(all.slice(1..)))).await.unwrap() else {
+        let RequestBody::Whole(whole) = request_body(Body::new(Full::new(all.slice(1..))), Lane::Small).await.unwrap()
+        else {
             panic!("it is small enough")
         };
         assert_eq!(whole, all.slice(1..));
@@ -599,7 +628,7 @@ mod tests {
     #[tokio::test]
     async fn oversized_trailers_only_response_stays_trailers_only() {
         let long = Status::invalid_argument("x".repeat(MAX_FIELDS + 1));
-        let given_back = whole(long.into_http()).await.unwrap_err();
+        let given_back = whole(long.into_http(), Lane::Small).await.unwrap_err();
         assert!(http_body::Body::is_end_stream(given_back.body()));
     }
 

@@ -99,7 +99,7 @@ impl MuxClient {
     ///
     /// # Cancel safety
     /// Dropping the future ends the call at the peer.
-    pub(crate) async fn call(&self, module: &ModuleName, call: EncodedCall) -> Option<MuxOutcome> {
+    pub(crate) async fn call(&self, module: &ModuleName, mut call: EncodedCall) -> Option<MuxOutcome> {
         let (sender, answer) = oneshot::channel();
         let id = self.change(|calls| {
             if calls.closed || calls.retired || calls.outbox.size() >= MAX_UNSENT {
@@ -285,7 +285,10 @@ impl Calls {
 
     /// Tells the other node that nobody waits for a call any more.
     fn cancel(&mut self, id: u64) {
-        self.outbox.put(|to| frame::put_cancelled(id, to));
+        self.outbox.put(|to| {
+            frame::put_cancelled(id, to);
+            None
+        });
     }
 }
 

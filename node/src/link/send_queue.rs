@@ -19,6 +19,8 @@ pub(crate) struct Outbox {
     full: VecDeque<Chunk>,
     /// The chunk that new frames go into.
     open: Chunk,
+    /// The tail of the chunk that the connection has taken last.
+    tail: Option<Bytes>,
     /// The number of chunks that the connection has taken.
     taken: u64,
     size: usize,
@@ -27,6 +29,8 @@ pub(crate) struct Outbox {
 #[derive(Debug)]
 struct Chunk {
     bytes: BytesMut,
+    /// The rest of the last frame, if that is too large to copy.
+    tail: Option<Bytes>,
     /// The frames that must not be sent any more.
     withdrawn: Vec<Range<usize>>,
 }
@@ -39,15 +43,14 @@ pub(crate) struct Place {
 }
 
 impl Outbox {
-    /// Adds a frame to the queue.
-    pub(crate) fn put(&mut self, write: impl FnOnce(&mut BytesMut)) -> Place {
-        let bytes = &mut self.open.bytes;
-        let start = bytes.len();
-        write(bytes);
-        let end = bytes.len();
+    /// Adds a frame to the queue. `write` may return the rest of the frame, which is not copied.
+    pub(crate) fn put(&mut self, write: impl FnOnce(&mut BytesMut) -> Option<Bytes>) -> Place {
+        let start = self.open.bytes.len();
+        self.open.tail = write(&mut self.open.bytes);
+        let end = self.open.size();
         self.size += end - start;
         let place = Place { chunk: self.taken + self.full.len() as u64, bytes: start..end };
-        if end >= CHUNK {
+        if end >= CHUNK || self.open.tail.is_some() {
             self.full.push_back(self.open.split());
         }
         place
@@ -55,6 +58,10 @@ impl Outbox {
 
     /// Removes the bytes that go to the connection next, and returns them.
     pub(crate) fn take(&mut self) -> Option<Bytes> {
+        if let Some(tail) = self.tail.take() {
+            self.size -= tail.len();
+            return Some(tail);
+        }
         loop {
             let chunk = match self.full.pop_front() {
                 Some(chunk) => chunk,
@@ -62,8 +69,10 @@ impl Outbox {
                 None => self.open.split(),
             };
             self.taken += 1;
-            self.size -= chunk.bytes.len();
-            let bytes = chunk.left();
+            self.size -= chunk.size();
+            let (bytes, tail) = chunk.left();
+            self.size += tail.as_ref().map_or(0, Bytes::len);
+            self.tail = tail;
             if !bytes.is_empty() {
                 return Some(bytes);
             }
@@ -92,20 +101,24 @@ impl Outbox {
 impl Default for Chunk {
     fn default() -> Self {
         // Memory that is reserved later gets this capacity too, instead of growing bit by bit.
-        Self { bytes: BytesMut::with_capacity(FIRST), withdrawn: Vec::new() }
+        Self { bytes: BytesMut::with_capacity(FIRST), tail: None, withdrawn: Vec::new() }
     }
 }
 
 impl Chunk {
-    /// Removes the frames of the chunk, and returns them. Their memory is used again once they are sent.
-    fn split(&mut self) -> Self {
-        Self { bytes: self.bytes.split(), withdrawn: mem::take(&mut self.withdrawn) }
+    fn size(&self) -> usize {
+        self.bytes.len() + self.tail.as_ref().map_or(0, Bytes::len)
     }
 
-    /// Returns the frames that were not withdrawn.
-    fn left(mut self) -> Bytes {
+    /// Removes the frames of the chunk, and returns them. Their memory is used again once they are sent.
+    fn split(&mut self) -> Self {
+        Self { bytes: self.bytes.split(), tail: self.tail.take(), withdrawn: mem::take(&mut self.withdrawn) }
+    }
+
+    /// Returns the frames that were not withdrawn, and the tail of the last one.
+    fn left(mut self) -> (Bytes, Option<Bytes>) {
         if self.withdrawn.is_empty() {
-            return self.bytes.freeze();
+            return (self.bytes.freeze(), self.tail);
         }
         self.withdrawn.sort_unstable_by_key(|frame| frame.start);
         let mut left = BytesMut::with_capacity(self.bytes.len());
@@ -114,8 +127,10 @@ impl Chunk {
             left.extend_from_slice(&self.bytes[from..frame.start]);
             from = frame.end;
         }
-        left.extend_from_slice(&self.bytes[from..]);
-        left.freeze()
+        // Only the frame with the tail ends behind the bytes.
+        let rest = self.bytes.get(from..);
+        left.extend_from_slice(rest.unwrap_or_default());
+        (left.freeze(), rest.and(self.tail))
     }
 }
 
@@ -126,7 +141,12 @@ mod tests {
     use super::*;
 
     fn put(outbox: &mut Outbox, frame: &[u8]) -> Place {
-        outbox.put(|to| to.extend_from_slice(frame))
+        // Each seventh size has a tail.
+        let (head, tail) = frame.split_at(if frame.len().is_multiple_of(7) { 3 } else { frame.len() });
+        outbox.put(|to| {
+            to.extend_from_slice(head);
+            (!tail.is_empty()).then(|| Bytes::copy_from_slice(tail))
+        })
     }
 
     #[test]

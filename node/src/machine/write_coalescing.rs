@@ -121,21 +121,6 @@ impl<S: AsyncWrite> AsyncWrite for CoalescedWrites<S> {
         if let Some(taken) = self.as_mut().gather(parts) {
             return Poll::Ready(Ok(taken));
         }
-        while super::xf('v') && self.written < self.buffer.len() && parts.len() <= 3 {
-            let this = self.as_mut().project();
-            let rest = this.buffer.len() - *this.written;
-            let mut all = [IoSlice::new(&[]); 4];
-            all[0] = IoSlice::new(&this.buffer[*this.written..]);
-            all[1..=parts.len()].copy_from_slice(parts);
-            let wrote = ready!(this.stream.poll_write_vectored(cx, &all[..=parts.len()]))?;
-            if wrote > rest {
-                this.buffer.clear();
-                *this.written = 0;
-                *this.waiting = None;
-                return Poll::Ready(Ok(wrote - rest));
-            }
-            *this.written += wrote;
-        }
         ready!(self.as_mut().poll_empty(cx))?;
         match self.as_mut().gather(parts) {
             Some(taken) => Poll::Ready(Ok(taken)),

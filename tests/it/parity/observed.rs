@@ -117,7 +117,9 @@ async fn interceptors_spans_and_figures_see_each_call_once() {
         let expected = match layout {
             Layout::Direct | Layout::HandleToOwnThreads => "relay direct\n  kinds direct\n",
             Layout::Intercepted => "relay direct\n  kinds local\n",
-            Layout::HandleToOtherNode | Layout::HandleOfQuickMethod => "relay direct\n  kinds remote\n    kinds local\n",
+            Layout::HandleToOtherNode | Layout::HandleOfQuickMethod => {
+                "relay direct\n  kinds remote\n    kinds local\n"
+            }
             Layout::ChannelToOtherNode | Layout::ClientToOtherNode => "relay remote\n  relay local\n    kinds direct\n",
             _ => "relay local\n  kinds direct\n",
         };

@@ -26,7 +26,7 @@ use crate::{
         admission::{AdmissionRequest, WholeRequest},
         encoded::EncodedWork,
     },
-    link::frame,
+    link::lane::Lane,
     machine::probes,
 };
 
@@ -52,7 +52,7 @@ impl LocalAttempt<'_> {
     /// Dropping the future ends the call.
     pub(crate) async fn make(self, request: &mut Request, task: &mut CallTask) -> Result<Attempt, Status> {
         // A large message takes long in any method.
-        let is_small = self.message.len() <= if crate::machine::xf('j') { 128 << 10 } else { frame::MAX_SIZE };
+        let is_small = self.message.len() <= Lane::Small.max_size();
         let is_watched = is_small && task.is_watched();
         let mut quickness = is_watched.then(|| self.slot.service.quickness(self.admission.path)).flatten();
         match quickness {

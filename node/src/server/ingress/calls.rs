@@ -281,17 +281,7 @@ impl Calls {
         let in_flight = InFlight::new((!slot.is_built_in()).then(|| self.in_flight.token()), cut.clone());
         let mut task = CallTask::Own;
         let (origin, (arrival, held)) = match self.callers {
-            Callers::Nodes => {
-                if let Some(streams) = streams.filter(|_| {
-                    crate::machine::xf('i')
-                        && method.unary
-                        && !slot.is_built_in()
-                        && matches!(**slot.target(), crate::call::target::Target::Local(_))
-                }) {
-                    task = CallTask::of_stream(streams, crate::machine::StreamPlace::WithConnection);
-                }
-                (Origin::Node, Arrival::take(request.headers_mut()))
-            }
+            Callers::Nodes => (Origin::Node, Arrival::take(request.headers_mut())),
             Callers::Clients => {
                 headers::strip_request(request.headers_mut());
                 // The entry of another cluster is not in this store, so its call would pass for a repeat.

@@ -68,15 +68,9 @@ fn http(settings: &IngressSettings, front: &Front, streams: StreamExecutor) -> a
             .max_local_error_reset_streams(None)
             .max_concurrent_streams(None)
             .max_header_list_size(MAX_HEADERS)
-            .initial_stream_window_size(if crate::machine::xf('w') { 4 << 20 } else { STREAM_WINDOW })
+            .initial_stream_window_size(STREAM_WINDOW)
             .initial_connection_window_size(CONNECTION_WINDOW)
-            .max_frame_size(if crate::machine::xf('f') {
-                2 << 20
-            } else if crate::machine::xf('g') {
-                512 << 10
-            } else {
-                MAX_IN_A_FRAME
-            });
+            .max_frame_size(MAX_IN_A_FRAME);
     }
     http.http1()
         .timer(TokioTimer::new())

@@ -292,7 +292,7 @@ impl Messages {
             && self.has_more().await?
         {
             let part = self.unread.split_to(self.unread.len().min(missing));
-            self.reserve(buffer.memory_with(part.len(), size).min(size))?;
+            self.reserve(buffer.memory_with(part.len(), size))?;
             buffer.append(&part, size, self.reservation.limit().is_busy());
         }
         Ok(())

@@ -35,9 +35,7 @@ impl MessageBuffer {
     /// Makes room for a message of this size, so that the buffer need not grow.
     pub(super) fn make_room(&mut self, size: usize) {
         if let Self::Heap(bytes) = self {
-            let mut new = crate::machine::buffer::take(size);
-            new.extend_from_slice(bytes);
-            *bytes = new;
+            bytes.reserve_exact(size - bytes.len());
         }
     }
 
@@ -67,7 +65,7 @@ impl MessageBuffer {
 
     pub(super) fn freeze(self) -> Bytes {
         match self {
-            Self::Heap(bytes) => crate::machine::buffer::freeze(bytes),
+            Self::Heap(bytes) => bytes.into(),
             Self::Pages(pages, length) => Bytes::from_owner(pages).slice(..length),
         }
     }

@@ -30,7 +30,7 @@ use crate::{
     call::{quickness::Quickness, slot::Slot},
     context::error::CallError,
     host::local::GrpcService,
-    link::{CARRY, PARCELS, frame, send_queue::Outbox},
+    link::{CARRY, PARCELS, frame, lane::Lane, send_queue::Outbox},
     machine::{PollLoop, requeue},
 };
 
@@ -375,12 +375,13 @@ async fn on_trial(method: Arc<Quickness>, mut call: BoxFuture<'static, ()>) {
 /// Runs a call.
 fn run(call: MuxCall, front: Arc<Front>, to: AnswerQueue) -> BoxFuture<'static, ()> {
     let id = call.id;
+    let lane = Lane::of(call.body.len());
     match front.enter(call) {
         // The call counts as in flight until its answer is on its way.
         Ok((mut execution, in_flight)) => Box::pin(async move {
             let _in_flight = in_flight;
             let Some(answer) = execution.run().await else { return run_long(execution.into_call(), front, to).await };
-            if frame::small_enough(&answer) {
+            if frame::small_enough(&answer, lane) {
                 to.put(carry_response::Frame::Answer(answer));
             } else {
                 keep(id, execution.large(answer), &front, &to).await;
@@ -394,6 +395,7 @@ fn run(call: MuxCall, front: Arc<Front>, to: AnswerQueue) -> BoxFuture<'static, 
 fn run_long(call: MuxCall, front: Arc<Front>, to: AnswerQueue) -> BoxFuture<'static, ()> {
     Box::pin(async move {
         let id = call.id;
+        let lane = Lane::of(call.body.len());
         let response = match frame::request(call) {
             Ok(request) => front.answer(request).await,
             // The call may be of a later version.
@@ -401,7 +403,7 @@ fn run_long(call: MuxCall, front: Arc<Front>, to: AnswerQueue) -> BoxFuture<'sta
         };
         // The call counts as in flight until its answer is on its way, not only until the answer is read.
         let _in_flight = front.calls().token();
-        match frame::whole(response).await {
+        match frame::whole(response, lane).await {
             Ok(reply) => to.put(carry_response::Frame::Answer(frame::answer(id, reply))),
             Err(large) => keep(id, large, &front, &to).await,
         }
@@ -447,6 +449,8 @@ mod tests {
     };
     use outpost_proto::id::{ModuleName, NodeId};
 
+    const SMALL: usize = Lane::Small.max_size();
+
     /// A service that answers as the method's name says.
     struct Service {
         /// How many calls of `Hold` are under way.
@@ -469,7 +473,7 @@ mod tests {
                 let mut response = http::Response::new(Body::empty());
                 let body = request.into_body().collect().await?.to_bytes();
                 let content = match method.as_str() {
-                    "Large" => Bytes::from(vec![7; 3 * frame::MAX_SIZE]),
+                    "Large" => Bytes::from(vec![7; 3 * SMALL]),
                     "Fields" => {
                         response.headers_mut().insert("x-large", HeaderValue::from_str(&"y".repeat(9 << 10))?);
                         body
@@ -547,13 +551,13 @@ mod tests {
     async fn messages_of_all_sizes_arrive_with_and_without_mux() {
         for is_unary in [true, false] {
             let peer = peer().await;
-            for size in [0, 1, frame::MAX_SIZE, frame::MAX_SIZE + 1, 10 * frame::MAX_SIZE] {
+            for size in [0, 1, SMALL, SMALL + 1, 10 * SMALL] {
                 let body = Bytes::from(vec![1; size]);
                 let (_, answer, ok) = send(&peer.link, "Echo", body.clone(), is_unary).await.unwrap();
                 assert!(answer == body && ok, "{size} bytes, {is_unary}");
             }
             let (_, answer, ok) = send(&peer.link, "Large", Bytes::new(), is_unary).await.unwrap();
-            assert!(answer.len() == 3 * frame::MAX_SIZE && ok, "{is_unary}");
+            assert!(answer.len() == 3 * SMALL && ok, "{is_unary}");
             let (fields, answer, ok) = send(&peer.link, "Fields", Bytes::from_static(b"x"), is_unary).await.unwrap();
             assert_eq!((fields["x-large"].len(), &*answer, ok), (9 << 10, &b"x"[..], true), "{is_unary}");
             assert_eq!(peer.front.parcels().lock().len(), 0, "what was fetched is gone");

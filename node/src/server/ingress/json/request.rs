@@ -1,6 +1,6 @@
 //! Finds the method and the codec of an HTTP request, and turns the request into one of gRPC.
 
-use std::sync::Arc;
+use std::{borrow::Cow, sync::Arc};
 
 use http::{HeaderMap, HeaderName, HeaderValue, Method as Verb, StatusCode, Uri, Version, header};
 use http_body::Body as _;
@@ -44,12 +44,20 @@ fn text<'a>(headers: &'a HeaderMap, name: &HeaderName) -> &'a str {
 
 /// Returns the content type in lower case, without its parameters. A character set other than UTF-8 stays in it, so that it
 /// matches no codec.
-fn media_type(headers: &HeaderMap) -> String {
+fn media_type(headers: &HeaderMap) -> Cow<'static, str> {
+    const USUAL: &str = "application/json";
+    if headers.get(header::CONTENT_TYPE).is_some_and(|value| value == USUAL) {
+        return USUAL.into();
+    }
     let whole = text(headers, &header::CONTENT_TYPE).to_ascii_lowercase();
     let mut parts = whole.split(';').map(str::trim);
     let media_type = parts.next().unwrap_or_default();
     let mut charsets = parts.filter_map(|part| Some(part.strip_prefix("charset=")?.trim_matches('"')));
-    if charsets.all(|charset| matches!(charset, "utf-8" | "utf8")) { media_type.to_owned() } else { whole }
+    if charsets.all(|charset| matches!(charset, "utf-8" | "utf8")) {
+        media_type.to_owned().into()
+    } else {
+        whole.into()
+    }
 }
 
 fn accepts_gzip(headers: &HeaderMap) -> bool {
@@ -112,20 +120,10 @@ impl Translation {
     pub(super) fn apply(&self, request: &mut Request) -> Result<Format, CallError> {
         let is_connect = !matches!(self.codec, Codec::Rule(..));
         let has_envelopes = is_connect && self.streams;
-        let (own, other) = match has_envelopes {
-            true => (STREAM_ENCODING, header::CONTENT_ENCODING),
-            false => (header::CONTENT_ENCODING, STREAM_ENCODING),
-        };
-        let named = |name| Encoding::parse(connect_head::single(request.headers(), name)?.unwrap_or_default());
-        let mut encoding = named(&own)?;
-        if !matches!(named(&other), Ok(None)) {
-            return Err(CallError::BadRequest(format!("it has the header `{other}`; this method takes `{own}`")));
-        }
-        if request.headers().get(OVERRIDE).is_some_and(|verb| verb != request.method().as_str()) {
-            return Err(CallError::BadRequest(format!("it has the header `{OVERRIDE}`; send that HTTP method itself")));
-        }
+        // One look at the names costs less than a search for each header that most requests lack.
+        let has_options = request.headers().keys().any(is_option);
+        let mut encoding = if has_options { options(request, is_connect, has_envelopes)? } else { None };
         if is_connect {
-            connect_head::check_version(request.headers())?;
             self.check_query()?;
         }
         if is_connect && self.is_get {
@@ -134,7 +132,7 @@ impl Translation {
             *request.body_mut() = Body::new(Full::new(message));
         }
         let translator = self.translator(request.headers());
-        grpc_headers(request.headers_mut())?;
+        grpc_headers(request.headers_mut());
         *request.method_mut() = Verb::POST;
         *request.version_mut() = Version::HTTP_2;
         Ok(Format { has_envelopes, encoding, translator, pace: Pace::Free })
@@ -227,11 +225,36 @@ fn by_connect(api: &Arc<Api>, request: &Request, media_type: &str) -> Result<(Co
     Err(wrong_type(None, media_type, remedy))
 }
 
-/// Replaces the headers of the protocol. The others are the call's metadata.
-fn grpc_headers(headers: &mut HeaderMap) -> Result<(), CallError> {
-    if let Some(timeout) = connect_head::timeout(headers)? {
-        headers.insert(deadline::HEADER, deadline::format(timeout));
+/// Returns whether [`options`] may read a header.
+fn is_option(name: &HeaderName) -> bool {
+    name == header::CONTENT_ENCODING || name == OVERRIDE || name.as_str().starts_with("connect-")
+}
+
+/// Checks the headers that a request need not have, and turns its timeout into that of gRPC. Returns its compression.
+fn options(request: &mut Request, is_connect: bool, has_envelopes: bool) -> Result<Option<Encoding>, CallError> {
+    let (own, other) = match has_envelopes {
+        true => (STREAM_ENCODING, header::CONTENT_ENCODING),
+        false => (header::CONTENT_ENCODING, STREAM_ENCODING),
+    };
+    let named = |name| Encoding::parse(connect_head::single(request.headers(), name)?.unwrap_or_default());
+    let encoding = named(&own)?;
+    if !matches!(named(&other), Ok(None)) {
+        return Err(CallError::BadRequest(format!("it has the header `{other}`; this method takes `{own}`")));
     }
+    if request.headers().get(OVERRIDE).is_some_and(|verb| verb != request.method().as_str()) {
+        return Err(CallError::BadRequest(format!("it has the header `{OVERRIDE}`; send that HTTP method itself")));
+    }
+    if is_connect {
+        connect_head::check_version(request.headers())?;
+    }
+    if let Some(timeout) = connect_head::timeout(request.headers())? {
+        request.headers_mut().insert(deadline::HEADER, deadline::format(timeout));
+    }
+    Ok(encoding)
+}
+
+/// Replaces the headers of the protocol. The others are the call's metadata.
+fn grpc_headers(headers: &mut HeaderMap) {
     let is_of_protocol = |name: &&HeaderName| match name.as_str() {
         "content-length" | "content-encoding" | "accept-encoding" | "grpc-encoding" | "grpc-accept-encoding" => true,
         "host" | "connection" | "keep-alive" | "proxy-connection" | "transfer-encoding" | "upgrade" | "expect" => true,
@@ -241,5 +264,4 @@ fn grpc_headers(headers: &mut HeaderMap) -> Result<(), CallError> {
         headers.remove(name);
     }
     headers.insert(header::CONTENT_TYPE, HeaderValue::from_static("application/grpc"));
-    Ok(())
 }
