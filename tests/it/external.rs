@@ -33,12 +33,12 @@ use tonic_health::ServingStatus;
 use crate::versions::why;
 
 /// Returns a program that has no code for `kinds`.
-fn without_code() -> App {
+pub(crate) fn without_code() -> App {
     let app = App::new("kinds", "1.0.0").add(Module::external::<KindsHandle>("kinds"));
     app.add(Module::new("relay", relay).stateless())
 }
 
-fn calling(address: &str) -> Setup {
+pub(crate) fn calling(address: &str) -> Setup {
     nodes(1).set("external.kinds.address", address)
 }
 

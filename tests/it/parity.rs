@@ -8,11 +8,11 @@ mod web;
 use std::{pin::Pin, sync::atomic::Ordering, time::Duration};
 
 use futures_util::{FutureExt as _, StreamExt as _};
-use outpost::{App, BoxError, Budget, Handle as _, Module, Sources};
+use outpost::{App, BoxError, Budget, Handle as _, Module, Node, Sources};
 use outpost_tests::{
     CallCounters, Marker, Obedient, app,
     cluster::{Setup, TestCluster, nodes},
-    failure, relay,
+    failure, relay, scrape,
     v1::{
         Answer, Ask, Deed, KindsHandle, RelayHandle, kinds_client::KindsClient, kinds_server::KindsServer,
         relay_client::RelayClient,
@@ -49,12 +49,14 @@ enum Layout {
     HandleToOwnThreads,
     /// A stock tonic client over a socket, whose unary method has proved quick. It runs in the task of the connection.
     ClientOfQuickMethod,
-    /// A handle on a node that does not host the module, whose unary method has proved quick.
-    HandleOfQuickMethod,
+    /// As `HandleToOtherNode`, but each unary request is too large for the lane of small calls.
+    HandleOverBulkLane,
+    /// A handle on an external module. Its server is the ingress of another cluster.
+    HandleToExternal,
 }
 
 impl Layout {
-    const ALL: [Self; 12] = [
+    const ALL: [Self; 13] = [
         Self::Direct,
         Self::Intercepted,
         Self::HandleOverChannel,
@@ -66,7 +68,8 @@ impl Layout {
         Self::ClientToOtherNode,
         Self::HandleToOwnThreads,
         Self::ClientOfQuickMethod,
-        Self::HandleOfQuickMethod,
+        Self::HandleOverBulkLane,
+        Self::HandleToExternal,
     ];
 
     /// Whether a tonic channel of the caller's own enforces the deadline too.
@@ -78,18 +81,24 @@ impl Layout {
     fn is_apart(self) -> bool {
         matches!(
             self,
-            Self::HandleToOtherNode | Self::ChannelToOtherNode | Self::ClientToOtherNode | Self::HandleOfQuickMethod
+            Self::HandleToOtherNode | Self::ChannelToOtherNode | Self::ClientToOtherNode | Self::HandleOverBulkLane
         )
     }
 
+    /// Whether unary calls run in the task of their connection.
     fn is_quick(self) -> bool {
-        matches!(self, Self::ClientOfQuickMethod | Self::HandleOfQuickMethod)
+        matches!(self, Self::ClientOfQuickMethod | Self::HandleToOtherNode)
     }
 }
+
+/// The bytes that make a call too large for the lane of small calls.
+const PADDING: usize = 64 << 10;
 
 #[derive(Clone)]
 enum Kinds {
     Handle(KindsHandle),
+    /// A handle whose unary requests get [`PADDING`].
+    Padded(KindsHandle),
     OverChannel(KindsClient<outpost::Channel>),
     OverSocket(KindsClient<transport::Channel>),
 }
@@ -106,9 +115,16 @@ fn boxed(stream: impl Stream<Item = Result<Answer, Status>> + Send + 'static) ->
 }
 
 impl Kinds {
-    async fn unary(&self, request: Request<Ask>) -> Result<Response<Answer>, Status> {
+    async fn unary(&self, mut request: Request<Ask>) -> Result<Response<Answer>, Status> {
         match self.clone() {
             Self::Handle(handle) => handle.unary(request).await,
+            Self::Padded(handle) => {
+                let size = request.get_ref().payload.len();
+                request.get_mut().payload.resize(size + PADDING, 9);
+                let mut response = handle.unary(request).await?;
+                assert!(response.get_mut().payload.split_off(size) == vec![9; PADDING]);
+                Ok(response)
+            }
             Self::OverChannel(mut client) => client.unary(request).await,
             Self::OverSocket(mut client) => client.unary(request).await,
         }
@@ -116,7 +132,7 @@ impl Kinds {
 
     async fn server_stream(&self, request: Request<Ask>) -> Result<Response<Answers>, Status> {
         Ok(match self.clone() {
-            Self::Handle(handle) => handle.server_stream(request).await?.map(boxed),
+            Self::Handle(handle) | Self::Padded(handle) => handle.server_stream(request).await?.map(boxed),
             Self::OverChannel(mut client) => client.server_stream(request).await?.map(boxed),
             Self::OverSocket(mut client) => client.server_stream(request).await?.map(boxed),
         })
@@ -124,7 +140,7 @@ impl Kinds {
 
     async fn client_stream(&self, request: Request<Asks>) -> Result<Response<Answer>, Status> {
         match self.clone() {
-            Self::Handle(handle) => handle.client_stream(request).await,
+            Self::Handle(handle) | Self::Padded(handle) => handle.client_stream(request).await,
             Self::OverChannel(mut client) => client.client_stream(request).await,
             Self::OverSocket(mut client) => client.client_stream(request).await,
         }
@@ -132,7 +148,7 @@ impl Kinds {
 
     async fn bidi(&self, request: Request<Asks>) -> Result<Response<Answers>, Status> {
         Ok(match self.clone() {
-            Self::Handle(handle) => handle.bidi(request).await?.map(boxed),
+            Self::Handle(handle) | Self::Padded(handle) => handle.bidi(request).await?.map(boxed),
             Self::OverChannel(mut client) => client.bidi(request).await?.map(boxed),
             Self::OverSocket(mut client) => client.bidi(request).await?.map(boxed),
         })
@@ -152,10 +168,12 @@ impl Relay {
 struct Fixture {
     layout: Layout,
     cluster: TestCluster,
+    /// The cluster to which the module is external.
+    _stranger: Option<TestCluster>,
     kinds: Kinds,
     relay: Relay,
     obedient: Obedient,
-    /// The calls that have proved the method quick.
+    /// The calls that have opened the path.
     trials: usize,
 }
 
@@ -179,9 +197,12 @@ impl Fixture {
         // The speed of the machine must not choose the path.
         let quick = if layout.is_quick() { "1h" } else { "0s" };
         let setup = nodes(if layout.is_apart() { 2 } else { 1 }).set("supervision.quick", quick);
+        let setup =
+            if layout == Layout::HandleOverBulkLane { setup.set("metrics.listen", "127.0.0.1:0") } else { setup };
         let cluster = setup.start(move || change(program())).await;
-        let node = if layout.is_apart() { cluster.node("n2") } else { cluster.node("n1") };
-        if matches!(layout, Layout::HandleToOtherNode | Layout::HandleOfQuickMethod) {
+        let stranger = if layout == Layout::HandleToExternal { Some(stranger_of(&cluster).await) } else { None };
+        let node = stranger.as_ref().unwrap_or(&cluster).node(if layout.is_apart() { "n2" } else { "n1" });
+        if matches!(layout, Layout::HandleToOtherNode | Layout::HandleOverBulkLane) {
             cluster.move_module("relay", "n2").await;
             cluster.host_of("relay").await;
         }
@@ -195,8 +216,11 @@ impl Fixture {
             | Layout::Intercepted
             | Layout::HandleToOtherNode
             | Layout::HandleToOwnThreads
-            | Layout::HandleOfQuickMethod => {
+            | Layout::HandleToExternal => {
                 (Kinds::Handle(node.handle().unwrap()), Relay::Handle(node.handle().unwrap()))
+            }
+            Layout::HandleOverBulkLane => {
+                (Kinds::Padded(node.handle().unwrap()), Relay::Handle(node.handle().unwrap()))
             }
             Layout::HandleOverChannel => {
                 (Kinds::Handle(KindsHandle::over(node.channel())), Relay::Handle(RelayHandle::over(node.channel())))
@@ -212,8 +236,12 @@ impl Fixture {
                 (Kinds::OverSocket(KindsClient::new(socket())), Relay::OverSocket(RelayClient::new(socket())))
             }
         };
-        let trials = if layout.is_quick() { prove_quick(&kinds, &obedient.seen).await } else { 0 };
-        Self { layout, cluster, kinds, relay, obedient, trials }
+        let trials = match layout {
+            Layout::HandleOverBulkLane => open_bulk_lane(&kinds, node).await,
+            _ if layout.is_quick() => prove_quick(&kinds, &obedient.seen).await,
+            _ => 0,
+        };
+        Self { layout, cluster, _stranger: stranger, kinds, relay, obedient, trials }
     }
 
     fn seen(&self) -> &CallCounters {
@@ -231,6 +259,19 @@ async fn prove_quick(kinds: &Kinds, seen: &CallCounters) -> usize {
         }
     }
     panic!("each call has had a task of its own");
+}
+
+/// Makes the call that asks for the bulk lane, and waits for the lane. Returns the number of calls.
+async fn open_bulk_lane(kinds: &Kinds, node: &Node) -> usize {
+    kinds.unary(ask(Deed::Unspecified).into_request()).await.unwrap();
+    scrape::until(node, "outpost_link_up", &[("connection", "bulk")], |up| up == 1.0).await;
+    1
+}
+
+/// Starts a cluster whose module `kinds` is that of another one.
+async fn stranger_of(cluster: &TestCluster) -> TestCluster {
+    let address = format!("http://{}", cluster.node("n1").ingress_address());
+    crate::external::calling(&address).start(crate::external::without_code).await
 }
 
 fn intercepted(kinds: Obedient) -> App {

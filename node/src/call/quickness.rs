@@ -2,11 +2,21 @@
 //!
 //! That saves a task, and often the waking of another thread. But while a call computes there, its connection reads and
 //! writes nothing. So a method has to earn the place by quick calls, and loses it by slow ones.
+//!
+//! ```text
+//! on trial ─ has made the quick calls that it owes ─▶ in doubt ─ as many more ─▶ trusted
+//!    ▲                                                  │  ▲                        │
+//!    └─────────── slow by the stopwatch ────────────────┘  └── slow by the clock ───┘
+//! ```
+//! The clock also counts the time in which the thread only waited for a core. The stopwatch does not, but it costs two
+//! system calls. So the calls of a trusted method are only timed by the clock.
 
 use std::{
     sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed},
     time::Duration,
 };
+
+use tokio::time::Instant;
 
 use crate::machine::Stopwatch;
 
@@ -25,6 +35,8 @@ pub(crate) struct Quickness {
     limit: Duration,
     /// The quick calls that the method has yet to make in tasks of their own.
     owed: AtomicU64,
+    /// The quick calls after those, until the method is trusted.
+    doubted: AtomicU64,
     /// Whether the last call was slow.
     is_suspect: AtomicBool,
 }
@@ -32,7 +44,7 @@ pub(crate) struct Quickness {
 impl Quickness {
     /// Returns the record of a method that has yet to be called. `limit` must not be zero.
     pub(crate) fn new(limit: Duration) -> Self {
-        Self { limit, owed: AtomicU64::new(TRIAL), is_suspect: AtomicBool::new(false) }
+        Self { limit, owed: AtomicU64::new(TRIAL), doubted: AtomicU64::new(TRIAL), is_suspect: AtomicBool::new(false) }
     }
 
     #[inline]
@@ -43,26 +55,44 @@ impl Quickness {
     /// Judges the method by the first poll of a call. Returns the result of the poll, and its time.
     #[inline]
     pub(crate) fn watch<T>(&self, poll: impl FnOnce() -> T) -> (T, Duration) {
-        let stopwatch = Stopwatch::start();
+        let began = Instant::now();
+        let stopwatch = (!self.is_trusted()).then(|| Stopwatch::start(began));
         let polled = poll();
-        let elapsed = stopwatch.elapsed();
-        self.judge(if elapsed < self.limit { elapsed } else { stopwatch.held() });
+        let elapsed = began.elapsed();
+        match stopwatch {
+            Some(stopwatch) => self.judge(if elapsed < self.limit { elapsed } else { stopwatch.held() }),
+            None if elapsed >= self.limit => self.doubt(elapsed),
+            // The call of a trusted method writes nothing that threads share.
+            None => {}
+        }
         (polled, elapsed)
     }
 
     #[inline]
+    fn is_trusted(&self) -> bool {
+        self.doubted.load(Relaxed) == 0 && self.is_quick()
+    }
+
+    #[cold]
+    fn doubt(&self, took: Duration) {
+        self.doubted.fetch_max(self.penalty(took), Relaxed);
+    }
+
     fn judge(&self, took: Duration) {
-        let was_suspect = self.is_suspect.load(Relaxed);
-        // The call of a quick method writes nothing that threads share.
-        if was_suspect != (took >= self.limit) {
-            self.is_suspect.store(!was_suspect, Relaxed);
-        }
-        if took < self.limit {
-            let _ = self.owed.try_update(Relaxed, Relaxed, |owed| owed.checked_sub(1));
+        let is_slow = took >= self.limit;
+        let was_suspect = self.is_suspect.swap(is_slow, Relaxed);
+        if !is_slow {
+            let count_down = |calls: &AtomicU64| calls.try_update(Relaxed, Relaxed, |calls| calls.checked_sub(1));
+            let _ = count_down(&self.owed).or_else(|_| count_down(&self.doubted));
         } else if was_suspect || took / FAR_TOO_SLOW >= self.limit {
-            let times = u64::try_from(took.as_nanos() / self.limit.as_nanos()).unwrap_or(u64::MAX);
-            self.owed.fetch_max(times.saturating_mul(PENALTY), Relaxed);
+            self.owed.fetch_max(self.penalty(took), Relaxed);
+            self.doubt(took);
         }
+    }
+
+    fn penalty(&self, took: Duration) -> u64 {
+        let times = u64::try_from(took.as_nanos() / self.limit.as_nanos()).unwrap_or(u64::MAX);
+        times.saturating_mul(PENALTY)
     }
 }
 
@@ -88,6 +118,22 @@ mod tests {
         assert_eq!(earn(&method), 2 * PENALTY);
         method.judge(FAR_TOO_SLOW * SLOW);
         assert_eq!(earn(&method), 10 * PENALTY, "once is enough where it is that slow");
+    }
+
+    #[test]
+    fn trusted_method_loses_its_place_by_the_second_call_that_blocks() {
+        // The limit is so long that no busy machine makes an empty call slow.
+        let limit = Duration::from_millis(20);
+        let method = Quickness::new(limit);
+        while !method.is_trusted() {
+            method.watch(|| ());
+        }
+        for is_quick in [true, false] {
+            method.watch(|| std::thread::sleep(FAR_TOO_SLOW * limit));
+            assert_eq!((method.is_trusted(), method.is_quick()), (false, is_quick));
+        }
+        earn(&method);
+        assert!(!method.is_trusted(), "the next slow call counts at once");
     }
 
     #[test]

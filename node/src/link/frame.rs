@@ -537,14 +537,33 @@ mod tests {
             message.encode(&mut body).unwrap();
             let call = MuxCall { path: "/shop.v1.Cart/Add".into(), fields: fields.clone(), ..MuxCall::default() };
             let whole = MuxCall { id, body: body.freeze(), ..call.clone() };
-            for written in [EncodedCall::with(&message, &call), EncodedCall::new(&MuxCall { id: 0, ..whole.clone() })] {
+            for mut written in
+                [EncodedCall::with(&message, &call), EncodedCall::new(&MuxCall { id: 0, ..whole.clone() })]
+            {
                 let mut sent = BytesMut::new();
-                written.put(id, &mut sent);
+                let tail = written.put(id, &mut sent);
+                assert_eq!(tail.is_some(), size > Lane::Small.max_size());
+                sent.extend_from_slice(&tail.unwrap_or_default());
                 assert_eq!((sent.get_u8(), sent.get_u32() as usize), (0, sent.len()));
                 let read = CarryRequest::decode(sent.freeze()).unwrap();
                 assert_eq!(read.frame, Some(carry_request::Frame::Call(whole.clone())));
             }
         }
+    }
+
+    #[test]
+    fn large_answer_is_written_without_a_copy_of_its_body() {
+        let body = Bytes::from(vec![7; 100_000]);
+        let owner = Some(MuxOwner { epoch: 7, fence: 5 });
+        let answer =
+            MuxAnswer { id: 9, body: body.clone(), trailers: Some(Trailers::Ok(true)), owner, ..MuxAnswer::default() };
+        let frame = carry_response::Frame::Answer(answer);
+        let mut sent = BytesMut::new();
+        let tail = put_response(frame.clone(), &mut sent).unwrap();
+        assert_eq!(tail.as_ptr(), body.as_ptr());
+        sent.extend_from_slice(&tail);
+        assert_eq!((sent.get_u8(), sent.get_u32() as usize), (0, sent.len()));
+        assert_eq!(CarryResponse::decode(sent.freeze()).unwrap().frame, Some(frame));
     }
 
     #[test]

@@ -48,17 +48,12 @@ pub(crate) struct Stopwatch {
 }
 
 impl Stopwatch {
+    /// Starts a stopwatch. `began` is the present time.
     #[inline]
-    pub(crate) fn start() -> Self {
-        let began = Instant::now();
+    pub(crate) fn start(began: Instant) -> Self {
         let before = LAST.get().filter(|last| began - last.at < MAX_AGE).or_else(|| Usage::read(began));
         LAST.set(before);
         Self { began, before }
-    }
-
-    #[inline]
-    pub(crate) fn elapsed(&self) -> Duration {
-        self.began.elapsed()
     }
 
     /// Returns about the time for which the thread has computed or blocked. Only Linux leaves out the wait for a core.
@@ -86,11 +81,11 @@ mod tests {
 
     #[test]
     fn code_holds_its_thread_while_it_blocks_or_computes() {
-        let stopwatch = Stopwatch::start();
+        let stopwatch = Stopwatch::start(Instant::now());
         thread::sleep(TIME);
         assert!(stopwatch.held() >= TIME);
 
-        let stopwatch = Stopwatch::start();
+        let stopwatch = Stopwatch::start(Instant::now());
         let computed = || Usage::read(Instant::now()).unwrap().computed;
         let end = computed() + TIME + MAX_AGE;
         while computed() < end {}

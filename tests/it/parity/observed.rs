@@ -75,7 +75,8 @@ async fn call_in_each_way(fixture @ Fixture { kinds, layout, .. }: &Fixture, wit
 
 #[tokio::test]
 async fn interceptors_spans_and_figures_see_each_call_once() {
-    for layout in Layout::ALL {
+    // An external module has its layers and its figures in another cluster.
+    for layout in Layout::ALL.into_iter().filter(|layout| *layout != Layout::HandleToExternal) {
         let collector = Collector::start(Server::builder()).await;
         let layer = Witness("layer", Arc::default());
         let mut witnesses = vec![layer.clone()];
@@ -86,7 +87,7 @@ async fn interceptors_spans_and_figures_see_each_call_once() {
             (seen.len() == fixture.trials).then(|| seen.clear()).ok_or(format!("{seen:?}"))
         };
         until("the outcomes of the trials", trials).await;
-        if let Kinds::Handle(handle) = &mut fixture.kinds {
+        if let Kinds::Handle(handle) | Kinds::Padded(handle) = &mut fixture.kinds {
             witnesses.insert(0, Witness("handle", Arc::default()));
             *handle = handle.with_interceptor(witnesses[0].clone());
         }
@@ -117,9 +118,7 @@ async fn interceptors_spans_and_figures_see_each_call_once() {
         let expected = match layout {
             Layout::Direct | Layout::HandleToOwnThreads => "relay direct\n  kinds direct\n",
             Layout::Intercepted => "relay direct\n  kinds local\n",
-            Layout::HandleToOtherNode | Layout::HandleOfQuickMethod => {
-                "relay direct\n  kinds remote\n    kinds local\n"
-            }
+            Layout::HandleToOtherNode | Layout::HandleOverBulkLane => "relay direct\n  kinds remote\n    kinds local\n",
             Layout::ChannelToOtherNode | Layout::ClientToOtherNode => "relay remote\n  relay local\n    kinds direct\n",
             _ => "relay local\n  kinds direct\n",
         };

@@ -61,7 +61,8 @@ async fn quick_method_that_blocks_in_the_task_of_its_connection_holds_up_no_othe
     let mut tasks = HashSet::new();
     for held in 1..=2 {
         // Only the task of a connection runs several calls.
-        until("a quick call", async || (!tasks.insert(call("task").await.text)).then_some(()).ok_or("none")).await;
+        until("a quick call", async || (!tasks.insert(call("task").await.text)).then_some(()).ok_or("none".to_owned()))
+            .await;
         let blocked = JoinSet::from_iter([call("block")]);
         ward.script_shows(|script| script.held.load(SeqCst) == held).await;
         within("a call on the same connection", call("")).await;

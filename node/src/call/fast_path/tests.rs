@@ -148,8 +148,12 @@ impl Nodes {
 
     /// Makes a call as a generated handle does.
     async fn call(&self) -> Result<String, Status> {
+        self.call_with("hello").await
+    }
+
+    async fn call_with(&self, text: &str) -> Result<String, Status> {
         let route = Route::new(Arc::clone(&self.caller));
-        let mut request = Request::new("hello".to_owned());
+        let mut request = Request::new(text.to_owned());
         let call = route.begin::<(), _>(PATH, &mut request)?;
         let codec = ProstCodec::default();
         let answer = call.message::<(), _, _, _>(request, codec, |(), _| unreachable!("the module is elsewhere"));
@@ -228,11 +232,23 @@ async fn fast_path_crosses_to_the_threads_of_a_module() {
 }
 
 #[tokio::test]
+async fn larger_call_takes_the_bulk_lane_once_that_is_open() {
+    let nodes = Nodes::start(Delivery::Once, None, None).await;
+    let text = "large".repeat(20_000);
+    // A stream of its own has no whole message at this host, so the module is not called.
+    let opened = async { while nodes.call_with(&text).await.is_err() {} };
+    timeout(LIMIT, opened).await.expect("the lane opens");
+    assert!(nodes.call_with(&text).await.unwrap().starts_with(&text));
+    assert_eq!(nodes.fallbacks(), 0);
+    assert_eq!(nodes.call_with(&text.repeat(3)).await.unwrap_err().code(), FELL_BACK, "it fits no lane");
+}
+
+#[tokio::test]
 async fn idempotent_method_takes_the_fast_path() {
     let nodes = Nodes::start(Delivery::Idempotent, None, None).await;
     nodes.call().await.unwrap();
     assert_eq!(nodes.fallbacks(), 0);
-    assert!(begins_inline(&nodes.caller, PATH, nodes.caller.service.deliveries.of(PATH)));
+    assert_eq!(first_place(&nodes.caller, PATH, nodes.caller.service.deliveries.of(PATH)), StreamPlace::WithConnection);
 }
 
 #[tokio::test]

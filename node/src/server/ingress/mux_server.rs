@@ -290,7 +290,8 @@ async fn serve(mut calls: Streaming<CarryRequest>, front: Arc<Front>, ending: En
                 Ok(Some(CarryRequest { frame: Some(carry_request::Frame::Call(call)) })) => {
                     let id = call.id;
                     last = last.max(id);
-                    let quickness = front.quickness(&call.path);
+                    // A larger message takes long in any method, and other threads can share that work.
+                    let quickness = front.quickness(&call.path).filter(|_| Lane::of(call.body.len()) == Lane::Small);
                     let mut call = run(call, Arc::clone(&front), to.clone());
                     match quickness {
                         Some(method) if method.is_quick() => {
