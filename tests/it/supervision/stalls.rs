@@ -79,7 +79,11 @@ async fn task_that_has_handed_its_worker_on_is_not_blamed() {
             tokio::task::block_in_place(|| it.script.block());
             Ok(())
         });
-        patient.ctx.every("rude", 500 * MS, || async { std::thread::sleep(400 * MS) });
+        patient.ctx.every("rude", 1000 * MS, || async {
+            // Samples can't tell two polls apart that begin within one interval.
+            tokio::time::sleep(300 * MS).await;
+            std::thread::sleep(400 * MS);
+        });
     };
     let ward = Ward::start(nodes(1), |it| it, begin).await;
     let stalls = format!("{:?}", ward.tree_shows("n1", |it| !it.stalls.is_empty()).await.stalls);
