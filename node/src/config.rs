@@ -977,7 +977,15 @@ impl Settings {
     /// Returns the settings of a listener for other nodes or for operators, whose certificates are in `trust`.
     /// `server::ingress::http` lifts the limits that are meant for single clients.
     pub(crate) fn private_listener(&self) -> IngressSettings {
-        IngressSettings { tls: None, max_connection_age: None, grpc_web: false, ..self.ingress.clone() }
+        // A node that takes few clients still needs several connections for each other node.
+        let max_connections = self.ingress.max_connections.max(IngressSettings::default().max_connections);
+        IngressSettings {
+            tls: None,
+            max_connection_age: None,
+            grpc_web: false,
+            max_connections,
+            ..self.ingress.clone()
+        }
     }
 }
 

@@ -12,10 +12,15 @@
 //! system calls. So the calls of a trusted method are only timed by the clock.
 
 use std::{
-    sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed},
+    future::poll_fn,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, AtomicU64, Ordering::Relaxed},
+    },
     time::Duration,
 };
 
+use futures_util::FutureExt as _;
 use tokio::time::Instant;
 
 use crate::machine::Stopwatch;
@@ -52,9 +57,18 @@ impl Quickness {
         self.owed.load(Relaxed) == 0
     }
 
-    /// Judges the method by the first poll of a call. Returns the result of the poll, and its time.
+    /// Runs a call, and judges the method by its first poll.
+    pub(crate) fn around<F: Future + Unpin>(self: Arc<Self>, mut call: F) -> impl Future<Output = F::Output> {
+        let mut first = Some(self);
+        poll_fn(move |cx| match first.take() {
+            Some(method) => method.watch(|| call.poll_unpin(cx)),
+            None => call.poll_unpin(cx),
+        })
+    }
+
+    /// Judges the method by the first poll of a call.
     #[inline]
-    pub(crate) fn watch<T>(&self, poll: impl FnOnce() -> T) -> (T, Duration) {
+    pub(crate) fn watch<T>(&self, poll: impl FnOnce() -> T) -> T {
         let began = Instant::now();
         let stopwatch = (!self.is_trusted()).then(|| Stopwatch::start(began));
         let polled = poll();
@@ -65,7 +79,7 @@ impl Quickness {
             // The call of a trusted method writes nothing that threads share.
             None => {}
         }
-        (polled, elapsed)
+        polled
     }
 
     #[inline]

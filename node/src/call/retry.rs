@@ -130,7 +130,7 @@ pub(crate) async fn arrived(response: Response) -> Result<Response, String> {
     while size <= MAX_REMEMBERED {
         match body.frame().await {
             None => break,
-            Some(Err(broken)) => return Err(outpost_proto::text::with_causes(&broken)),
+            Some(Err(broken)) => return Err(broken.message().to_owned()),
             Some(Ok(frame)) => {
                 if let Some(trailers) = frame.trailers_ref().filter(|trailers| headers::is_of_a_node(trailers)) {
                     parts.headers.extend(trailers.clone());

@@ -6,6 +6,7 @@
 //! **Invariant:** a call goes only to a server whose services fit, and that has not failed its last health check.
 
 mod connection;
+mod details;
 mod health;
 mod interface;
 mod lookup;

@@ -256,6 +256,14 @@ pub(crate) fn fields(headers: &HeaderMap) -> Vec<MuxField> {
     headers.iter().filter(|(name, _)| !OF_A_CONNECTION.contains(name)).map(|(name, value)| field(name, value)).collect()
 }
 
+/// Returns a call of which only the body shares the buffer that it was read into. That buffer is then free as soon as the
+/// message is decoded.
+pub(crate) fn detached(mut call: MuxCall) -> MuxCall {
+    let body = mem::take(&mut call.body);
+    let head = MuxCall::decode(&*call.encode_to_vec()).expect("prost reads what it has written");
+    MuxCall { body, ..head }
+}
+
 /// Decodes a call of a peer.
 pub(crate) fn request(call: MuxCall) -> Result<Request, FrameError> {
     let MuxCall { path, fields, body, head, .. } = call;
@@ -564,6 +572,17 @@ mod tests {
         sent.extend_from_slice(&tail);
         assert_eq!((sent.get_u8(), sent.get_u32() as usize), (0, sent.len()));
         assert_eq!(CarryResponse::decode(sent.freeze()).unwrap().frame, Some(frame));
+    }
+
+    #[test]
+    fn only_the_body_of_a_detached_call_holds_its_buffer() {
+        let fields = vec![MuxField { known: 0, name: "x-name".into(), value: "1".into() }];
+        let sent = MuxCall { id: 9, path: "/a.B/C".into(), fields, body: "body".into(), head: None };
+        let buffer = Bytes::from(sent.encode_to_vec());
+        let mut call = detached(MuxCall::decode(buffer.clone()).unwrap());
+        assert_eq!(call, sent);
+        call.body = Bytes::new();
+        assert!(buffer.is_unique());
     }
 
     #[test]

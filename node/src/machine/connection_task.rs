@@ -224,6 +224,8 @@ struct Streams {
     asked: Option<StreamPlace>,
     begun: Vec<BoxFuture<'static, ()>>,
     aside: VecDeque<BoxFuture<'static, ()>>,
+    /// Whether a stream has held up the connection, and has yet to return. The next one might do the same.
+    is_held: bool,
 }
 
 impl StreamExecutor {
@@ -276,10 +278,22 @@ impl StreamExecutor {
         !self.0.streams.lock().aside.is_empty()
     }
 
+    /// Notes that a stream holds a former task of the connection, or does so no longer. Meanwhile no stream runs aside.
+    pub(super) fn set_held(&self, is_held: bool) {
+        self.0.streams.lock().is_held = is_held;
+    }
+
     /// Polls a [`SLICE`] of the streams that are aside. Wakes the connection if there may be more.
     pub(super) fn run_aside(&self, connection: &Context<'_>) {
         for _ in 0..SLICE {
-            let Some(mut stream) = self.0.streams.lock().aside.pop_front() else { return };
+            let mut streams = self.0.streams.lock();
+            let Some(mut stream) = streams.aside.pop_front() else { return };
+            let is_held = streams.is_held;
+            drop(streams);
+            if is_held {
+                self.spawn(stream);
+                continue;
+            }
             // A task polls its stream again at once, with a waker of its own.
             match stream.as_mut().poll(&mut Context::from_waker(Waker::noop())) {
                 Poll::Ready(()) => self.0.turn.hurry(),
@@ -289,7 +303,8 @@ impl StreamExecutor {
         connection.waker().wake_by_ref();
     }
 
-    fn put(&self, stream: impl Future<Output = ()> + Send + 'static, place: StreamPlace) {
+    /// Begins a stream, or other work of the connection.
+    pub(crate) fn put(&self, stream: impl Future<Output = ()> + Send + 'static, place: StreamPlace) {
         match place {
             StreamPlace::OwnTask => self.spawn(stream),
             StreamPlace::WithConnection => self.0.streams.lock().begun.push(Box::pin(stream)),

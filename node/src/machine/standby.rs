@@ -8,7 +8,7 @@
 //! task:     poll the connection ─▶ deposit it ─▶ run calls ─▶ reclaim it ─▶ poll the connection ...
 //! monitor:                              └─ too long ago ─▶ a new task: poll the connection ...
 //! ```
-//! **Invariant:** no code of a module runs in a task that holds a client's connection.
+//! **Invariant:** no method of a module runs in a task that holds a connection.
 
 use std::{
     future::poll_fn,
@@ -74,6 +74,7 @@ impl Standby {
         for (_, deposit) in self.0.lock().iter_mut() {
             *deposit = match mem::replace(deposit, Deposit::Moving) {
                 Deposit::Waiting { connection, since } if since.elapsed() >= PATIENCE => {
+                    connection.streams.set_held(true);
                     let task = workers.spawn(Arc::clone(self).drive(connection));
                     Deposit::Relieved(Successor(AbortOnDropHandle::new(task)))
                 }
@@ -96,7 +97,10 @@ impl Standby {
             streams.run_aside(cx);
             match ticket.redeem() {
                 Deposit::Waiting { connection, .. } => own = Some(connection),
-                Deposit::Relieved(successor) => return Poll::Ready(Some(successor)),
+                Deposit::Relieved(successor) => {
+                    streams.set_held(false);
+                    return Poll::Ready(Some(successor));
+                }
                 Deposit::Moving => unreachable!("only the holder of the lock sees this state"),
             }
             Poll::Pending

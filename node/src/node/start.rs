@@ -252,6 +252,7 @@ impl<'a> Startup<'a> {
             table: Arc::clone(&self.modules.table),
             facts: self.facts(),
             intake: self.intake.clone(),
+            standby: Arc::clone(&self.standby),
             topics: Arc::clone(&self.topics),
             runtimes: self.runtimes.clone(),
             obeyed: Arc::clone(&self.obeyed),

@@ -172,7 +172,7 @@ impl CallRecorder {
             let size = headers::size(trailers);
             if size > LONG_ERROR && !self.module.metrics.told_long_error.swap(true, Ordering::Relaxed) {
                 tracing::warn!(
-                    module = %self.module.name, size, %code,
+                    module = %self.module.name, size, ?code,
                     "the module's errors are over 8 KiB with their details, and some gRPC clients can't read them: \
                      shorten the text or the details"
                 );

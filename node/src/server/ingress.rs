@@ -17,6 +17,7 @@ pub(crate) mod idle_stream;
 mod intake;
 mod json;
 mod message_buffer;
+mod mux_calls;
 pub(crate) mod mux_server;
 mod origins;
 mod unread_answer;

@@ -49,27 +49,44 @@ async fn module_that_holds_all_workers_costs_no_lease_and_no_call_of_an_operator
     ward.event("module-stalled", "/kinds.v1.Relay/Unary").await;
 }
 
+/// Lets two calls of a quick method block, and makes another call on their connection. Does all that twice.
+async fn block_a_connection<F>(ward: &Ward, call: impl Fn(&'static str) -> F)
+where
+    F: Future<Output = Result<Answer, Status>> + Send + 'static,
+{
+    let mut tasks = HashSet::new();
+    for held in [2, 4] {
+        // Only the task of a connection runs several calls.
+        let is_quick = async || (!tasks.insert(call("task").await.unwrap().text)).then_some(()).ok_or(String::new());
+        until("a quick call", is_quick).await;
+        let blocked = JoinSet::from_iter([call("block"), call("block")]);
+        ward.script_shows(|script| script.held.load(SeqCst) == held).await;
+        let first = within("a call on the same connection", call("task")).await.unwrap();
+        assert_ne!(call("task").await.unwrap(), first, "no further call can hold up the connection");
+        ward.release();
+        for answer in within("the answers of the calls that have blocked", blocked.join_all()).await {
+            answer.unwrap();
+        }
+        ward.script.released.send_replace(false);
+    }
+}
+
 /// A proxy has the calls of many clients on one connection.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn quick_method_that_blocks_in_the_task_of_its_connection_holds_up_no_other_call() {
+#[tokio::test(flavor = "multi_thread", worker_threads = 3)]
+async fn quick_method_that_blocks_holds_up_no_other_call_of_its_client() {
     let ward = Ward::start(nodes(1).set("supervision.quick", "1h"), |it| it, |_| {}).await;
     let client = RelayClient::new(connection(ward.node("n1").ingress_address()));
     let call = |text| {
         let mut client = client.clone();
-        async move { client.unary(ask(text)).await.unwrap().into_inner() }
+        async move { client.unary(ask(text)).await.map(Response::into_inner) }
     };
-    let mut tasks = HashSet::new();
-    for held in 1..=2 {
-        // Only the task of a connection runs several calls.
-        until("a quick call", async || (!tasks.insert(call("task").await.text)).then_some(()).ok_or("none".to_owned()))
-            .await;
-        let blocked = JoinSet::from_iter([call("block")]);
-        ward.script_shows(|script| script.held.load(SeqCst) == held).await;
-        within("a call on the same connection", call("")).await;
-        ward.release();
-        within("the answer of the call that has blocked", blocked.join_all()).await;
-        ward.script.released.send_replace(false);
-    }
+    block_a_connection(&ward, call).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 3)]
+async fn quick_method_that_blocks_holds_up_no_other_call_of_another_node() {
+    let ward = Ward::start(nodes(2).set("supervision.quick", "1h"), |it| it, |_| {}).await;
+    block_a_connection(&ward, |text| ward.call("n2", text)).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

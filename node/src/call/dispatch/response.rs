@@ -163,7 +163,7 @@ impl CallBody {
             }
             Ok(Poll::Ready(Some(Err(broken)))) => match &self.from {
                 None => Poll::Ready(Some(Err(broken))),
-                Some(from) => self.cut(from.broken(&self.slot, outpost_proto::text::with_causes(&broken))),
+                Some(from) => self.cut(from.broken(&self.slot, broken.message().to_owned())),
             },
             Ok(Poll::Ready(Some(Ok(mut frame)))) => {
                 let counts = match (&self.pass, &self.from) {

@@ -4,17 +4,17 @@
 
 use bytes::{Bytes, BytesMut};
 use futures_util::stream;
-use http::{HeaderMap, HeaderValue};
+use http::{HeaderMap, HeaderValue, header::CONTENT_TYPE};
 use http_body::{Body as _, Frame};
 use http_body_util::{BodyExt as _, StreamBody};
 use outpost_proto::id::ModuleName;
-use tonic::{Status, body::Body};
+use tonic::{Code, Status, body::Body};
 
 use crate::context::{
     compression::Encoding,
     error::CallError,
     headers,
-    message::{PREFIX, Response, framed_size, put_prefix},
+    message::{PREFIX, Response, code_in, framed_size, put_prefix},
 };
 
 /// The most bytes of a message that an external module answers with.
@@ -30,22 +30,33 @@ struct AnswerReader {
     encoding: Option<Encoding>,
     /// The bytes that are no whole message yet.
     read: BytesMut,
-    /// The number of messages that may yet come.
-    left: u64,
+    is_unary: bool,
+    /// Whether a whole message has come.
+    has_message: bool,
 }
 
 impl AnswerLimit {
     /// Returns an answer that has one plain message in each frame, and ends with an error at one that is too large.
     pub(super) fn apply(self, mut response: Response, is_unary: bool) -> Result<Response, CallError> {
-        if response.body().is_end_stream() {
-            return Ok(response);
+        match code_in(response.headers()) {
+            Some(Code::Ok) if is_unary && response.body().is_end_stream() => return Err(bad(NO_MESSAGE)),
+            // Only the status at the end counts.
+            Some(Code::Ok) if !response.body().is_end_stream() => {
+                drop(response.headers_mut().remove(Status::GRPC_STATUS))
+            }
+            Some(_) => return Ok(response.map(|_| Body::empty())),
+            None => {}
+        }
+        let content_type = response.headers().get(CONTENT_TYPE);
+        if content_type.is_some_and(|name| !name.as_bytes().starts_with(b"application/grpc")) {
+            return Err(bad("its content type is not that of gRPC; is the address that of a gRPC server?"));
         }
         let name = response.headers_mut().remove("grpc-encoding");
         let encoding = Encoding::parse(name.as_ref().map(HeaderValue::as_bytes).unwrap_or_default());
-        let encoding = encoding.map_err(|_| CallError::BadResponse("it has an unknown compression".to_owned()))?;
-        let left = if is_unary { 1 } else { u64::MAX };
+        let encoding = encoding.map_err(|_| bad("it has an unknown compression"))?;
         Ok(response.map(|body| {
-            let reader = AnswerReader { body, limit: self, encoding, read: BytesMut::new(), left };
+            let reader =
+                AnswerReader { body, limit: self, encoding, read: BytesMut::new(), is_unary, has_message: false };
             Body::new(StreamBody::new(stream::try_unfold(Some(reader), async |reader| {
                 let Some(mut reader) = reader else { return Ok(None) };
                 Ok::<_, Status>(reader.next().await?.map(|frame| {
@@ -68,15 +79,21 @@ impl AnswerReader {
             }
             match self.body.frame().await.transpose()?.map(Frame::into_data) {
                 Some(Ok(data)) => self.read.extend_from_slice(&data),
-                Some(Err(frame)) => {
-                    let mut trailers = frame.into_trailers().unwrap_or_default();
-                    if !self.read.is_empty() && trailers.get(Status::GRPC_STATUS).is_some_and(|code| code == "0") {
-                        return trailers_of(CallError::BadResponse("it ends within a message".to_owned())).map(Some);
-                    }
-                    headers::strip(&mut trailers);
-                    return Ok(Some(Frame::trailers(trailers)));
-                }
-                None => return Ok(None),
+                Some(Err(frame)) => return self.end(frame.into_trailers().unwrap_or_default()).map(Some),
+                None => return self.end(HeaderMap::new()).map(Some),
+            }
+        }
+    }
+
+    /// Returns the trailers of the server, or those of the fault that they show.
+    fn end(&self, mut trailers: HeaderMap) -> Result<Frame<Bytes>, Status> {
+        match code_in(&trailers) {
+            None => trailers_of(bad("it has no status")),
+            Some(Code::Ok) if !self.read.is_empty() => trailers_of(bad("it ends within a message")),
+            Some(Code::Ok) if self.is_unary && !self.has_message => trailers_of(bad(NO_MESSAGE)),
+            Some(_) => {
+                headers::strip(&mut trailers);
+                Ok(Frame::trailers(trailers))
             }
         }
     }
@@ -85,7 +102,6 @@ impl AnswerReader {
     fn message(&mut self) -> Result<Option<Bytes>, CallError> {
         let AnswerLimit { module, most } = &self.limit;
         let too_large = || CallError::AnswerTooLarge { module: module.clone(), most: *most };
-        let bad = |problem: &str| CallError::BadResponse(problem.to_owned());
         let Some(size) = framed_size(&self.read) else { return Ok(None) };
         if size - PREFIX > *most {
             return Err(too_large());
@@ -93,7 +109,10 @@ impl AnswerReader {
         if size > self.read.len() {
             return Ok(None);
         }
-        self.left = self.left.checked_sub(1).ok_or_else(|| bad("it is more than one message"))?;
+        if self.is_unary && self.has_message {
+            return Err(bad("it is more than one message"));
+        }
+        self.has_message = true;
         let framed = self.read.split_to(size).freeze();
         if framed[0] == 0 {
             return Ok(Some(framed));
@@ -108,6 +127,12 @@ impl AnswerReader {
         framed.extend_from_slice(&plain);
         Ok(Some(framed.freeze()))
     }
+}
+
+const NO_MESSAGE: &str = "it has the status OK, and no message";
+
+fn bad(problem: &str) -> CallError {
+    CallError::BadResponse(problem.to_owned())
 }
 
 fn trailers_of(error: CallError) -> Result<Frame<Bytes>, Status> {
@@ -149,6 +174,36 @@ mod tests {
             (vec![0], false, "bad-response"),
         ] {
             assert_eq!(read(&[good.clone(), next].concat(), is_unary).await, (good.clone(), reason.to_owned()));
+        }
+    }
+
+    #[tokio::test]
+    async fn a_unary_answer_needs_one_message_and_a_status_at_its_end() {
+        let fields = |fields: &[(&'static str, &'static str)]| -> HeaderMap {
+            fields.iter().map(|(name, value)| (name.parse().unwrap(), HeaderValue::from_static(value))).collect()
+        };
+        let ok = [("grpc-status", "0")];
+        let message = envelope(0, b"hello");
+        for (head, body, trailers, code) in [
+            (&[][..], &message[..], Some(&ok[..]), Code::Ok),
+            (&ok, &message, Some(&[("grpc-status", "5")]), Code::NotFound),
+            (&[], &message, None, Code::Internal),
+            (&[], &message, Some(&[("x-other", "1")]), Code::Internal),
+            (&[], &[], Some(&ok), Code::Internal),
+            (&[], &[], None, Code::Internal),
+            (&ok, &[], None, Code::Internal),
+            (&[("content-type", "text/html")], b"<html>", None, Code::Internal),
+        ] {
+            let body = Bytes::copy_from_slice(body);
+            let sent =
+                Reply { status: http::StatusCode::OK, headers: fields(head), body, trailers: trailers.map(fields) };
+            let limit = AnswerLimit { module: ModuleName::node(), most: 100 };
+            let read = match limit.apply(sent.response(), true) {
+                Ok(response) => Reply::read(response).await,
+                Err(error) => Reply::of(error.into()),
+            };
+            let first = code_in(&read.headers).or_else(|| code_in(read.trailers.as_ref()?));
+            assert_eq!(first, Some(code), "{sent:?}");
         }
     }
 }

@@ -5,7 +5,7 @@
 use bytes::Bytes;
 use http::header;
 use http_body_util::Full;
-use outpost_proto::{options::MethodDelivery, text::with_causes, v1::Delivery};
+use outpost_proto::{options::MethodDelivery, v1::Delivery};
 use tonic::{Code, Status, body::Body};
 
 use super::NOT_SENT;
@@ -55,7 +55,7 @@ impl OutsideAttempt<'_> {
         else {
             return Ok(NOT_SENT);
         };
-        let broken = |error: Status| Responder::External(subchannel.server).broken(slot, with_causes(&error));
+        let broken = |error: Status| Responder::External(subchannel.server).broken(slot, error.message().to_owned());
         let mut reply = Reply::try_read(response).await.map_err(broken)?;
         if message_of(&reply.body).is_none() || !reply.trailers.as_ref().is_some_and(frame::is_ok) {
             let answer = Answer { from, ..Answer::of(reply.into_response()) };

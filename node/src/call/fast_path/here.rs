@@ -2,7 +2,7 @@
 //!
 //! The listener has read the whole message. So the call needs no tonic server, and its answer no body that watches over it.
 
-use std::{future::poll_fn, mem, pin::pin};
+use std::{mem, pin::pin, sync::Arc};
 
 use arc_swap::Guard;
 use bytes::{Buf as _, Bytes};
@@ -54,17 +54,16 @@ impl LocalAttempt<'_> {
         // A large message takes long in any method.
         let is_small = self.message.len() <= Lane::Small.max_size();
         let is_watched = is_small && task.is_watched();
-        let mut quickness = is_watched.then(|| self.slot.service.quickness(self.admission.path)).flatten();
+        let quickness = is_watched.then(|| self.slot.service.quickness(self.admission.path)).flatten();
         match quickness {
             Some(method) if method.is_quick() => task.step_aside().await,
             _ => task.leave().await,
         }
-        let mut running = pin!(self.run(request));
-        poll_fn(|cx| match quickness.take() {
-            Some(method) => method.watch(|| running.as_mut().poll(cx)).0,
-            None => running.as_mut().poll(cx),
-        })
-        .await
+        let running = pin!(self.run(request));
+        match quickness {
+            Some(method) => Arc::clone(method).around(running).await,
+            None => running.await,
+        }
     }
 
     async fn run(self, request: &mut Request) -> Result<Attempt, Status> {

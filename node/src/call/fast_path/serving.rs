@@ -153,6 +153,8 @@ impl MuxExecution {
                 let Some(mut execution) = local.admit(&admission, &mut whole, || slot.leaves(local)).await? else {
                     return Ok(None);
                 };
+                // The module need not keep a large message beside its own copy.
+                call.body = Bytes::new();
                 let metadata = MetadataMap::from_headers(mem::take(fields));
                 let request = Request::from_parts(metadata, extensions, mem::take(message));
                 let answer = execution.run(EncodedWork { service, path, request }).await?;

@@ -11,12 +11,17 @@ use std::{
     },
 };
 
+use bytes::Bytes;
+use http_body::Frame;
 use http_body_util::BodyExt as _;
 use parking_lot::Mutex;
 use tonic::{Status, body::Body};
 use tower::{service_fn, util::BoxCloneService};
 
-use super::connection::{Connection, Dialer};
+use super::{
+    connection::{Connection, Dialer},
+    details,
+};
 use crate::{
     context::message::{Request, Response},
     link::SendError,
@@ -65,9 +70,13 @@ impl Subchannel {
             Some(connection) => connection,
             None => Box::pin(self.another()).await,
         };
-        let response = connection.send(request, &self.dialer).await?;
-        let hold = move |frame| {
+        let mut response = connection.send(request, &self.dialer).await?;
+        details::rewrite(response.headers_mut());
+        let hold = move |mut frame: Frame<Bytes>| {
             let _held = &connection;
+            if let Some(trailers) = frame.trailers_mut() {
+                details::rewrite(trailers);
+            }
             frame
         };
         Ok(response.map(|body| Body::new(body.map_frame(hold))))

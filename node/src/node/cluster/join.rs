@@ -35,7 +35,7 @@ use crate::{
         log::{self, timing::Timing},
     },
     host::local::Tonic,
-    machine::{ClusterClock, LeaseEnd, Runtimes, TcpListener, clock, disk, hardware, watchdog},
+    machine::{ClusterClock, LeaseEnd, Runtimes, Standby, TcpListener, clock, disk, hardware, watchdog},
     membership::{Identity, Member, Membership, Options, Seeds, identity, own_address},
     migration::{Offers, Source},
     module::StartError,
@@ -72,6 +72,7 @@ pub(crate) struct Applicant<'a> {
     pub(crate) table: Arc<Table>,
     pub(crate) facts: Arc<Facts>,
     pub(crate) intake: Intake,
+    pub(crate) standby: Arc<Standby>,
     pub(crate) topics: Arc<Hub>,
     pub(crate) runtimes: Runtimes,
     /// The last entry of the log that the gates reflect.
@@ -238,7 +239,7 @@ impl Applicant<'_> {
         // The node's own services come last, so that no module can replace them.
         let slots = self.table.slots().filter(|slot| !slot.is_built_in()).cloned();
         let front = Front::for_nodes(Arc::new(Table::new(slots.chain(built_in)))).of_cluster(log.cluster());
-        let front = front.with_intake(self.intake.for_nodes());
+        let front = front.with_intake(self.intake.for_nodes()).with_standby(Arc::clone(&self.standby));
         let table = front.table().slots().cloned();
         let carried = MuxServer::new(front.clone()).slot();
         let front = front.with(Arc::new(Table::new(table.chain([carried]))));

@@ -288,6 +288,7 @@ impl<I: Clone + Send + Sync + 'static> hyper::service::Service<Request<Incoming>
             if request.uri().path() == CARRY {
                 self.streams.place_next(StreamPlace::WithConnection);
                 self.streams.turn().skip();
+                request.extensions_mut().insert(self.streams.clone());
             }
             return self.answer(request);
         }

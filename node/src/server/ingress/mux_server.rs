@@ -6,7 +6,6 @@
 use std::{
     collections::HashMap,
     future::{poll_fn, ready},
-    panic::{AssertUnwindSafe, catch_unwind},
     pin::Pin,
     sync::Arc,
     task::{Context, Poll, Waker},
@@ -20,29 +19,29 @@ use http_body::Frame;
 use outpost_proto::cluster::v1::{CarryRequest, MuxCall, MuxParcel, carry_request, carry_response, link_server};
 use parking_lot::{Mutex, MutexGuard};
 use tokio::{sync::oneshot, time::timeout};
-use tokio_util::task::JoinMap;
 use tonic::{Status, Streaming, body::Body};
 use tonic_prost::ProstDecoder;
 
-use super::front::{Ending, Front};
+use super::{
+    front::{Ending, Front},
+    mux_calls::MuxCalls,
+};
 use crate::{
     BoxError,
-    call::{quickness::Quickness, slot::Slot},
+    call::slot::Slot,
     context::error::CallError,
     host::local::GrpcService,
     link::{CARRY, PARCELS, frame, lane::Lane, send_queue::Outbox},
-    machine::{PollLoop, requeue},
+    machine::{PollLoop, StreamExecutor, requeue},
 };
 
 /// Maximum number of calls of one stream that run at a time. Further calls are not read.
 const MAX_RUNNING: usize = 4096;
 /// While this many bytes of answers wait for the connection, no call is read.
 const MAX_UNSENT: usize = 1 << 20;
-/// Once calls have taken this long, their answers go out, so that the other node has something to do while this one
-/// goes on.
-const SLICE: Duration = Duration::from_micros(20);
-/// Once this many frames were read, answers go out even if calls have taken less than [`SLICE`].
-const AT_ONCE: usize = 64;
+/// Once this many frames were read, their calls run and their answers go out. So the other node has something to do while
+/// this one goes on.
+const AT_ONCE: usize = 16;
 /// How long an answer waits to be fetched.
 const PARCEL_TTL: Duration = Duration::from_secs(10);
 
@@ -124,8 +123,11 @@ impl GrpcService for MuxServer {
         }
         let outgoing = AnswerQueue::default();
         let ending = request.extensions().get::<Ending>().cloned().unwrap_or_default();
+        let Some(streams) = request.extensions().get::<StreamExecutor>().cloned() else {
+            return ready(Ok(Status::internal("this call has not come by a connection").into_http())).boxed();
+        };
         let calls = Streaming::new_request(ProstDecoder::default(), request.into_body(), None, None);
-        let serving = serve(calls, Arc::clone(&self.front), ending, outgoing.clone()).boxed();
+        let serving = serve(calls, MuxCalls::new(streams), Arc::clone(&self.front), ending, outgoing.clone()).boxed();
         let mut response = http::Response::new(Body::new(Answers::new(outgoing, serving)));
         response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static("application/grpc"));
         ready(Ok(response)).boxed()
@@ -206,7 +208,7 @@ impl AnswerQueue {
 /// The body of the response: answers, and finally the status OK. Dropping it ends the calls.
 struct Answers {
     answers: AnswerQueue,
-    /// Reads calls, and runs those that do not wait. They run here, so that their answers are where they are sent from.
+    /// Reads calls, and begins them.
     serving: Option<BoxFuture<'static, ()>>,
     /// Whether the connection is to send its data before more is read. It sends when nothing is ready.
     sends: bool,
@@ -258,19 +260,24 @@ impl http_body::Body for Answers {
 
 /// Serves a stream until the other node ends it. It also ends when this node takes no more calls, or no more on this
 /// connection, and the running calls are over.
-async fn serve(mut calls: Streaming<CarryRequest>, front: Arc<Front>, ending: Ending, to: AnswerQueue) {
-    let mut running: JoinMap<u64, ()> = JoinMap::new();
-    let mut slice = Slice::default();
+async fn serve(
+    mut calls: Streaming<CarryRequest>,
+    running: MuxCalls,
+    front: Arc<Front>,
+    ending: Ending,
+    to: AnswerQueue,
+) {
+    let mut frames = 0;
     let mut last = 0;
     let mut open = true;
     let mut told = false;
     loop {
         to.room().await;
-        while let Some((id, ended)) = running.join_next().now_or_never().flatten() {
-            if ended.is_err_and(|error| error.is_panic()) {
-                return panicked(id);
-            }
-        }
+        let count = match running.count() {
+            Ok(count) => count,
+            // The stream ends, so the caller learns that the outcome of the call is unknown.
+            Err(call) => return tracing::error!(call, "a call that another node carried here panicked"),
+        };
         if !told && ending.is_given() {
             open = false;
             told = true;
@@ -278,13 +285,13 @@ async fn serve(mut calls: Streaming<CarryRequest>, front: Arc<Front>, ending: En
             to.put(carry_response::Frame::Last(last));
         }
         open = open && !front.refuses();
-        if !open && running.is_empty() {
+        if !open && count == 0 {
             return to.put(carry_response::Frame::Last(last));
         }
         tokio::select! {
             // While calls arrive, nothing else is awaited: the rest was checked above.
             biased;
-            frame = calls.message(), if running.len() < MAX_RUNNING => match frame {
+            frame = calls.message(), if count < MAX_RUNNING => match frame {
                 // The other node knows that this call was not taken.
                 Ok(Some(CarryRequest { frame: Some(carry_request::Frame::Call(_)) })) if told => {}
                 Ok(Some(CarryRequest { frame: Some(carry_request::Frame::Call(call)) })) => {
@@ -292,84 +299,25 @@ async fn serve(mut calls: Streaming<CarryRequest>, front: Arc<Front>, ending: En
                     last = last.max(id);
                     // A larger message takes long in any method, and other threads can share that work.
                     let quickness = front.quickness(&call.path).filter(|_| Lane::of(call.body.len()) == Lane::Small);
-                    let mut call = run(call, Arc::clone(&front), to.clone());
-                    match quickness {
-                        Some(method) if method.is_quick() => {
-                            match poll_fn(|cx| Poll::Ready(slice.begin(method, &mut call, cx))).await {
-                                Ok(Poll::Ready(())) => {}
-                                // Only a call that waits for something gets a task.
-                                Ok(Poll::Pending) => running.spawn(id, call),
-                                Err(_) => return panicked(id),
-                            }
-                        }
-                        Some(method) => running.spawn(id, on_trial(Arc::clone(method), call)),
-                        None => running.spawn(id, call),
-                    }
+                    running.begin(id, quickness.cloned(), run(call, Arc::clone(&front), to.clone()));
                 }
-                Ok(Some(CarryRequest { frame: Some(carry_request::Frame::Cancelled(id)) })) => {
-                    running.abort(&id);
-                }
+                Ok(Some(CarryRequest { frame: Some(carry_request::Frame::Cancelled(id)) })) => running.cancel(id),
                 // The frame is of a later version.
                 Ok(Some(CarryRequest { frame: None })) => {}
                 // Nobody is there for the answers.
                 Ok(None) | Err(_) => return,
             },
             // Waiting for the end of a call has a cost, so it is done only if something depends on it.
-            Some(_) = running.join_next(), if !open || running.len() >= MAX_RUNNING => {}
+            () = running.fewer_than(count), if !open || count >= MAX_RUNNING => {}
             () = front.refusing(), if open => {}
             () = ending.given(), if !told => {}
         }
-        if slice.is_full() {
+        frames += 1;
+        if frames == AT_ONCE {
+            frames = 0;
             // Lets answers go out. The loop that polls the connection decides when other tasks have their turn.
             requeue().await;
         }
-    }
-}
-
-/// Logs a panic outside of a module, whose own panics are caught earlier. The stream ends with it, so the caller learns
-/// that the outcome of the call is unknown.
-fn panicked(call: u64) {
-    tracing::error!(call, "a call that another node carried here panicked");
-}
-
-/// The work of the stream's task since answers could last go out.
-#[derive(Debug, Default)]
-struct Slice {
-    /// The time that calls have taken.
-    spent: Duration,
-    /// The number of frames that were read.
-    frames: usize,
-}
-
-impl Slice {
-    /// Polls a call for the first time. A panic of the call is an error.
-    fn begin(
-        &mut self,
-        method: &Quickness,
-        call: &mut BoxFuture<'static, ()>,
-        cx: &mut Context<'_>,
-    ) -> std::thread::Result<Poll<()>> {
-        let (polled, took) = method.watch(|| catch_unwind(AssertUnwindSafe(|| call.poll_unpin(cx))));
-        self.spent += took;
-        polled
-    }
-
-    /// Counts a frame, and returns whether it is time to let answers go out.
-    fn is_full(&mut self) -> bool {
-        self.frames += 1;
-        let full = self.spent >= SLICE || self.frames >= AT_ONCE;
-        if full {
-            self.spent = Duration::ZERO;
-            self.frames = 0;
-        }
-        full
-    }
-}
-
-/// Runs a call of a method that has yet to prove quick.
-async fn on_trial(method: Arc<Quickness>, mut call: BoxFuture<'static, ()>) {
-    if poll_fn(|cx| Poll::Ready(method.watch(|| call.poll_unpin(cx)).0)).await.is_pending() {
-        call.await;
     }
 }
 
@@ -377,6 +325,7 @@ async fn on_trial(method: Arc<Quickness>, mut call: BoxFuture<'static, ()>) {
 fn run(call: MuxCall, front: Arc<Front>, to: AnswerQueue) -> BoxFuture<'static, ()> {
     let id = call.id;
     let lane = Lane::of(call.body.len());
+    let call = if lane == Lane::Bulk { frame::detached(call) } else { call };
     match front.enter(call) {
         // The call counts as in flight until its answer is on its way.
         Ok((mut execution, in_flight)) => Box::pin(async move {
