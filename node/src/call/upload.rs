@@ -1,9 +1,12 @@
 //! The part of a request that has yet to come when its call begins.
 
-use std::sync::{Arc, OnceLock};
+use std::{
+    future::ready,
+    sync::{Arc, OnceLock},
+};
 
 use bytes::Bytes;
-use futures_util::future::BoxFuture;
+use futures_util::{FutureExt as _, future::BoxFuture};
 use tokio_util::sync::CancellationToken;
 use tonic::Status;
 
@@ -24,6 +27,16 @@ pub(crate) enum Upload {
     Whole(Bytes),
     /// The body of the request has them, and may turn out to have a fault.
     Stream(Arc<RequestStream>),
+}
+
+impl Upload {
+    /// Reads what has arrived. Returns whether the call would have to wait for its only message.
+    pub(crate) fn is_late(&mut self) -> bool {
+        let Self::Message(message) = self else { return false };
+        let Some(received) = message.now_or_never() else { return true };
+        *message = ready(received).boxed();
+        false
+    }
 }
 
 /// The facts that a stream of requests shares with its call.

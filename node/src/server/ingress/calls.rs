@@ -41,7 +41,7 @@ use crate::{
         origin::Origin,
         requester::Requester,
     },
-    machine::StreamExecutor,
+    machine::{StreamExecutor, StreamPlace},
     observe::figures::Source,
     security::{CallDenial, CallPolicy, Client, ClientCertificate},
 };
@@ -273,7 +273,7 @@ impl Calls {
     /// Serves a call that was admitted.
     pub(super) fn serve(
         &self,
-        AdmittedCall { slot, method, client, upload }: AdmittedCall,
+        AdmittedCall { slot, method, client, mut upload }: AdmittedCall,
         mut request: Request<Body>,
         streams: Option<&StreamExecutor>,
         Peer { cut, requester }: Peer,
@@ -287,7 +287,12 @@ impl Calls {
                 // The entry of another cluster is not in this store, so its call would pass for a repeat.
                 request.headers_mut().remove(const { HeaderName::from_static(headers::ENTRY) });
                 if let Some(streams) = streams {
-                    task = CallTask::of_stream(streams, fast_path::first_place(&slot, request.uri().path(), method));
+                    let place = match fast_path::first_place(&slot, request.uri().path(), method) {
+                        // Many clients send the head and the message in two packets.
+                        StreamPlace::Aside if upload.is_late() => StreamPlace::WithConnection,
+                        place => place,
+                    };
+                    task = CallTask::of_stream(streams, place);
                 }
                 let requester = self.requester(requester, client.as_deref(), request.headers());
                 let held = client.map(BaggageGuard::of);
