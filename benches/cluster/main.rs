@@ -87,7 +87,7 @@ const PARTS: [(&str, &str); 28] = [
 const OPTIONS: &str = "\
   --targets           the parts that compare single calls with a peer, and have aims
   --rounds N          interleaved rounds (5)
-  --seconds N         how long a round of `remote`, `mixed`, `streams`, `hop`, `spread` and `shop` calls (1)
+  --seconds N         how long a round calls (1); on a noisy machine, take many rounds of 0.25
   --connections N     of the clients of `hop` and `spread` (4)
   --load BYTESxCALLS  of `remote`: 100x64 is 64 calls of 100 bytes in flight; can be repeated
   --moves N           how often a module with state moves (50)
@@ -124,7 +124,10 @@ fn main() {
             "--plots" => plots = Some(PathBuf::from(words.next().unwrap_or_else(|| misuse("--plots takes a folder")))),
             "--json" => json = Some(PathBuf::from(words.next().unwrap_or_else(|| misuse("--json takes a file")))),
             "--rounds" => plan.rounds = number(words.next()),
-            "--seconds" => plan.time = Duration::from_secs(number(words.next())),
+            "--seconds" => {
+                let time = Duration::try_from_secs_f64(number(words.next()));
+                plan.time = time.unwrap_or_else(|_| misuse("--seconds takes a time such as 1 or 0.25"));
+            }
             "--connections" => plan.connections = number(words.next()),
             "--serve" => {
                 let what = words.next().expect("--serve takes what to serve");

@@ -195,7 +195,7 @@ async fn moves(plan: &Plan, report: &mut Report) {
 
 async fn share(plan: &Plan, report: &mut Report) {
     let mut rounds = Vec::new();
-    for _ in 0..plan.rounds {
+    for _ in 0..plan.rounds.min(5) {
         let here = Here::start(None, true).await;
         here.add_to_each(&keys(0..256, 25_600)).await;
         let began = Instant::now();
