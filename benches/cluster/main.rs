@@ -244,7 +244,7 @@ fn help() {
 
 fn number<T: FromStr>(word: Option<String>) -> T {
     let word = word.unwrap_or_default();
-    word.parse().unwrap_or_else(|_| misuse(&format!("`{word}` is not a whole number")))
+    word.parse().unwrap_or_else(|_| misuse(&format!("`{word}` is not a number that fits here")))
 }
 
 /// Ends the program because of a wrong command line.
