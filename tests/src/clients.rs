@@ -6,6 +6,7 @@ use std::{
     time::Duration,
 };
 
+use outpost_testkit::until;
 use tokio::{task::JoinSet, time::Instant};
 use tokio_util::sync::CancellationToken;
 use tonic::{Request, Status, transport::Channel};
@@ -89,6 +90,24 @@ impl Load {
     #[must_use]
     pub fn so_far(&self) -> Vec<Call> {
         self.calls.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    /// Waits until the calls so far show a fact.
+    pub async fn until(&self, what: &str, holds: impl Fn(&[Call]) -> bool) {
+        until(what, async || {
+            let calls = self.so_far();
+            if holds(&calls) { Ok(()) } else { Err(format!("{} calls have ended", calls.len())) }
+        })
+        .await;
+    }
+
+    /// Waits until each client has got answers to this many calls that it has sent from now on.
+    pub async fn more(&self, wanted: usize) {
+        let began = Instant::now();
+        let answers = |calls: &[Call], client: &str| {
+            calls.iter().filter(|call| call.client == client && call.sent > began && call.answer.is_ok()).count()
+        };
+        self.until("more answers", |calls| self.stops.keys().all(|client| answers(calls, client) >= wanted)).await;
     }
 
     /// Waits until the running calls have ended. Returns all calls.
