@@ -8,6 +8,7 @@ pub(crate) mod dev;
 pub(crate) mod entities;
 pub(crate) mod look;
 pub(crate) mod moving;
+pub(crate) mod new;
 pub(crate) mod shards;
 pub(crate) mod topics;
 pub(crate) mod traffic;
@@ -26,6 +27,7 @@ use self::{
         WhereArgs, WhyArgs,
     },
     moving::{DrainArgs, MoveArgs, MovesArgs},
+    new::NewArgs,
     shards::{RemindersArgs, SplitArgs, TopArgs, UnparkArgs},
     topics::{RunArgs, TopicsArgs},
     traffic::{AdviseArgs, DashboardArgs, GraphArgs},
@@ -35,7 +37,8 @@ use crate::exit;
 
 const EXAMPLES: &str = "\
 Examples:
-  outpost dev --nodes 3 -- target/release/shop            a cluster on this machine
+  outpost new shop                                        a project of your own
+  outpost dev --watch                                     runs it on three nodes of this machine
   outpost status                                          the cluster on one screen
   outpost dashboard                                       the cluster in a browser
   outpost move checkout --to node-2                       moves a module while it serves
@@ -55,6 +58,16 @@ pub(crate) struct Cli {
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Verb {
+    /// Creates a project with two modules, a durable entity, a page and a test.
+    #[command(after_help = with_codes(new::EXAMPLES))]
+    New(NewArgs),
+    /// Builds a project, and runs a cluster of it on this machine.
+    ///
+    /// Port 7000 takes clients to any ready node, and port 7001 takes operators there. Each node also has ports of its own,
+    /// a name (node-1 ...), and a folder for its data. Ctrl-C stops them all. If this process is killed with SIGKILL, its
+    /// nodes go on.
+    #[command(after_help = dev::EXAMPLES)]
+    Dev(DevArgs),
     /// Shows the cluster on one screen: who leads, nodes, modules, and what is wrong.
     #[command(after_help = look::STATUS_EXAMPLES)]
     Status(StatusArgs),
@@ -182,12 +195,6 @@ pub(crate) enum Verb {
     /// Prints outpost/v1/options.proto, which compilers of other languages need if a .proto file imports it.
     #[command(after_help = "Example:\n  outpost options-proto > proto/outpost/v1/options.proto")]
     OptionsProto,
-    /// Runs a cluster of an application on this machine.
-    ///
-    /// Each node has a name (node-1 ...), a folder for its data, and three ports: clients, operators, other nodes.
-    /// Ctrl-C stops them all. If this process is killed with SIGKILL, its nodes go on.
-    #[command(after_help = dev::EXAMPLES)]
-    Dev(DevArgs),
     /// Makes and revokes certificates for nodes and operators, where there is no other authority.
     #[command(subcommand, after_help = trust::CA_EXAMPLES)]
     Ca(CaVerb),
@@ -286,7 +293,9 @@ mod tests {
             ("outpost call a/B --tls-certificate a.pem --tls-key a.key", true),
             ("outpost call a/B --tls-certificate a.pem", false),
             ("outpost dev --nodes 0 -- shop", false),
-            ("outpost dev", false),
+            ("outpost dev", true),
+            ("outpost dev --watch --bin shop -- --log debug", true),
+            ("outpost new", false),
             ("outpost dev -- shop --log debug", true),
             ("outpost dev shop", true),
             ("outpost dev --set log.filter -- shop", false),

@@ -77,7 +77,11 @@ async fn server(args: &CallArgs) -> Result<(Address, connect::AddressSource, Opt
         Some(address) => Ok((address.clone().with_tls(tls), connect::AddressSource::Address, None)),
         None => {
             let node = Target::of(&args.node).await?;
-            let (ingress, tunnel) = node.reach(describe::ingress(&node).await?).await?;
+            let ingress = match node.ingress.clone() {
+                Some(ingress) => ingress,
+                None => describe::ingress(&node).await?,
+            };
+            let (ingress, tunnel) = node.reach(ingress).await?;
             Ok((ingress.with_tls(tls), connect::AddressSource::Ingress(node.address), tunnel))
         }
     }

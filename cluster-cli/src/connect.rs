@@ -59,6 +59,8 @@ pub(crate) enum AddressSource {
 #[derive(Debug, Clone)]
 pub(crate) struct Target {
     pub(crate) address: Address,
+    /// The address for clients' calls, if the context has one.
+    pub(crate) ingress: Option<Address>,
     /// The TLS settings. Without them, the connection is plain text.
     tls: Option<Tls>,
     bearer: BearerToken,
@@ -173,7 +175,9 @@ impl Target {
                  with authorities (`outpost context set --help`), or forward the port to this machine"
             )));
         }
-        Ok(Self { address, tls, bearer: BearerToken::of(token.as_ref()), tunnel })
+        let ingress = context.and_then(|context| context.ingress.as_deref()).filter(|_| args.node.is_none());
+        let ingress = ingress.map(node_address).transpose().map_err(|error| CliError::Refusal(error.to_string()))?;
+        Ok(Self { address, ingress, tls, bearer: BearerToken::of(token.as_ref()), tunnel })
     }
 
     /// Returns the tunnel, which must stay open while a connection is used.

@@ -18,7 +18,9 @@
 
 use std::{
     collections::BTreeMap,
-    env, fs, io,
+    env, fs,
+    io::{self, Write as _},
+    net::{SocketAddr, TcpStream},
     path::{Path, PathBuf},
 };
 
@@ -67,9 +69,12 @@ pub(crate) struct Context {
     cluster: Option<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) token_file: Option<PathBuf>,
-    /// Whether the context belongs to a local cluster, which removes the context at its end.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    local: bool,
+    /// The address for clients' calls, if it is not the one that the node tells.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) ingress: Option<String>,
+    /// The folder in which `outpost dev` runs, if the context is that of a local cluster.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    folder: Option<PathBuf>,
 }
 
 /// The operator's certificate and key, and the trusted authorities.
@@ -116,19 +121,60 @@ impl Contexts {
         toml::from_str(&text).map_err(|error| BadContext::File { path, problem: error.message().to_owned() })
     }
 
-    fn save(&self) -> Result<(), BadContext> {
+    /// Changes the user's contexts. Other processes of the tool wait meanwhile.
+    fn edit(change: impl FnOnce(&mut Self) -> Result<(), BadContext>) -> Result<(), BadContext> {
         let path = path()?;
         let bad = |problem: String| BadContext::File { path: path.clone(), problem };
-        let text = toml::to_string(self).map_err(|error| bad(error.to_string()))?;
         if let Some(folder) = path.parent() {
             fs::create_dir_all(folder).map_err(|error| bad(error.to_string()))?;
         }
+        let lock = fs::File::create(path.with_extension("lock")).map_err(|error| bad(error.to_string()))?;
+        lock.lock().map_err(|error| bad(error.to_string()))?;
+        let mut contexts = Self::load()?;
+        change(&mut contexts)?;
+        let text = toml::to_string(&contexts).map_err(|error| bad(error.to_string()))?;
         files::replace(&path, text.as_bytes()).map_err(|error| bad(error.to_string()))
     }
 
-    /// Returns the requested context, or the current one.
+    /// Returns the requested context, or the one for the working directory. Tells the user of a choice that may surprise.
     pub(crate) fn choose(&self, name: Option<&str>) -> Result<Option<&Context>, BadContext> {
-        match name.or(self.current.as_deref()) {
+        if name.is_some() {
+            return self.named(name);
+        }
+        let here = env::current_dir().unwrap_or_default();
+        let name = self.default_in(&here)?;
+        let context = self.named(name)?;
+        if let (Some(name), Some(folder)) = (name, context.and_then(|context| context.folder.as_ref()))
+            && name != self.current.as_deref().unwrap_or_default()
+            && (self.current.is_some() || !here.starts_with(folder))
+        {
+            let _ =
+                writeln!(io::stderr(), "note: this is the cluster of `outpost dev` in {} ({name})", folder.display());
+        }
+        Ok(context)
+    }
+
+    /// Returns the name of the local cluster of this folder, or else the current context, or else the only local cluster.
+    fn default_in(&self, here: &Path) -> Result<Option<&str>, BadContext> {
+        let mut local: Vec<(&str, &Path)> =
+            self.contexts.iter().filter_map(|(name, it)| Some((name.as_str(), it.folder.as_deref()?))).collect();
+        let nearest = here.ancestors().find(|above| local.iter().any(|(_, folder)| folder == above));
+        match nearest {
+            Some(nearest) => local.retain(|(_, folder)| *folder == nearest),
+            None if self.current.is_some() => return Ok(self.current.as_deref()),
+            None => {}
+        }
+        match local[..] {
+            [] => Ok(None),
+            [(name, _)] => Ok(Some(name)),
+            _ => Err(BadContext::Several(
+                local.iter().map(|(name, folder)| format!("{name} in {}", folder.display())).collect(),
+            )),
+        }
+    }
+
+    fn named(&self, name: Option<&str>) -> Result<Option<&Context>, BadContext> {
+        match name {
             None | Some("none") => Ok(None),
             Some(name) => match self.contexts.get(name) {
                 // An incomplete context must not pass for one without credentials.
@@ -158,7 +204,7 @@ impl Contexts {
             }
             ContextVerb::Use { name } if name == "none" => self.current = None,
             ContextVerb::Use { name } => {
-                self.choose(Some(name))?;
+                self.named(Some(name))?;
                 self.current = Some(name.clone());
             }
             ContextVerb::Remove { name } => {
@@ -187,15 +233,27 @@ impl Context {
         });
         let node = args.node.as_ref().map(ToString::to_string);
         let cluster = args.cluster.clone();
-        Self { node, kubernetes, certificate, key, authorities, cluster, token_file, local: false }
+        Self { node, kubernetes, certificate, key, authorities, cluster, token_file, ingress: None, folder: None }
     }
 
     /// Returns the context of a local cluster.
-    pub(crate) fn local(node: String, files: Files) -> Self {
-        let Files { certificate, key, authorities } = files;
-        let [certificate, key, authorities] = [certificate, key, authorities].map(Some);
-        let node = Some(node);
-        Self { node, kubernetes: None, certificate, key, authorities, cluster: None, token_file: None, local: true }
+    pub(crate) fn local(folder: PathBuf, admin: SocketAddr, ingress: SocketAddr, files: Option<Files>) -> Self {
+        Self {
+            node: Some(admin.to_string()),
+            kubernetes: None,
+            certificate: files.as_ref().map(|files| files.certificate.clone()),
+            key: files.as_ref().map(|files| files.key.clone()),
+            authorities: files.map(|files| files.authorities),
+            cluster: None,
+            token_file: None,
+            ingress: Some(ingress.to_string()),
+            folder: Some(folder),
+        }
+    }
+
+    /// Returns whether this is the context of a local cluster that was killed, and so could not remove it.
+    fn is_left_behind(&self) -> bool {
+        self.folder.is_some() && self.node.as_ref().is_none_or(|node| TcpStream::connect(node).is_err())
     }
 
     /// Returns the way to connect, or `None` if the context is incomplete.
@@ -213,16 +271,14 @@ impl Context {
 }
 
 pub(crate) async fn run(verb: &ContextVerb, out: &mut Output) -> Result<(), CliError> {
-    let mut contexts = Contexts::load()?;
     if let ContextVerb::List { output } = verb {
+        let contexts = Contexts::load()?;
         return match output {
             DataOutput::Table => out.print_told(&listed(&contexts)).await,
             DataOutput::Json => out.print_json(&json!(contexts)).await,
         };
     }
-    contexts.change(verb)?;
-    contexts.save()?;
-    Ok(())
+    Ok(Contexts::edit(|contexts| contexts.change(verb))?)
 }
 
 fn listed(contexts: &Contexts) -> String {
@@ -237,42 +293,33 @@ fn listed(contexts: &Contexts) -> String {
     table(["", "NAME", "NODE", "CERTIFICATE", "TOKEN"], rows)
 }
 
-/// The context of a running local cluster. Other contexts stay as they are: this one becomes the current one only if
-/// there is none.
+/// The context of a running local cluster. It is removed with this value.
 #[derive(Debug)]
 pub(crate) struct LocalContext {
-    context: Context,
-    pub(crate) is_current: bool,
+    pub(crate) name: String,
 }
 
 impl LocalContext {
-    /// The name of the context.
-    pub(crate) const NAME: &'static str = "dev";
-
+    /// Adds the context. Its name has its port, which no other running cluster has: `dev-7000`.
     pub(crate) fn begin(context: Context) -> Result<Self, BadContext> {
-        let mut contexts = Contexts::load()?;
-        if contexts.contexts.get(Self::NAME).is_some_and(|known| !known.local) {
-            return Err(BadContext::Taken(Self::NAME));
-        }
-        let current = contexts.current.get_or_insert_with(|| Self::NAME.to_owned());
-        let is_current = current == Self::NAME;
-        contexts.contexts.insert(Self::NAME.to_owned(), context.clone());
-        contexts.save()?;
-        Ok(Self { context, is_current })
+        let port = context.ingress.as_ref().and_then(|address| address.rsplit(':').next());
+        let name = format!("dev-{}", port.unwrap_or_default());
+        Contexts::edit(|contexts| {
+            contexts.contexts.retain(|_, known| !known.is_left_behind());
+            contexts.current.take_if(|current| !contexts.contexts.contains_key(current));
+            match contexts.contexts.insert(name.clone(), context) {
+                Some(known) if known.folder.is_none() => Err(BadContext::Taken(name.clone())),
+                _ => Ok(()),
+            }
+        })?;
+        Ok(Self { name })
     }
 }
 
 impl Drop for LocalContext {
-    /// Removes the context, unless another cluster has replaced it.
     fn drop(&mut self) {
-        let Ok(mut contexts) = Contexts::load() else { return };
-        if contexts.contexts.get(Self::NAME) != Some(&self.context) {
-            return;
-        }
-        contexts.contexts.remove(Self::NAME);
-        contexts.current.take_if(|current| current == Self::NAME);
         // If this fails, the old context leads to an error with a remedy.
-        let _ = contexts.save();
+        let _ = Contexts::edit(|contexts| contexts.change(&ContextVerb::Remove { name: self.name.clone() }));
     }
 }
 
@@ -289,7 +336,8 @@ mod tests {
             authorities: None,
             cluster: None,
             token_file: None,
-            local: false,
+            ingress: None,
+            folder: None,
         }
     }
 
@@ -303,7 +351,8 @@ mod tests {
     fn written_file_parses_back_unchanged() {
         let mut contexts = two();
         let files = Files { certificate: "/c".into(), key: "/k".into(), authorities: "/a".into() };
-        let whole = Context::local("127.0.0.1:3".to_owned(), files.clone());
+        let whole =
+            Context::local("/shop".into(), ([127, 0, 0, 1], 3).into(), ([127, 0, 0, 1], 2).into(), Some(files.clone()));
         assert_eq!(whole.way(), Some(Security::Certificate(files)));
         contexts.contexts.insert("c".to_owned(), whole);
         let cluster = Context {
@@ -326,6 +375,24 @@ mod tests {
         let unknown = contexts.choose(Some("x")).unwrap_err().to_string();
         assert!(unknown.contains("`x`") && unknown.contains("a, b"), "{unknown}");
         assert_eq!(Contexts::default().choose(None).unwrap(), None);
+    }
+
+    #[test]
+    fn folder_chooses_among_local_clusters() {
+        let mut contexts = two();
+        for (name, folder) in [("dev-7000", "/srv/shop"), ("dev-7040", "/srv/shop/admin")] {
+            contexts
+                .contexts
+                .insert(name.to_owned(), Context { folder: Some(folder.into()), ..context("127.0.0.1:3") });
+        }
+        for (here, name) in [("/srv/shop/src", "dev-7000"), ("/srv/shop/admin", "dev-7040"), ("/srv/shop2", "a")] {
+            assert_eq!(contexts.default_in(Path::new(here)).unwrap(), Some(name), "{here}");
+        }
+        contexts.current = None;
+        let several = contexts.default_in(Path::new("/")).unwrap_err().to_string();
+        assert!(several.contains("dev-7000 in /srv/shop, dev-7040 in /srv/shop/admin"), "{several}");
+        contexts.contexts.remove("dev-7040");
+        assert_eq!(contexts.default_in(Path::new("/")).unwrap(), Some("dev-7000"));
     }
 
     #[test]

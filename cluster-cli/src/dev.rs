@@ -2,38 +2,51 @@
 //!
 //! ```text
 //! stdin ──▶ command ──┐
-//! signals ────────────┼─▶ fleet ─▶ actions ─▶ this file: starts, signals, prints
-//! child (a node) ─────┘   pure                    ▲
+//! signals ────────────┤
+//! files ──▶ builder ──┼─▶ fleet ─▶ actions ─▶ this file: starts, signals, prints
+//! probe ──────────────┤   pure │                  ▲
+//! child (a node) ─────┘        └─▶ balancer       │
 //!    └── its output ─▶ lines ─────────────────────┘
 //! ```
 
+mod balancer;
+mod builder;
 mod child;
 mod command;
 mod flags;
 mod fleet;
 mod lines;
 mod ports;
+mod probe;
 mod program;
+mod project;
 
 use std::{
-    collections::VecDeque,
+    collections::{BTreeMap, VecDeque},
+    ffi::OsString,
     fs,
     future::pending,
     io,
-    path::{Path, PathBuf},
+    net::SocketAddr,
+    path::Path,
+    pin::pin,
     time::Duration,
 };
 
+use builder::{Build, BuildEvent, Builder, Source};
 use child::{Child, ChildEvent};
 use flags::Flags;
 use fleet::{Action, Event, Fleet};
+use futures_util::{Stream, StreamExt as _};
 use lines::Prefix;
 use outpost_identity::Role;
 use ports::Block;
+use project::Project;
 use tokio::{
     io::{AsyncBufReadExt as _, BufReader},
+    net::TcpListener,
     signal::unix::{Signal, SignalKind, signal},
-    sync::mpsc,
+    sync::{mpsc, watch},
     task::JoinSet,
     time::{self, Instant},
 };
@@ -49,20 +62,40 @@ use crate::{
 };
 
 pub(crate) async fn run(args: &DevArgs, out: &mut Output) -> Result<(), CliError> {
-    let program = program::find(args.command.first().map(AsRef::as_ref).unwrap_or_default())?;
+    let (source, arguments) = source(args).await?;
     let mut signals = Signals::listen().map_err(BadDev::Signals)?;
     let dir = absolute(&args.dir)?;
     let known = known_nodes(&dir);
     let trust = if args.plain { None } else { Some(Trust::open(&dir, &flags::cluster(&args.settings))?) };
-    let mut shell = Shell { args, program, dir, is_new: known.is_empty(), trust, ports: Vec::new(), out };
-    shell.find_ports().await?;
-    let context = shell.context().await?;
-    shell.print_header(&known, context.as_ref()).await?;
-    let ended = shell.run(&mut signals).await;
-    match ended? {
+    let mut builds = pin!(Builder::events(source, args.watch.then(|| dir.clone().into())).fuse());
+    let mut shell = Shell { args, arguments, dir, trust, ports: Vec::new(), claims: Vec::new(), out };
+    let build = tokio::select! {
+        biased;
+        () = signals.any() => return Ok(()),
+        build = shell.first_build(&mut builds) => build?,
+    };
+    let front = shell.claim_ports("the cluster", args.base_port).await?;
+    while shell.ports.len() < args.nodes.into() {
+        shell.next_ports(front).await?;
+    }
+    let running = Processes::new(args, front).await?;
+    let context = shell.context(front).await?;
+    shell.print_header(&build, front, &known, context.as_ref()).await?;
+    match shell.run(running, build, builds, &mut signals).await? {
         exit::OK => Ok(()),
         exit::INTERRUPTED => Err(BadDev::Killed.into()),
         _ => Err(BadDev::NoneLeft.into()),
+    }
+}
+
+/// Returns where the program comes from, and the user's arguments for it.
+async fn source(args: &DevArgs) -> Result<(Source, &[OsString]), BadDev> {
+    match args.command.split_first().filter(|(first, _)| !first.as_encoded_bytes().starts_with(b"-")) {
+        None => Ok((Source::Project(Project::find(args).await?), &args.command)),
+        Some((program, arguments)) if project::flags(args).is_empty() => {
+            Ok((Source::Program(program::find(program)?), arguments))
+        }
+        Some((program, _)) => Err(BadDev::BuiltAlready { program: program.display().to_string() }),
     }
 }
 
@@ -101,6 +134,13 @@ impl Trust {
         Ok(Self { folder, authority, cluster: cluster.to_owned() })
     }
 
+    /// Returns the credentials of the user.
+    fn operator(&self) -> Result<Files, BadAuthority> {
+        let issued = self.issue(Role::Operator("dev".to_owned()))?;
+        let authorities = Authority::authorities(Path::new(&self.folder));
+        Ok(Files { certificate: issued.certificate, key: issued.key, authorities })
+    }
+
     fn issue(&self, role: Role) -> Result<IssuedCertificate, BadAuthority> {
         // A local cluster does not run for longer, and a restarted node gets a new certificate.
         const DAYS: u32 = 90;
@@ -110,61 +150,86 @@ impl Trust {
 
 struct Shell<'a> {
     args: &'a DevArgs,
-    program: PathBuf,
+    /// The user's arguments for the program.
+    arguments: &'a [OsString],
     dir: String,
-    /// Whether the folder had no nodes at the start. Then a new cluster begins.
-    is_new: bool,
     trust: Option<Trust>,
     /// The ports, one block for each node.
     ports: Vec<Block>,
+    claims: Vec<std::net::TcpListener>,
     out: &'a mut Output,
 }
 
 impl Shell<'_> {
-    /// The size of the queue between the nodes and the terminal. A node waits while the queue is full.
-    const QUEUE: usize = 256;
-
-    async fn find_ports(&mut self) -> Result<(), CliError> {
-        for _ in 0..self.args.nodes {
-            self.next_ports().await?;
+    /// Waits for a build that succeeds. Only a watcher goes on after one that has failed.
+    async fn first_build(&mut self, builds: &mut (impl Stream<Item = BuildEvent> + Unpin)) -> Result<Build, CliError> {
+        loop {
+            match builds.next().await.ok_or(BadDev::BuildFailed)? {
+                BuildEvent::Failed(error) if !self.args.watch || error.exit_code() == exit::USAGE => {
+                    return Err(error.into());
+                }
+                event => {
+                    if let Some(build) = self.tell(event).await? {
+                        return Ok(build);
+                    }
+                }
+            }
         }
-        Ok(())
     }
 
-    async fn next_ports(&mut self) -> Result<(), CliError> {
-        let from = self.ports.last().map_or(self.args.base_port, |last| last.next());
-        let (block, taken) = ports::first_free(from, ports::is_free).ok_or(BadDev::NoPorts { from })?;
-        if let (Some(first), Some(last)) = (taken.first(), taken.last()) {
-            let node = flags::name(self.ports.len());
-            let ports = if first == last { first.to_string() } else { format!("{first} to {last}") };
-            self.say(&format!("{node} has {block}, because of ports in use at {ports}")).await?;
+    /// Tells the user what the builder does. Returns its build, if it has one.
+    async fn tell(&mut self, event: BuildEvent) -> Result<Option<Build>, CliError> {
+        let text = match event {
+            BuildEvent::Built(build) => return Ok(Some(build)),
+            BuildEvent::Changed(file) => format!("{} has changed", file.display()),
+            BuildEvent::Unchanged => "the program is as it was".to_owned(),
+            BuildEvent::Failed(error) => format!("{error}; nothing restarts until the next change"),
+        };
+        self.say(&text).await.map(|()| None)
+    }
+
+    async fn claim_ports(&mut self, owner: &str, from: u16) -> Result<Block, CliError> {
+        let found = ports::blocks(from).find_map(|block| Some((block, ports::claim(block)?)));
+        let (block, claim) = found.ok_or(BadDev::NoPorts { from })?;
+        self.claims.push(claim);
+        if block.ingress().port() != from {
+            self.say(&format!("{owner} has {block}, because ports from {from} on are in use")).await?;
         }
+        Ok(block)
+    }
+
+    /// Claims the ports of one more node. `front` has those of the balancer.
+    async fn next_ports(&mut self, front: Block) -> Result<(), CliError> {
+        let from = self.ports.last().unwrap_or(&front).next();
+        let block = self.claim_ports(&flags::name(self.ports.len()), from).await?;
         self.ports.push(block);
         Ok(())
     }
 
-    /// Adds a context with a certificate, so that the tool can reach the cluster while this command runs.
-    async fn context(&mut self) -> Result<Option<LocalContext>, CliError> {
-        let (Some(trust), Some(first)) = (&self.trust, self.ports.first()) else { return Ok(None) };
-        let issued = trust.issue(Role::Operator("dev".to_owned()))?;
-        let authorities = Authority::authorities(Path::new(&trust.folder));
-        let files = Files { certificate: issued.certificate, key: issued.key, authorities };
-        match LocalContext::begin(Context::local(first.admin().to_string(), files)) {
+    /// Adds a context, so that the tool finds the cluster while this command runs.
+    async fn context(&mut self, front: Block) -> Result<Option<LocalContext>, CliError> {
+        let files = self.trust.as_ref().map(Trust::operator).transpose()?;
+        let folder = absolute(Path::new("."))?;
+        match LocalContext::begin(Context::local(folder.into(), front.admin(), front.ingress(), files)) {
             Ok(local) => Ok(Some(local)),
             Err(error) => {
-                self.say(&format!(
-                    "note: no context was made, so the tool does not find the cluster by itself: {error}"
-                ))
-                .await?;
+                self.say(&format!("note: the tool does not find this cluster by itself: {error}")).await?;
                 Ok(None)
             }
         }
     }
 
-    async fn print_header(&mut self, known: &[String], context: Option<&LocalContext>) -> Result<(), CliError> {
+    async fn print_header(
+        &mut self,
+        build: &Build,
+        front: Block,
+        known: &[String],
+        context: Option<&LocalContext>,
+    ) -> Result<(), CliError> {
         let nodes = count(self.ports.len(), "node");
-        let state = if self.is_new { "new" } else { "from an earlier run; remove the folder to begin anew" };
-        let mut lines = vec![format!("{nodes} of {}; data in {} ({state})", self.program.display(), self.dir)];
+        let state = if known.is_empty() { "new" } else { "from an earlier run; remove the folder to begin anew" };
+        let mut lines = vec![format!("{nodes} of {}; data in {} ({state})", build.origin.display(), self.dir)];
+        lines.push(format!("any     clients {}  operators {}", front.ingress(), front.admin()));
         for (index, block) in self.ports.iter().enumerate() {
             let [ingress, admin, cluster] = [block.ingress(), block.admin(), block.cluster()];
             lines.push(format!("{}  clients {ingress}  operators {admin}  nodes {cluster}", flags::name(index)));
@@ -183,18 +248,8 @@ impl Shell<'_> {
         if self.trust.is_some() {
             lines.push(format!("nodes and operators need certificates, which are in {}/trust", self.dir));
         }
-        // The printed command reaches this cluster, whatever the tool's current context is.
-        let node = match (context, self.ports.first()) {
-            (Some(LocalContext { is_current: true, .. }), _) => String::new(),
-            (Some(_), _) => format!("export OUTPOST_CONTEXT={}; ", LocalContext::NAME),
-            (None, Some(first)) if self.trust.is_none() => {
-                format!("export OUTPOST_CONTEXT=none OUTPOST_NODE={}; ", first.admin())
-            }
-            _ => String::new(),
-        };
-        lines.push(format!(
-            "in another terminal: {node}outpost status, outpost events -f, outpost move MODULE --to NODE"
-        ));
+        lines.push("in another terminal in this folder: outpost status, outpost move MODULE --to NODE".to_owned());
+        lines.extend(context.map(|context| format!("in other folders: export OUTPOST_CONTEXT={}", context.name)));
         lines.push(format!("here: {}", command::HELP));
         for line in lines {
             self.say(&line).await?;
@@ -203,18 +258,19 @@ impl Shell<'_> {
     }
 
     /// Runs the nodes until all have ended, and returns the exit code.
-    async fn run(&mut self, signals: &mut Signals) -> Result<u8, CliError> {
-        let (news_tx, mut news) = mpsc::channel(Self::QUEUE);
-        let mut running = Processes {
-            fleet: Fleet::new(self.ports.len()),
-            children: Vec::new(),
-            tasks: JoinSet::new(),
-            deadlines: JoinSet::new(),
-            news: news_tx,
-        };
+    async fn run(
+        &mut self,
+        mut running: Processes,
+        build: Build,
+        mut builds: impl Stream<Item = BuildEvent> + Unpin,
+        signals: &mut Signals,
+    ) -> Result<u8, CliError> {
         let mut stdin = Some(BufReader::new(tokio::io::stdin()).lines());
-        let mut actions: VecDeque<Action> = (0..self.ports.len()).map(Action::Start).collect();
+        let built = running.add(build);
+        let mut actions = VecDeque::from(running.fleet.on_event(built));
         loop {
+            // The balancer learns first, so that it sends nobody to a node that is told to stop.
+            running.balance(&self.ports);
             while let Some(action) = actions.pop_front() {
                 match action {
                     Action::End(code) => return Ok(code),
@@ -222,14 +278,18 @@ impl Shell<'_> {
                 }
             }
             let event = tokio::select! {
-                Some(news) = news.recv() => match news {
+                Some(news) = running.news.recv() => match news {
                     ChildEvent::Line { node, line } => {
                         self.print(Some(node), &line).await?;
                         continue;
                     }
                     ChildEvent::Exited { node, how } => Event::Exited { node, how },
                 },
-                Some(Ok((node, run))) = running.deadlines.join_next() => Event::DeadlinePassed { node, run },
+                Some(Ok(event)) = running.waits.join_next() => event,
+                Some(event) = builds.next() => match self.tell(event).await? {
+                    Some(build) => running.add(build),
+                    None => continue,
+                },
                 () = signals.any() => Event::Interrupt,
                 line = typed(&mut stdin) => match line.as_deref().map(command::parse) {
                     Some(Ok(None)) => continue,
@@ -264,10 +324,16 @@ impl Shell<'_> {
             }
             Action::Deadline(node, run) => {
                 let limit = self.args.stop_timeout;
-                running.deadlines.spawn(async move {
+                running.waits.spawn(async move {
                     time::sleep(limit).await;
-                    (node, run)
+                    Event::DeadlinePassed { node, run }
                 });
+            }
+            Action::Probe(node, run) => {
+                // A node that has got no ports has not started.
+                if let Some(health) = self.ports.get(node).map(|ports| ports.health()) {
+                    running.waits.spawn(async move { Event::Probed { node, run, ready: probe::ready(health).await } });
+                }
             }
             // The main loop handles this action.
             Action::End(_) => {}
@@ -278,7 +344,7 @@ impl Shell<'_> {
     /// Starts a node, or returns the reason why it can't start.
     async fn start(&mut self, node: usize, running: &mut Processes) -> Result<Result<(), String>, CliError> {
         while self.ports.len() <= node {
-            match self.next_ports().await {
+            match self.next_ports(running.front).await {
                 Ok(()) => {}
                 Err(CliError::Dev(error)) => return Ok(Err(error.to_string())),
                 Err(error) => return Err(error),
@@ -287,18 +353,18 @@ impl Shell<'_> {
         // Collects the tasks of earlier runs.
         while running.tasks.try_join_next().is_some() {}
         running.children.resize_with(self.ports.len(), || None);
-        let program = match self.program_of(node) {
+        let program = match self.program_of(node, &running.builds[&running.fleet.wanted()]) {
             Ok(program) => program,
             Err(error) => return Ok(Err(error.to_string())),
         };
-        match Child::start(&program, node, running.news.clone(), &mut running.tasks) {
+        match Child::start(&program, node, running.reporter.clone(), &mut running.tasks) {
             Ok(child) => running.children[node] = Some(child),
             Err(error) => return Ok(Err(format!("can't start {}: {error}", program.path.display()))),
         }
         Ok(Ok(()))
     }
 
-    fn program_of(&self, node: usize) -> Result<child::Program, CliError> {
+    fn program_of(&self, node: usize, build: &Build) -> Result<child::Program, CliError> {
         let data_dir = flags::data_dir(&self.dir, node);
         fs::create_dir_all(&data_dir).map_err(|error| BadDev::Folder { path: data_dir.clone().into(), error })?;
         if let Some(trust) = &self.trust {
@@ -313,8 +379,8 @@ impl Shell<'_> {
             begin_with: usize::from(self.args.nodes),
             settings: &self.args.settings,
         };
-        let arguments = flags.arguments().into_iter().map(Into::into).chain(self.args.command.iter().skip(1).cloned());
-        Ok(child::Program { path: self.program.clone(), arguments: arguments.collect(), colours: colours() })
+        let arguments = flags.arguments().into_iter().map(Into::into).chain(self.arguments.iter().cloned());
+        Ok(child::Program { path: build.path(), arguments: arguments.collect(), colours: colours() })
     }
 
     async fn say(&mut self, text: &str) -> Result<(), CliError> {
@@ -331,10 +397,64 @@ impl Shell<'_> {
 struct Processes {
     fleet: Fleet,
     children: Vec<Option<Child>>,
-    /// The tasks that own the processes. Dropping the tasks kills the processes.
+    /// The tasks that own the processes, and those of the balancer. Dropping the tasks kills the processes.
     tasks: JoinSet<()>,
-    deadlines: JoinSet<(usize, u64)>,
-    news: mpsc::Sender<ChildEvent>,
+    /// The deadlines and the probes.
+    waits: JoinSet<Event>,
+    reporter: mpsc::Sender<ChildEvent>,
+    news: mpsc::Receiver<ChildEvent>,
+    /// The builds that nodes may start with, by their numbers.
+    builds: BTreeMap<u64, Build>,
+    last_build: u64,
+    /// The ports of the balancer, and the addresses behind each.
+    front: Block,
+    clients: watch::Sender<Vec<SocketAddr>>,
+    operators: watch::Sender<Vec<SocketAddr>>,
+}
+
+impl Processes {
+    /// The size of the queue between the nodes and the terminal. A node waits while the queue is full.
+    const QUEUE: usize = 256;
+
+    /// Starts the balancer, and no node yet.
+    async fn new(args: &DevArgs, front: Block) -> Result<Self, BadDev> {
+        let (reporter, news) = mpsc::channel(Self::QUEUE);
+        let clients = watch::Sender::default();
+        let operators = watch::Sender::default();
+        let mut tasks = JoinSet::new();
+        for (address, backends) in [(front.ingress(), &clients), (front.admin(), &operators)] {
+            let listener = TcpListener::bind(address).await.map_err(|error| BadDev::Listen { address, error })?;
+            tasks.spawn(balancer::serve(listener, backends.subscribe()));
+        }
+        Ok(Self {
+            fleet: Fleet::new(args.nodes.into(), args.watch),
+            children: Vec::new(),
+            tasks,
+            waits: JoinSet::new(),
+            reporter,
+            news,
+            builds: BTreeMap::new(),
+            last_build: 0,
+            front,
+            clients,
+            operators,
+        })
+    }
+
+    /// Keeps a build, and returns the event that tells the fleet of it.
+    fn add(&mut self, build: Build) -> Event {
+        self.builds.retain(|number, _| self.fleet.needs(*number));
+        self.last_build += 1;
+        self.builds.insert(self.last_build, build);
+        Event::Built(self.last_build)
+    }
+
+    /// Tells the balancer which nodes may get connections.
+    fn balance(&self, ports: &[Block]) {
+        let of = |nodes: Vec<usize>| nodes.into_iter().filter_map(|node| ports.get(node).copied());
+        self.clients.send_replace(of(self.fleet.ready()).map(Block::ingress).collect());
+        self.operators.send_replace(of(self.fleet.reachable()).map(Block::admin).collect());
+    }
 }
 
 /// Reads a typed line. Returns `None` at the end of stdin.

@@ -4,14 +4,15 @@ pub(crate) mod authority;
 pub(crate) mod context;
 pub(crate) mod dev;
 pub(crate) mod document;
+pub(crate) mod new;
 pub(crate) mod unreachable;
 pub(crate) mod version;
 
 use std::{io, path::PathBuf, time::Duration};
 
 use self::{
-    authority::BadAuthority, context::BadContext, dev::BadDev, document::BadDocument, unreachable::Unreachable,
-    version::BadVersion,
+    authority::BadAuthority, context::BadContext, dev::BadDev, document::BadDocument, new::BadProject,
+    unreachable::Unreachable, version::BadVersion,
 };
 use crate::{address::Address, exit, json::BadJson, names::BadName, status::Answer, tunnel::NoTunnel};
 
@@ -71,6 +72,8 @@ pub(crate) enum CliError {
     #[error("{0}")]
     Dev(#[from] BadDev),
     #[error("{0}")]
+    New(#[from] BadProject),
+    #[error("{0}")]
     Authority(#[from] BadAuthority),
     #[error("{0}")]
     Version(#[from] BadVersion),
@@ -126,6 +129,7 @@ impl CliError {
             Self::WouldChange => exit::WOULD_CHANGE,
             Self::Interrupted { .. } => exit::INTERRUPTED,
             Self::Dev(error) => error.exit_code(),
+            Self::New(error) => error.exit_code(),
             Self::Document(_)
             | Self::Refused(_)
             | Self::NoVersion { .. }

@@ -3,6 +3,9 @@
 use outpost_json::{Mapping, UnknownNames};
 use prost_reflect::{DescriptorPool, Kind, MessageDescriptor};
 
+/// Some editors begin each file with these bytes.
+const BYTE_ORDER_MARK: &[u8] = "\u{feff}".as_bytes();
+
 /// A position in the input. Lines and columns count from 1, and columns count characters.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Position {
@@ -69,6 +72,9 @@ impl Splitter {
     /// Returns the next complete value.
     pub(crate) fn next(&mut self) -> Option<Document> {
         if self.scanned == self.start {
+            if self.at == Position::START && self.buffer[self.start..].starts_with(BYTE_ORDER_MARK) {
+                self.start += BYTE_ORDER_MARK.len();
+            }
             let rest = &self.buffer[self.start..];
             let blank = rest.iter().take_while(|byte| byte.is_ascii_whitespace()).count();
             self.at.advance(&rest[..blank]);
@@ -302,6 +308,11 @@ mod tests {
 
     fn texts(documents: &[Document]) -> Vec<&str> {
         documents.iter().map(|document| std::str::from_utf8(&document.text).unwrap()).collect()
+    }
+
+    #[test]
+    fn byte_order_mark_is_passed_over() {
+        assert_eq!(split("\u{feff}{} {}".as_bytes()), split(b"{} {}"));
     }
 
     #[test]

@@ -14,6 +14,7 @@
 //!             ├─ check-compat ───▶ .proto files, descriptors, or reflect
 //!             ├─ ca, token, context ─▶ files: credentials, and the cluster to use
 //!             │    └─ tunnel     connections into Kubernetes, by kubectl
+//!             ├─ new ────────────▶ files: a project
 //!             └─ dev ────────────▶ processes of an application on this machine
 //! ```
 //!
@@ -58,6 +59,7 @@ mod keyring;
 mod look;
 mod metadata;
 mod names;
+mod new;
 mod output;
 mod reflect;
 mod screen;
@@ -142,6 +144,7 @@ async fn run(cli: Cli) -> Result<(), CliError> {
         Verb::Context(verb) => context::run(&verb, out).await,
         Verb::CheckCompat(args) => compat::run(&args, out).await,
         Verb::OptionsProto => out.print(outpost_proto::OPTIONS.trim_end()).await,
+        Verb::New(args) => new::run(&args, out).await,
         Verb::Dev(args) => dev::run(&args, out).await,
         Verb::Completions { shell } => {
             let mut script = Vec::new();

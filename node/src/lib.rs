@@ -1,25 +1,93 @@
-//! Write one Rust program out of gRPC modules, and run it as a monolith.
+//! Write one Rust program out of gRPC modules, run it as a monolith, and place its modules on other nodes while it runs.
 //!
-//! ```text
-//!                        ┌──────────────────────── node ───────────────────────┐
-//! any gRPC client ═════▶ │ ingress ─▶ table ─┬─▶ cart ────handle───▶ pricing   │
-//! browser (gRPC-Web) ══▶ │                   ├─▶ checkout ─handle──▶ payment   │  a handle call is
-//!                        │ channel ─────────▶└─▶ ...                           │  a call of the trait's method
-//! outpost (operator) ──▶ │ admin                                               │
-//!                        └─────────────────────────────────────────────────────┘
+//! # A whole program
+//!
+//! `outpost new NAME` writes a project like this one. Its `build.rs` calls `outpost_build::compile` on one file:
+//!
+//! ```proto
+//! syntax = "proto3";
+//! package app.v1;
+//! import "outpost/v1/options.proto";
+//!
+//! service Counter {
+//!   option (outpost.v1.key) = "name";
+//!   option (outpost.v1.entities) = true;
+//!
+//!   rpc Get(Name) returns (Count) { option idempotency_level = NO_SIDE_EFFECTS; }
+//!   rpc Add(Name) returns (Count);
+//! }
+//!
+//! message Name { string name = 1; }
+//! message Count { uint32 value = 1; }
 //! ```
 //!
-//! A **module** is a name and a factory that builds tonic services; any tonic server is one. A module gets **handles**
-//! of the services that it calls as parameters of its factory: typed clients that call the service's trait directly
-//! when it is in the same process. Everything else can use the node's in-process [`Channel`], or connect from outside.
+//! Each name has a counter, which survives moves and crashes:
 //!
-//! - [`App`] makes a program out of modules, with a command line of its own. Start here.
-//! - [`Module`] describes a module. Its factory can take a [`Context`], a [`Config`] and a [`State`].
-//! - A [`StateClass`] says what a move or a crash does to that state. A [`Budget`] limits the module's share of a node.
-//! - [`Module::sharded`] spreads a module over nodes by key. [`Entities`] gives each key a state of its own.
-//! - [`Module::durable`] keeps those in the node's store. [`Durable`] and [`DurableMap`] do that for any service.
-//! - [`Handle`], [`Streaming`] and [`Channel`] make calls. An [`Interceptor`] runs around them, and a [`Trace`] follows them.
-//! - [`Node`] is a running program, for tests and for programs with a `main` of their own.
+//! ```no_run
+//! use outpost::{App, BoxError, Entities, Entity, KeyedService, Module, Shards};
+//! use tonic::Status;
+//! use v1::counter_server::{CounterServer, KeyedCounter};
+//! use v1::{Count, Name};
+//!
+//! # use outpost_docs::v1;
+//! # #[cfg(any())]
+//! mod v1 {
+//!     tonic::include_proto!("app.v1");
+//! }
+//!
+//! struct Counter;
+//!
+//! impl KeyedCounter for Counter {
+//!     type State = u32;
+//!
+//!     async fn get(&self, count: &Entity<u32>, _: Name) -> Result<Count, Status> {
+//!         Ok(Count { value: **count })
+//!     }
+//!
+//!     async fn add(&self, count: &mut Entity<u32>, _: Name) -> Result<Count, Status> {
+//!         **count += 1;
+//!         Ok(Count { value: **count })
+//!     }
+//! }
+//!
+//! async fn counter(counts: Entities<u32>) -> Result<CounterServer<KeyedService<Counter, u32>>, BoxError> {
+//!     Ok(CounterServer::new(counts.serve(Counter)))
+//! }
+//!
+//! fn main() -> std::process::ExitCode {
+//!     let counter = Module::new("counter", counter).sharded(Shards::default()).durable();
+//!     App::new("app", "1.0.0").add(counter).main()
+//! }
+//! ```
+//!
+//! `cargo run` serves it on port 7000, by gRPC and as JSON. `outpost dev` runs it on three nodes, and
+//! `outpost move counter --to node-2` moves it while it serves.
+//!
+//! # Concepts
+//!
+//! | word | meaning | begin at |
+//! |---|---|---|
+//! | program | the modules, with a command line | [`App`] |
+//! | module | a name, and a factory that builds tonic services or a router | [`Module`] |
+//! | node | one process of the program; all nodes are alike | [`Node`] |
+//! | handle | a typed client: a plain call within a node, and gRPC between two | [`Handle`] |
+//! | state | what moves with a module; its class says what a crash does to it | [`State`], [`StateClass`] |
+//! | entity | the state of one key, with one writer at a time | [`Entities`], [`Reminder`] |
+//! | event | a message that is saved with a change, and delivered afterwards | [`Topic`], [`Outbox`] |
+//! | live topic | messages for those who listen now | [`Broadcast`] |
+//!
+//! A factory takes what its module needs as parameters. [`Module::new`] lists them.
+//!
+//! # Features
+//!
+//! | feature | default | what it adds |
+//! |---|---|---|
+//! | `sqlite` | yes | the store in a file |
+//! | `postgres` | yes | the store in PostgreSQL |
+//! | `otlp` | yes | the export of traces to OpenTelemetry |
+//! | `kubernetes` | | discovery by EndpointSlices, and pools that scale a Deployment |
+//! | `kubernetes-client` | | the same, for a program that chooses its own version of k8s-openapi |
+//! | `s3` | | checkpoints in S3 |
 
 /// Implements `Debug` for a type with some of its fields. The other fields have no `Debug`, or would print too much.
 macro_rules! debug_fields {
@@ -54,7 +122,7 @@ mod migration;
 mod module;
 mod node;
 mod observe;
-#[cfg(feature = "simulation")]
+#[cfg(outpost_simulation)]
 mod observer;
 mod outbox;
 mod routing;
@@ -65,7 +133,7 @@ mod supervision;
 mod topics;
 
 /// The interface for this project's own simulation.
-#[cfg(feature = "simulation")]
+#[cfg(outpost_simulation)]
 #[doc(hidden)]
 pub mod simulation {
     pub use crate::{machine::simulated::*, observer::*, store::simulated::*};
@@ -115,12 +183,3 @@ pub mod web {
 
 /// An error of any type.
 pub type BoxError = Box<dyn std::error::Error + Send + Sync>;
-
-/// The pages of documentation whose examples are compiled.
-#[cfg(doctest)]
-#[doc = include_str!("../../docs/state.md")]
-#[doc = include_str!("../../docs/resources.md")]
-#[doc = include_str!("../../docs/security.md")]
-#[doc = include_str!("../../docs/supervision.md")]
-#[doc = include_str!("../../docs/traces.md")]
-struct Pages;

@@ -1,6 +1,6 @@
 //! Gives a node access to its machine: clocks, the disk, sockets, threads, and the deadline of its lease.
 //!
-//! With the feature `simulation`, a simulated machine replaces the real one (`simulated`).
+//! With `--cfg outpost_simulation`, a simulated machine replaces the real one (`simulated`).
 //!
 //! **Invariant:** no other room reads a clock, opens a socket or blocks on the disk by itself.
 
@@ -18,7 +18,7 @@ mod opaque;
 pub(crate) mod probes;
 mod read_body;
 mod relocation;
-#[cfg(feature = "simulation")]
+#[cfg(outpost_simulation)]
 #[doc(hidden)]
 pub(crate) mod simulated;
 mod standby;

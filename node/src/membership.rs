@@ -13,7 +13,7 @@ mod discovery;
 pub(crate) mod gossip;
 pub(crate) mod identity;
 pub(crate) mod own_address;
-#[cfg(not(feature = "simulation"))]
+#[cfg(not(outpost_simulation))]
 mod transport;
 
 use std::{collections::BTreeMap, net::SocketAddr, sync::Arc};

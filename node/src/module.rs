@@ -81,21 +81,28 @@ pub(crate) const ACTIVATION: &str = "the activation";
 /// A module of an application: a name, and a factory that builds its services.
 ///
 /// ```
-/// use std::time::Duration;
+/// # use outpost_docs::{hello::{HelloReply, HelloRequest, greeter_server::{Greeter, GreeterServer}}, v1::{CounterHandle, Name}};
+/// use outpost::{BoxError, Budget, Module};
+/// use tonic::{Request, Response, Status};
 ///
-/// use outpost::{BoxError, Budget, Module, SerdeState, Shards, State, StateClass};
-/// # use tonic_health::{pb::health_server::HealthServer as CartServer, server::HealthService as Cart};
-/// # type Carts = Vec<String>;
-/// # fn cart(_: State<SerdeState<Carts>>) -> Cart { unimplemented!() }
-///
-/// async fn new(carts: State<SerdeState<Carts>>) -> Result<CartServer<Cart>, BoxError> {
-///     Ok(CartServer::new(cart(carts)))
+/// struct Greetings {
+///     counter: CounterHandle,
 /// }
 ///
-/// let module = Module::new("cart", new)
-///     .state(StateClass::Checkpointed { every: Duration::from_secs(5) })
-///     .sharded(Shards::new(64).key("user_id"))
-///     .budget(Budget::new().concurrency(8).queue(100));
+/// #[tonic::async_trait]
+/// impl Greeter for Greetings {
+///     async fn say_hello(&self, request: Request<HelloRequest>) -> Result<Response<HelloReply>, Status> {
+///         let visits = self.counter.add(Name { name: request.into_inner().name }).await?.into_inner();
+///         Ok(Response::new(HelloReply { message: format!("This is visit {}", visits.value) }))
+///     }
+/// }
+///
+/// /// The factory. Its parameters are what the module needs.
+/// async fn new(counter: CounterHandle) -> Result<GreeterServer<Greetings>, BoxError> {
+///     Ok(GreeterServer::new(Greetings { counter }))
+/// }
+///
+/// let module = Module::new("greeter", new).stateless().budget(Budget::new().concurrency(8).queue(100));
 /// ```
 ///
 /// Each question has a default, and takes one answer. Two different answers fail the start of the application.

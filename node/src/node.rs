@@ -46,6 +46,16 @@ pub use cluster::Failure;
 /// A running node: the modules of a program that are placed on it, and the listeners for clients, nodes and operators.
 ///
 /// Dropping a node ends everything at once. [`Node::stop`] hands its modules over and lets calls finish.
+///
+/// ```no_run
+/// # use outpost_docs::{app, v1::{CounterHandle, Name}};
+/// # #[tokio::main] async fn main() -> Result<(), outpost::BoxError> {
+/// let node = app().start(&outpost::Sources::on_free_ports()).await?;
+/// let counter: CounterHandle = node.handle()?;
+/// counter.add(Name { name: "ada".into() }).await?;
+/// node.stop().await;
+/// # Ok(()) }
+/// ```
 #[derive(Debug)]
 pub struct Node {
     phase: watch::Sender<Phase>,
@@ -146,6 +156,9 @@ impl Node {
     /// Waits until the node can't be part of its cluster any more, and returns the reason: another process has its
     /// name, a module is stuck, or its gossip, its placement log or the driver of its modules has ended. Then the node
     /// should be stopped, and the process should end.
+    ///
+    /// # Cancel safety
+    /// Cancel safe.
     pub async fn failed(&self) -> Failure {
         tokio::select! {
             failure = self.cluster.failed() => failure,
@@ -155,7 +168,7 @@ impl Node {
     }
 
     /// Returns a view into this node, for the simulation.
-    #[cfg(feature = "simulation")]
+    #[cfg(outpost_simulation)]
     #[doc(hidden)]
     #[must_use]
     pub fn observer(&self) -> crate::observer::Observer {

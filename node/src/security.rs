@@ -23,7 +23,7 @@ mod error;
 mod expiring_stream;
 mod external_trust;
 mod files;
-#[cfg_attr(feature = "simulation", expect(dead_code, reason = "a simulated machine hands on messages as they are"))]
+#[cfg_attr(outpost_simulation, expect(dead_code, reason = "a simulated machine hands on messages as they are"))]
 pub(crate) mod gossip_crypto;
 mod gossip_keys;
 mod node_tls;

@@ -30,7 +30,7 @@ mod postgres;
 mod queue;
 pub(crate) mod scans;
 pub(crate) mod shard_store;
-#[cfg(feature = "simulation")]
+#[cfg(outpost_simulation)]
 pub(crate) mod simulated;
 #[cfg(feature = "sqlite")]
 mod sqlite;

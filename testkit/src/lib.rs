@@ -1,14 +1,15 @@
 //! Tests an Outpost program on a cluster in the test's own process.
 //!
-//! ```ignore
-//! #[tokio::test]
-//! async fn cart_survives_a_move() {
-//!     let cluster = outpost_testkit::nodes(3).start(shop::app).await;
-//!     let cart: CartHandle = cluster.handle("n1");
-//!     cart.add(two_mugs()).await.unwrap();
-//!     cluster.move_module("cart", "n2").await;
-//!     assert_eq!(cart.get(ada()).await.unwrap().get_ref().lines.len(), 1);
-//! }
+//! ```
+//! # use outpost_docs::{app, v1::{CounterHandle, Name}};
+//! # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), tonic::Status> {
+//! // `app` is the function that returns your program's `App`.
+//! let cluster = outpost_testkit::nodes(3).start(app).await;
+//! let counter: CounterHandle = cluster.handle("n1");
+//! counter.add(Name { name: "ada".into() }).await?;
+//! cluster.move_module("counter", "n2").await;
+//! assert_eq!(counter.get(Name { name: "ada".into() }).await?.get_ref().value, 1);
+//! # Ok(()) }
 //! ```
 //!
 //! - [`nodes`] begins a [`Setup`]: settings, [fakes](Setup::fake), and [calls through the codec](Setup::encode_all_calls).

@@ -8,9 +8,10 @@ use super::common::duration;
 
 pub(super) const EXAMPLES: &str = "\
 Examples:
-  outpost dev -- target/release/shop                   three nodes
-  outpost dev --nodes 1 --set log.filter=debug -- target/debug/shop
-  outpost dev --dir /tmp/a --base-port 8000 -- target/release/shop --config shop.toml
+  outpost dev                                   builds the project of this folder, and runs three nodes
+  outpost dev --watch                           also builds after each edit, and restarts the nodes one by one
+  outpost dev --nodes 1 --set log.filter=debug -- --config shop.toml
+  outpost dev --dir /tmp/a --base-port 8000 -- target/release/shop
 
 While it runs, type:
   r 2       stops node-2 in an orderly way and starts it again (or: restart node-2)
@@ -20,10 +21,22 @@ While it runs, type:
   add       one more node joins
   q         stops all, as Ctrl-C does; a second Ctrl-C kills them
 
-Exit codes: 0 stopped when asked to; 1 no node is left; 2 wrong arguments; 130 killed by a second Ctrl-C.";
+Exit codes: 0 stopped when asked to; 1 the build failed, or no node is left; 2 wrong arguments; 130 killed by a second Ctrl-C.";
 
 #[derive(Debug, Args)]
 pub(crate) struct DevArgs {
+    /// Builds again when a source changes, and restarts the nodes one by one. With a PROGRAM, watches that file.
+    #[arg(long, short)]
+    pub(crate) watch: bool,
+    /// The program to build, if the project has several.
+    #[arg(long, value_name = "NAME")]
+    pub(crate) bin: Option<String>,
+    /// The features to build with, as cargo takes them.
+    #[arg(long, value_name = "FEATURES")]
+    pub(crate) features: Option<String>,
+    /// Builds with optimizations.
+    #[arg(long)]
+    pub(crate) release: bool,
     /// How many nodes to start.
     #[arg(long, value_name = "N", default_value_t = 3, value_parser = clap::value_parser!(u16).range(1..=32))]
     pub(crate) nodes: u16,
@@ -31,7 +44,7 @@ pub(crate) struct DevArgs {
     /// begin anew.
     #[arg(long, value_name = "FOLDER", default_value = ".outpost-dev")]
     pub(crate) dir: PathBuf,
-    /// The first port. Node 1 has it and the next two, node 2 those 10 further on; one that is taken is passed over.
+    /// The port of clients; operators have the next. Each node has its own ports 10 further on. Ports in use are passed over.
     #[arg(long, value_name = "PORT", default_value_t = 7000, value_parser = clap::value_parser!(u16).range(1024..=65000))]
     pub(crate) base_port: u16,
     /// A setting for every node; may be repeated.
@@ -43,8 +56,8 @@ pub(crate) struct DevArgs {
     /// How long a node may take to stop before it is killed.
     #[arg(long, value_name = "DURATION", default_value = "30s", value_parser = duration)]
     pub(crate) stop_timeout: Duration,
-    /// The application's program, and arguments for it.
-    #[arg(value_name = "BINARY", required = true, trailing_var_arg = true, allow_hyphen_values = true)]
+    /// A program that is built already, and flags for it. Flags alone are for the program of this folder's project.
+    #[arg(value_name = "PROGRAM", trailing_var_arg = true)]
     pub(crate) command: Vec<OsString>,
 }
 

@@ -47,6 +47,7 @@ impl Flags<'_> {
             .to_vec();
         let mut set = |setting: String| arguments.extend(["--set".to_owned(), setting]);
         set(format!("cluster.listen={}", ports.cluster()));
+        set(format!("health.listen={}", ports.health()));
         set(format!("node.name={}", name(self.node)));
         set(format!("node.data_dir={}", quoted(&data_dir(self.dir, self.node))));
         // All nodes share their durable state and their checkpoints.
@@ -84,14 +85,10 @@ fn quoted(text: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::dev::ports::first_free;
+    use crate::dev::ports::blocks;
 
     fn arguments(node: usize, nodes: usize, begin_with: usize) -> Vec<String> {
-        let mut ports = Vec::new();
-        for _ in 0..nodes {
-            let from = ports.last().map_or(7000, |last: &Block| last.next());
-            ports.push(first_free(from, |_| true).unwrap().0);
-        }
+        let ports: Vec<Block> = blocks(7000).take(nodes).collect();
         let settings = [Setting("log.filter=debug".to_owned())];
         Flags { node, ports: &ports, dir: "/d/a b", begin_with, trust: None, settings: &settings }.arguments()
     }
@@ -107,6 +104,8 @@ mod tests {
                 "127.0.0.1:7011",
                 "--set",
                 "cluster.listen=127.0.0.1:7012",
+                "--set",
+                "health.listen=127.0.0.1:7013",
                 "--set",
                 "node.name=node-2",
                 "--set",
@@ -125,7 +124,7 @@ mod tests {
 
     #[test]
     fn cluster_name_matches_its_certificates() {
-        let ports = [first_free(7000, |_| true).unwrap().0];
+        let ports = [blocks(7000).next().unwrap()];
         let arguments = |settings: &[Setting]| {
             let trust = Some("/t");
             Flags { node: 0, ports: &ports, dir: "/d", begin_with: 1, trust, settings }.arguments()

@@ -1,4 +1,4 @@
-//! Chooses the ports of each node.
+//! Chooses the ports of the balancer, and of each node.
 
 use std::{
     fmt,
@@ -8,7 +8,7 @@ use std::{
 /// The distance between the first ports of two nodes. Multiples of ten are easy to read and to type.
 const APART: u16 = 10;
 
-/// The three ports of a node, represented by the first one.
+/// The five ports of a node or of the balancer, represented by the first one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Block(u16);
 
@@ -25,6 +25,15 @@ impl Block {
         self.at(2)
     }
 
+    pub(super) fn health(self) -> SocketAddr {
+        self.at(3)
+    }
+
+    /// Returns the port that this tool holds while it runs.
+    fn claim(self) -> SocketAddr {
+        self.at(4)
+    }
+
     /// Returns the first port of the next block.
     pub(super) fn next(self) -> u16 {
         self.0.saturating_add(APART)
@@ -37,31 +46,23 @@ impl Block {
 
 impl fmt::Display for Block {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}-{}", self.0, self.0.saturating_add(2))
+        write!(f, "{}-{}", self.0, self.0.saturating_add(4))
     }
 }
 
-/// Finds the first free block from a port on. Returns that block and the occupied blocks before it, or `None` if no
-/// port is left.
-pub(super) fn first_free(from: u16, is_free: impl Fn(Block) -> bool) -> Option<(Block, Vec<Block>)> {
-    let mut taken = Vec::new();
-    let mut port = from;
-    while port <= u16::MAX - APART {
-        let block = Block(port);
-        if is_free(block) {
-            return Some((block, taken));
-        }
-        taken.push(block);
-        port = block.next();
-    }
-    None
+/// Returns all blocks from a port on.
+pub(super) fn blocks(from: u16) -> impl Iterator<Item = Block> {
+    (from..=u16::MAX - APART).step_by(APART.into()).map(Block)
 }
 
-/// Returns whether all ports of a block are free now.
-pub(super) fn is_free(block: Block) -> bool {
+/// Takes a block if all its ports are free. While the result exists, no other cluster takes the block, even if its node
+/// is down.
+pub(super) fn claim(block: Block) -> Option<TcpListener> {
+    let claim = TcpListener::bind(block.claim()).ok()?;
+    let listeners = [block.ingress(), block.admin(), block.cluster(), block.health()];
+    let is_free = listeners.iter().all(|address| TcpListener::bind(address).is_ok());
     // Gossip uses the third port with UDP.
-    [block.ingress(), block.admin(), block.cluster()].iter().all(|address| TcpListener::bind(address).is_ok())
-        && UdpSocket::bind(block.cluster()).is_ok()
+    (is_free && UdpSocket::bind(block.cluster()).is_ok()).then_some(claim)
 }
 
 #[cfg(test)]
@@ -69,7 +70,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_block_has_three_ports() {
+    fn ports_of_a_block_are_in_a_row() {
         let block = Block(7010);
         assert_eq!(block.ingress().to_string(), "127.0.0.1:7010");
         assert_eq!(block.admin().to_string(), "127.0.0.1:7011");
@@ -78,16 +79,14 @@ mod tests {
     }
 
     #[test]
-    fn taken_port_blocks_are_skipped_and_named() {
-        let found = first_free(7000, |block| block.0 >= 7020);
-        assert_eq!(found, Some((Block(7020), vec![Block(7000), Block(7010)])));
-        assert_eq!(first_free(7000, |_| true), Some((Block(7000), Vec::new())));
-        assert_eq!(first_free(65_000, |_| false), None);
+    fn block_with_a_used_port_is_not_free() {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        assert!(claim(Block(listener.local_addr().unwrap().port() - 1)).is_none());
     }
 
     #[test]
-    fn block_with_a_used_port_is_not_free() {
-        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-        assert!(!is_free(Block(listener.local_addr().unwrap().port() - 1)));
+    fn claimed_block_is_not_free_although_its_node_is_down() {
+        let (block, _claim) = blocks(19_000).find_map(|block| Some((block, claim(block)?))).unwrap();
+        assert!(claim(block).is_none());
     }
 }

@@ -19,7 +19,9 @@ pub(crate) enum BadContext {
     )]
     Half(String),
     #[error("a context of the name `{0}` is there, and not a local cluster's")]
-    Taken(&'static str),
+    Taken(String),
+    #[error("several local clusters run: {}; go to the folder of one, or name it with --context", .0.join(", "))]
+    Several(Vec<String>),
 }
 
 fn list_of(names: &[String]) -> String {

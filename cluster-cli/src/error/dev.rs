@@ -1,6 +1,6 @@
 //! The errors of `dev`.
 
-use std::{io, path::PathBuf};
+use std::{io, net::SocketAddr, path::PathBuf};
 
 use crate::exit;
 
@@ -11,8 +11,24 @@ pub(crate) enum BadDev {
     NoProgram { program: String, hint: String },
     #[error("{program} is not a program: {why}")]
     NotAProgram { program: String, why: &'static str },
-    #[error("no three free ports in a row are left from {from} on; choose others with --base-port")]
+    #[error(
+        "--bin, --features and --release are for a build, and {program} is built already; leave out one or the other"
+    )]
+    BuiltAlready { program: String },
+    #[error("can't run cargo: {0}; install Rust, or name a program that is built: outpost dev -- PROGRAM")]
+    NoCargo(io::Error),
+    #[error("{0}\n  run this in a project (`outpost new NAME` creates one), or name a program: outpost dev -- PROGRAM")]
+    NoProject(String),
+    #[error("the project builds {programs}; name one program with --bin")]
+    NotOneProgram { programs: String },
+    #[error("the build failed")]
+    BuildFailed,
+    #[error("can't copy {}: {error}", path.display())]
+    Copy { path: PathBuf, error: io::Error },
+    #[error("no five free ports in a row are left from {from} on; choose others with --base-port")]
     NoPorts { from: u16 },
+    #[error("can't listen on {address}: {error}; choose other ports with --base-port")]
+    Listen { address: SocketAddr, error: io::Error },
     #[error("can't make the folder {}: {error}", path.display())]
     Folder { path: PathBuf, error: io::Error },
     #[error("the path {} is not UTF-8, and can't be a setting", path.display())]
@@ -28,8 +44,20 @@ pub(crate) enum BadDev {
 impl BadDev {
     pub(crate) fn exit_code(&self) -> u8 {
         match self {
-            Self::NoProgram { .. } | Self::NotAProgram { .. } | Self::NoPorts { .. } | Self::Path { .. } => exit::USAGE,
-            Self::Folder { .. } | Self::Signals(_) | Self::NoneLeft => exit::ANSWERED,
+            Self::NoProgram { .. }
+            | Self::NotAProgram { .. }
+            | Self::BuiltAlready { .. }
+            | Self::NoCargo(_)
+            | Self::NoProject(_)
+            | Self::NotOneProgram { .. }
+            | Self::NoPorts { .. }
+            | Self::Path { .. } => exit::USAGE,
+            Self::BuildFailed
+            | Self::Listen { .. }
+            | Self::Copy { .. }
+            | Self::Folder { .. }
+            | Self::Signals(_)
+            | Self::NoneLeft => exit::ANSWERED,
             Self::Killed => exit::INTERRUPTED,
         }
     }

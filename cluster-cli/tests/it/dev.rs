@@ -99,8 +99,8 @@ fn write_program(dir: &Path, text: &str) -> String {
 /// Below the ports that the system gives out, and elsewhere for each test.
 fn free_base() -> u16 {
     static TESTS: AtomicU16 = AtomicU16::new(0);
-    let process = u16::try_from(std::process::id() % 60).unwrap();
-    20_000 + process * 200 + TESTS.fetch_add(1, Ordering::Relaxed) * 40
+    let process = u16::try_from(std::process::id() % 20).unwrap();
+    20_000 + process * 600 + TESTS.fetch_add(1, Ordering::Relaxed) * 50
 }
 
 async fn is_alive(pid: &str) -> bool {
@@ -132,7 +132,7 @@ async fn dev_starts_a_cluster_and_stops_it_gracefully() {
         assert!(seen.contains(part), "{part} in\n{seen}");
     }
     let contexts = dev.contexts();
-    assert!(contexts.contains("current = \"dev\"") && contexts.contains("data/trust/dev.pem"), "{contexts}");
+    assert!(contexts.contains("[contexts.dev-") && contexts.contains("data/trust/dev.pem"), "{contexts}");
     send("-TERM", &dev.child).await;
     dev.line("| bye").await;
     let dir = Arc::clone(&dev.dir);
@@ -223,12 +223,10 @@ async fn dev_skips_used_ports_and_reuses_earlier_data() {
     // Nobody types, from the start.
     let mut child = outpost(&args).spawn().unwrap();
     let mut lines = BufReader::new(child.stdout.take().unwrap()).lines();
-    let range = format!("node-1 has {}-{}, because of ports in use at {base}-{}", base + 10, base + 12, base + 2);
-    line_with(&mut lines, &range).await;
+    line_with(&mut lines, &format!("because ports from {base} on are in use")).await;
     line_with(&mut lines, "from an earlier run").await;
     line_with(&mut lines, "part of this cluster: node-4. If they are most of its voters, the cluster waits for them")
         .await;
-    line_with(&mut lines, &format!("export OUTPOST_CONTEXT=none OUTPOST_NODE=127.0.0.1:{}", base + 11)).await;
     let started = line_with(&mut lines, "node-1 | args ").await;
     assert!(started.contains("initial_voters=[\"node-1\"]"), "{started}");
     send("-TERM", &child).await;
@@ -240,4 +238,46 @@ async fn dev_skips_used_ports_and_reuses_earlier_data() {
 async fn missing_program_is_reported_before_any_start() {
     let err = ran(outpost(&["dev", "--", "target/release/no-shop"]).spawn().unwrap()).await.failed(2);
     assert!(err.contains("there is no program target/release/no-shop; build it: cargo build --release -p no-shop"));
+}
+
+/// The application of this project only tells its version, so no node is ever ready.
+#[tokio::test]
+async fn watcher_builds_after_each_edit_and_outlasts_a_build_that_fails() {
+    let project = tempfile::tempdir().unwrap();
+    let write = |path: &str, text: &str| fs::write(project.path().join(path), text).unwrap();
+    let program = r#"fn main() { println!("{}", include_str!("page.txt")); loop { std::thread::park() } }"#;
+    write("Cargo.toml", "package = { name = 'app', edition = '2024' }\nbin = [{ name = 'app', path = 'main.rs' }]");
+    write("main.rs", "fn main() { broken }");
+    write("page.txt", "first");
+    let mut command = outpost(&["dev", "--watch", "--plain", "--nodes", "1", "--base-port", &free_base().to_string()]);
+    command.current_dir(&project).env_remove("CARGO_TARGET_DIR").env_remove("RUSTC_WORKSPACE_WRAPPER");
+    let mut child = command.spawn().unwrap();
+    let mut lines = BufReader::new(child.stdout.take().unwrap()).lines();
+    let mut errors = BufReader::new(child.stderr.take().unwrap()).lines();
+
+    line_with(&mut errors, "cannot find value `broken`").await;
+    line_with(&mut lines, "the build failed").await;
+    write("main.rs", program);
+    line_with(&mut lines, "node-1 | first").await;
+    write("page.txt", "the second");
+    line_with(&mut lines, "page.txt has changed").await;
+    line_with(&mut lines, "node-1 | the second").await;
+    write("main.rs", "fn main() { broken }");
+    line_with(&mut lines, "the build failed").await;
+    send("-TERM", &child).await;
+    assert_eq!(lines.next_line().await.unwrap().unwrap(), "dev    | stopping all; Ctrl-C kills them");
+    line_with(&mut lines, "node-1 has stopped").await;
+    assert_eq!(child.wait().await.unwrap().code(), Some(0));
+}
+
+#[tokio::test]
+async fn new_writes_a_project_and_replaces_nothing() {
+    let dir = tempfile::tempdir().unwrap();
+    let new = async |args: &[&str]| ran(outpost(args).current_dir(&dir).spawn().unwrap()).await;
+    assert!(new(&["new", "shop", "--checkout", "."]).await.failed(2).contains("no checkout of Outpost"));
+    assert!(new(&["dev"]).await.failed(2).contains("`outpost new NAME` creates one"));
+    assert!(new(&["new", "shop"]).await.ok().contains("cd shop"));
+    assert!(new(&["new", "shop"]).await.failed(2).contains("exists already"));
+    assert!(fs::read_to_string(dir.path().join("shop/Cargo.toml")).unwrap().contains("name = \"shop\""));
+    assert_eq!(fs::read_dir(&dir).unwrap().count(), 1, "nothing else is left");
 }

@@ -1,4 +1,4 @@
-//! The program of the README is this one, and it works.
+//! The program of the guide for tonic is this one, and it works.
 
 use std::{
     io::{BufRead as _, BufReader},
@@ -11,21 +11,16 @@ mod hello {
     tonic::include_proto!("hello");
 }
 
-/// All of it, so that a reader can type it and have a project. `tests/outside.sh` builds that project.
 #[test]
-fn readme_quotes_this_project_verbatim() {
+fn guide_quotes_this_project_verbatim() {
     let program = include_str!("../src/main.rs");
     let lines = program.lines().filter(|line| !line.trim().is_empty()).count();
     assert!(lines < 25, "{lines} lines");
-    for (file, text) in [
-        ("src/main.rs", program),
-        ("build.rs", include_str!("../build.rs")),
-        ("Cargo.toml", include_str!("../../../tests/outside/Cargo.toml")),
-    ] {
+    for (file, text) in [("src/main.rs", program), ("build.rs", include_str!("../build.rs"))] {
         // Without the comment at its top.
         let (_, shown) = text.split_once("\n\n").unwrap();
-        let readme = include_str!("../../../README.md");
-        assert!(readme.contains(shown), "README.md does not hold {file} of the example `hello` as it is:\n{shown}");
+        let guide = include_str!("../../../docs/guides/tonic.md");
+        assert!(guide.contains(shown), "the guide does not hold {file} of the example `hello` as it is:\n{shown}");
     }
 }
 

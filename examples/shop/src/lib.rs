@@ -65,8 +65,3 @@ pub fn app() -> App {
         .add(Module::new("support", support::new).stateless())
         .add(Module::web("storefront", storefront::new))
 }
-
-/// Compiles the examples of this page. The node itself has no axum.
-#[cfg(doctest)]
-#[doc = include_str!("../../../docs/web.md")]
-struct WebPage;

@@ -31,6 +31,15 @@ use crate::{
 /// needs no socket and no task, but its messages are encoded. A [`Handle`](crate::Handle) avoids the encoding too.
 ///
 /// The channel returns a response in any case: an error becomes a gRPC status.
+///
+/// ```
+/// # use outpost_docs::v1::{Name, counter_client::CounterClient};
+/// # async fn count(ctx: outpost::Context) -> Result<(), tonic::Status> {
+/// // The module's registration says `.depends_on("counter")`.
+/// let mut counter = CounterClient::new(ctx.channel());
+/// counter.add(Name { name: "ada".into() }).await?;
+/// # Ok(()) }
+/// ```
 #[derive(Debug, Clone)]
 pub struct Channel {
     table: Arc<Table>,

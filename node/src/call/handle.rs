@@ -13,6 +13,14 @@ use crate::{BoxError, observe::interceptor::Interceptor};
 ///
 /// A module gets its handles as parameters of its factory. The rest of the program gets them from
 /// [`Node::handle`](crate::Node::handle).
+///
+/// ```
+/// # use outpost_docs::v1::{CounterHandle, Name};
+/// async fn visit(counter: &CounterHandle) -> Result<u32, tonic::Status> {
+///     let count = counter.add(Name { name: "visits".into() }).await?;
+///     Ok(count.get_ref().value)
+/// }
+/// ```
 pub trait Handle: Clone + Send + Sync + 'static {
     /// The full name of the service: `shop.v1.Cart`.
     const SERVICE: &'static str;

@@ -48,7 +48,7 @@ pub(crate) struct ModuleFacts {
     pub(crate) queue_limits: QueueLimits,
     pub(super) hinted: Arc<Notify>,
     pub(super) quick: Duration,
-    #[cfg(feature = "simulation")]
+    #[cfg(outpost_simulation)]
     pub(crate) waits: crate::machine::simulated::Waits,
 }
 
@@ -107,7 +107,7 @@ impl ModuleFacts {
             queue_limits,
             hinted,
             quick,
-            #[cfg(feature = "simulation")]
+            #[cfg(outpost_simulation)]
             waits: Default::default(),
         })
     }

@@ -34,6 +34,16 @@ use resume::{RestFuture, Resume};
 ///
 /// If the method has the option `(outpost.v1.resume)`, the stream continues after the last message when its module
 /// moves or its node fails.
+///
+/// ```
+/// # use outpost_docs::v1::Count;
+/// async fn follow(mut counts: outpost::Streaming<Count>) -> Result<(), tonic::Status> {
+///     while let Some(count) = counts.message().await? {
+///         println!("{}", count.value);
+///     }
+///     Ok(())
+/// }
+/// ```
 pub struct Streaming<T> {
     source: StreamSource<T>,
     timer: Option<Pin<Box<Sleep>>>,

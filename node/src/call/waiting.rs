@@ -16,7 +16,7 @@ pub(crate) struct ModuleWait<'a> {
     slot: &'a Slot,
     /// The call may wait until then. A call from within a factory may wait for as long as the factory runs.
     until: Option<Instant>,
-    #[cfg(feature = "simulation")]
+    #[cfg(outpost_simulation)]
     since: Instant,
     counted: QueuePlace<'a>,
     edge: Option<Edge<'a>>,
@@ -44,7 +44,7 @@ impl<'a> ModuleWait<'a> {
         Ok(Self {
             slot,
             until,
-            #[cfg(feature = "simulation")]
+            #[cfg(outpost_simulation)]
             since: Instant::now(),
             counted,
             edge,
@@ -74,7 +74,7 @@ impl<'a> ModuleWait<'a> {
                 why: why(),
             });
         }
-        #[cfg(feature = "simulation")]
+        #[cfg(outpost_simulation)]
         let _noted = self.slot.facts().waits.note(self.since, starts);
         let Self { slot, counted, edge, .. } = self;
         let most = if edge.is_none() { slot.facts().queue_limits.most_bytes } else { usize::MAX };

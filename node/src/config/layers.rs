@@ -19,6 +19,13 @@ const PREFIX: &str = "OUTPOST_";
 const ELSEWHERE: [&str; 5] = ["CONFIG", "NODE", "CONTEXT", "CONTEXTS", "TOKEN_FILE"];
 
 /// The sources of settings. The caller passes them in, so nothing here reads the process's environment.
+///
+/// ```
+/// let sources = outpost::Sources::on_free_ports().set("node.name", "node-2");
+/// let settings = outpost::App::new("shop", "1.0.0").settings(&sources)?;
+/// assert!(settings.iter().any(|setting| setting.key == "node.name"));
+/// # Ok::<_, outpost::StartError>(())
+/// ```
 #[derive(Debug, Clone, Default)]
 pub struct Sources {
     /// The TOML file.

@@ -10,6 +10,13 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error as _};
 use toml::Value;
 
 /// A duration, written `"10s"`, `"1m 30s"` or `"250ms"`.
+///
+/// ```
+/// # use outpost::config::Span;
+/// let pause: Span = serde_json::from_str(r#""1m 30s""#)?;
+/// assert_eq!(pause.get().as_secs(), 90);
+/// # Ok::<_, serde_json::Error>(())
+/// ```
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Span(Duration);
 
@@ -44,6 +51,13 @@ impl fmt::Display for Span {
 }
 
 /// A number of bytes, written `"4MiB"`, `"64KiB"` or `4096`.
+///
+/// ```
+/// # use outpost::config::Size;
+/// let limit: Size = serde_json::from_str(r#""64KiB""#)?;
+/// assert_eq!(limit.bytes(), 65_536);
+/// # Ok::<_, serde_json::Error>(())
+/// ```
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Size(u64);
 

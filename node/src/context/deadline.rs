@@ -18,6 +18,11 @@ pub(crate) const NAME: HeaderName = HeaderName::from_static(HEADER);
 ///
 /// Handles pass the deadline on: a call that a module makes ends, at the latest, with the call that the module serves.
 /// Returns zero once the deadline has passed. A task that the module spawned serves no call, and so has no deadline.
+///
+/// ```
+/// # use std::time::Duration;
+/// let query_timeout = outpost::remaining().unwrap_or(Duration::from_secs(30));
+/// ```
 #[must_use]
 pub fn remaining() -> Option<Duration> {
     CallContext::current().deadline.map(|deadline| deadline.saturating_duration_since(Instant::now()))

@@ -34,6 +34,13 @@ const BAGGAGE: HeaderName = HeaderName::from_static("baggage");
 ///
 /// Handles and the [`Channel`](crate::Channel) pass the trace on by themselves. Other clients need [`Trace::propagate`], and
 /// spawned tasks need [`Trace::inject`].
+///
+/// ```
+/// let mut request = tonic::Request::new(());
+/// if let Some(trace) = outpost::Trace::current() {
+///     trace.inject(request.metadata_mut());
+/// }
+/// ```
 #[derive(Debug, Clone)]
 pub struct Trace {
     parent: Parent,

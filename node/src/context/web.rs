@@ -41,6 +41,13 @@ const CONTENT_TYPE: HeaderName = HeaderName::from_static("web-content-type");
 /// The client of a request to a web module. Each request has this as an extension.
 ///
 /// With `ingress.client_address_header`, both facts are those that the proxy tells.
+///
+/// ```
+/// fn is_local<B>(request: &http::Request<B>) -> bool {
+///     let remote = request.extensions().get::<outpost::web::Remote>();
+///     remote.is_some_and(|remote| remote.address.is_loopback())
+/// }
+/// ```
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Remote {

@@ -1,26 +1,26 @@
 //! Reads the clocks that tokio lacks: the wall clock, for timestamps and expiry dates, and cheap clocks, for checks on
-//! every call. With the feature `simulation`, they belong to a simulated machine.
+//! every call. With `--cfg outpost_simulation`, they belong to a simulated machine.
 //!
 //! Durations use tokio's clock, which tests can pause.
 
-#[cfg(not(feature = "simulation"))]
+#[cfg(not(outpost_simulation))]
 use std::time::{SystemTime, UNIX_EPOCH};
 use std::{ops::Add, time::Duration};
 
 use outpost_proto::id::Timestamp;
-#[cfg(not(feature = "simulation"))]
+#[cfg(not(outpost_simulation))]
 use rustix::time::{ClockId, clock_gettime};
 
 /// Returns the time by the wall clock.
 pub(crate) fn wall() -> Timestamp {
-    #[cfg(not(feature = "simulation"))]
+    #[cfg(not(outpost_simulation))]
     let since = {
         #[expect(clippy::disallowed_methods, reason = "the one place that reads it")]
         let now = SystemTime::now();
         // A clock before 1970 was never set.
         now.duration_since(UNIX_EPOCH).unwrap_or_default()
     };
-    #[cfg(feature = "simulation")]
+    #[cfg(outpost_simulation)]
     let since = super::simulated::machine().wall();
     Timestamp(u64::try_from(since.as_millis()).unwrap_or(u64::MAX))
 }
@@ -38,15 +38,15 @@ pub(super) fn cpu_of_thread() -> Duration {
 
 /// Returns the time since some moment. It never goes back, and excludes the time for which the machine was suspended.
 pub(crate) fn monotonic() -> Duration {
-    #[cfg(feature = "simulation")]
+    #[cfg(outpost_simulation)]
     return super::simulated::machine().monotonic();
-    #[cfg(not(feature = "simulation"))]
+    #[cfg(not(outpost_simulation))]
     Duration::try_from(clock_gettime(ClockId::Monotonic)).unwrap_or_default()
 }
 
 /// Returns the time since some moment, including the time for which the machine was suspended, if the system has such a
 /// clock.
-#[cfg(not(feature = "simulation"))]
+#[cfg(not(outpost_simulation))]
 pub(crate) fn boottime() -> Duration {
     #[cfg(target_os = "linux")]
     const CLOCK: ClockId = ClockId::Boottime;
@@ -56,7 +56,7 @@ pub(crate) fn boottime() -> Duration {
 }
 
 /// Returns the time since some moment on the simulated machine, including its suspensions.
-#[cfg(feature = "simulation")]
+#[cfg(outpost_simulation)]
 pub(crate) fn boottime() -> Duration {
     super::simulated::machine().boottime()
 }
@@ -73,7 +73,7 @@ pub(crate) struct CoarseInstant {
 }
 
 impl CoarseInstant {
-    #[cfg(not(feature = "simulation"))]
+    #[cfg(not(outpost_simulation))]
     #[inline]
     pub(crate) fn now() -> Self {
         #[cfg(target_os = "linux")]
@@ -89,7 +89,7 @@ impl CoarseInstant {
     }
 
     /// Returns the time of the simulated machine.
-    #[cfg(feature = "simulation")]
+    #[cfg(outpost_simulation)]
     pub(crate) fn now() -> Self {
         let machine = super::simulated::machine();
         let ns = |time: Duration| u64::try_from(time.as_nanos()).unwrap_or(u64::MAX);

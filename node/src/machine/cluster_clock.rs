@@ -121,7 +121,7 @@ fn boot_ms() -> i64 {
     i64::try_from(clock::boottime().as_millis()).unwrap_or(i64::MAX)
 }
 
-#[cfg(all(test, not(feature = "simulation")))]
+#[cfg(all(test, not(outpost_simulation)))]
 mod tests {
     use super::*;
 

@@ -8,7 +8,7 @@ use tokio::task::JoinError;
 /// When the work panics, or the runtime ends.
 /// # Cancel safety
 /// The work goes on after the future is dropped.
-#[cfg(not(feature = "simulation"))]
+#[cfg(not(outpost_simulation))]
 pub(crate) async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, JoinError> {
     // The types are erased, so that tokio's task is compiled once and not for each caller.
     let work: Box<dyn FnOnce() -> Box<dyn std::any::Any + Send> + Send> = Box::new(|| Box::new(work()));
@@ -16,7 +16,7 @@ pub(crate) async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send 
 }
 
 /// Runs the work on the simulation's only thread, then waits for the simulated time of the disk.
-#[cfg(feature = "simulation")]
+#[cfg(outpost_simulation)]
 pub(crate) async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, JoinError> {
     let machine = super::simulated::machine();
     let done = work();
@@ -29,7 +29,7 @@ pub(crate) async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send 
 pub(crate) fn program_stamp() -> String {
     /// The year 2001, in seconds since 1970.
     const EARLIEST: u64 = 1_000_000_000;
-    if cfg!(feature = "simulation") {
+    if cfg!(outpost_simulation) {
         return "simulated".to_owned();
     }
     let stamp = || {

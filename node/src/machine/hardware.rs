@@ -6,7 +6,7 @@ use outpost_proto::keys::labels;
 
 /// Returns the labels of this machine. A simulated machine has none.
 pub(crate) fn labels() -> BTreeMap<String, String> {
-    if cfg!(feature = "simulation") {
+    if cfg!(outpost_simulation) {
         return BTreeMap::new();
     }
     let cpus = std::thread::available_parallelism().map_or(1, usize::from).to_string();

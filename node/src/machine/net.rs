@@ -1,38 +1,38 @@
-//! Provides the network. All sockets of this crate come from here. With the feature `simulation`, they belong to a
+//! Provides the network. All sockets of this crate come from here. With `--cfg outpost_simulation`, they belong to a
 //! simulated machine.
 
-#[cfg(feature = "simulation")]
+#[cfg(outpost_simulation)]
 mod simulated;
 
 use std::io;
 
-#[cfg(not(feature = "simulation"))]
+#[cfg(not(outpost_simulation))]
 pub(crate) use chitchat::transport::UdpTransport;
-#[cfg(not(feature = "simulation"))]
+#[cfg(not(outpost_simulation))]
 pub(crate) use tokio::net::{TcpListener, TcpSocket, TcpStream, UdpSocket, lookup_host};
 
-#[cfg(feature = "simulation")]
+#[cfg(outpost_simulation)]
 pub(crate) use simulated::*;
 
 /// Whether an address is free for datagrams.
 pub(crate) async fn takes_datagrams(address: std::net::SocketAddr) -> bool {
-    #[cfg(not(feature = "simulation"))]
+    #[cfg(not(outpost_simulation))]
     return UdpSocket::bind(address).await.is_ok();
     // Simulated ports are assigned, and not shared with strangers.
-    #[cfg(feature = "simulation")]
+    #[cfg(outpost_simulation)]
     std::future::ready(address.port() > 0).await
 }
 
 /// Registers a socket with the current runtime, in place of the runtime that accepted it.
 pub(crate) fn adopt(stream: TcpStream) -> io::Result<TcpStream> {
-    #[cfg(not(feature = "simulation"))]
+    #[cfg(not(outpost_simulation))]
     return TcpStream::from_std(stream.into_std()?);
-    #[cfg(feature = "simulation")]
+    #[cfg(outpost_simulation)]
     Ok(stream)
 }
 
 /// Yields the connections that wait in a listener's queue, then closes the port. Closing it first would reset them.
-#[cfg(not(feature = "simulation"))]
+#[cfg(not(outpost_simulation))]
 pub(crate) fn close(listener: TcpListener) -> impl Iterator<Item = io::Result<TcpStream>> {
     // The runtime may not know of these connections yet.
     let listener = listener.into_std().ok();
@@ -46,7 +46,7 @@ pub(crate) fn close(listener: TcpListener) -> impl Iterator<Item = io::Result<Tc
 }
 
 /// Yields the connections that wait in a simulated listener's queue, then closes the port.
-#[cfg(feature = "simulation")]
+#[cfg(outpost_simulation)]
 pub(crate) fn close(listener: TcpListener) -> impl Iterator<Item = io::Result<TcpStream>> {
     std::iter::from_fn(move || {
         let accepted = futures_util::FutureExt::now_or_never(listener.accept())?;
@@ -54,7 +54,7 @@ pub(crate) fn close(listener: TcpListener) -> impl Iterator<Item = io::Result<Tc
     })
 }
 
-#[cfg(all(test, not(feature = "simulation")))]
+#[cfg(all(test, not(outpost_simulation)))]
 mod tests {
     use tokio::io::AsyncReadExt as _;
 

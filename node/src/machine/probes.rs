@@ -1,14 +1,14 @@
 //! Lets a simulation observe calls, and break rules on purpose. In a real node, these functions are empty.
 
-#[cfg(not(feature = "simulation"))]
+#[cfg(not(outpost_simulation))]
 pub(crate) use real::{hops, is_broken, passes};
 
-#[cfg(feature = "simulation")]
+#[cfg(outpost_simulation)]
 pub(crate) use super::simulated::{hops, is_broken, passes};
 
 /// One step of a call from node to node. The default is that of a call which begins here.
 #[derive(Debug, Clone, Copy, Default)]
-#[cfg_attr(not(feature = "simulation"), expect(dead_code, reason = "only the simulation reads it"))]
+#[cfg_attr(not(outpost_simulation), expect(dead_code, reason = "only the simulation reads it"))]
 pub(crate) struct Leg {
     /// The hops that the call has made with this step.
     pub(crate) hops: u8,
@@ -18,7 +18,7 @@ pub(crate) struct Leg {
 /// A rule that can be broken on purpose, to see whether the simulation notices.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
-#[cfg_attr(not(feature = "simulation"), expect(unreachable_pub, reason = "the simulation names it"))]
+#[cfg_attr(not(outpost_simulation), expect(unreachable_pub, reason = "the simulation names it"))]
 pub enum Rule {
     /// No node takes over before the owner's lease has ended.
     TakeOverWaitsForTheLease,
@@ -60,7 +60,7 @@ pub enum Rule {
     KeyKeepsItsOrder,
 }
 
-#[cfg(not(feature = "simulation"))]
+#[cfg(not(outpost_simulation))]
 mod real {
     use http::HeaderMap;
     use outpost_proto::id::{Epoch, ModuleName, NodeId};

@@ -155,7 +155,7 @@ pub fn take_turn(machine: Option<Arc<dyn Machine>>) {
 /// # Panics
 /// If it is no machine's turn: a part of the node runs outside of the simulation.
 pub(crate) fn machine() -> Arc<dyn Machine> {
-    MACHINE.with_borrow(|machine| machine.clone()).expect("a node with the feature `simulation` runs in one")
+    MACHINE.with_borrow(|machine| machine.clone()).expect("a node with `--cfg outpost_simulation` runs in one")
 }
 
 /// Breaks a rule on this thread. `None` keeps all rules.

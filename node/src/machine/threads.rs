@@ -42,7 +42,7 @@ impl Threads {
     /// # Errors
     /// The system can't start the runtime.
     pub(crate) fn for_control() -> io::Result<Self> {
-        #[cfg(feature = "simulation")]
+        #[cfg(outpost_simulation)]
         if let Some(handle) = super::simulated::machine().control() {
             return Ok(Self::borrowed(handle));
         }
@@ -59,7 +59,7 @@ impl Threads {
 
     fn start(name: &str, count: usize, prepare: fn()) -> io::Result<Self> {
         // A simulation has one thread.
-        if cfg!(feature = "simulation") {
+        if cfg!(outpost_simulation) {
             return Ok(Self::current());
         }
         let build = || {

@@ -132,14 +132,14 @@ struct Inner {
     _tasks: JoinSet<()>,
 }
 
-#[cfg(not(feature = "simulation"))]
+#[cfg(not(outpost_simulation))]
 fn sealing(seal: GossipKeys, config: &ChitchatConfig) -> Box<dyn Transport> {
     let own = config.chitchat_id.gossip_advertise_addr;
     Box::new(super::transport::SealedTransport { seal, cluster: config.cluster_id.clone(), own })
 }
 
 /// A simulated machine sends gossip unencrypted.
-#[cfg(feature = "simulation")]
+#[cfg(outpost_simulation)]
 fn sealing(_: GossipKeys, _: &ChitchatConfig) -> Box<dyn Transport> {
     Box::new(UdpTransport)
 }

@@ -254,7 +254,7 @@ fn content(object: Bytes) -> Option<(Bytes, Bytes)> {
 }
 
 /// Returns the state in an object, if the object is whole.
-#[cfg(feature = "simulation")]
+#[cfg(outpost_simulation)]
 pub(crate) fn state_of(object: Bytes) -> Option<Bytes> {
     content(object).map(|(_, state)| state)
 }

@@ -64,6 +64,18 @@ pub struct Broadcast<M> {
 }
 
 /// The messages of one key. This is a stream without an end. Dropping it ends the subscription.
+///
+/// ```
+/// # use outpost_docs::v1::Count;
+/// async fn follow(mut counts: outpost::Subscription<Count>) {
+///     loop {
+///         match counts.recv().await {
+///             Ok(count) => println!("{}", count.value),
+///             Err(_gap) => println!("some counts are missing"),
+///         }
+///     }
+/// }
+/// ```
 #[derive(Debug)]
 pub struct Subscription<M> {
     subscriber: Subscriber,

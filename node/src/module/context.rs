@@ -36,6 +36,24 @@ const FAILED_CHECKS: u32 = 3;
 /// `T` implements `Deserialize`, `Clone`, and `Serialize`, since `APP config` prints the configuration. Keep values that
 /// must not be printed in a [`Secret`](crate::Secret). Put `#[serde(default)]` on the type to give keys default values. A
 /// key that `T` does not have is an error at start, with or without serde's `deny_unknown_fields`.
+///
+/// ```
+/// use outpost::{BoxError, Config, Module, Secret};
+///
+/// #[derive(Clone, serde::Serialize, serde::Deserialize)]
+/// struct Settings {
+///     sender: String,
+///     password: Secret,
+/// }
+///
+/// async fn new(settings: Config<Settings>) -> Result<(), BoxError> {
+///     println!("mail comes from {}", settings.sender);
+///     Ok(())
+/// }
+///
+/// // The flag `--set modules.mail.sender=shop@example.org` sets a key.
+/// let module = Module::worker("mail", new);
+/// ```
 #[derive(Debug, Clone)]
 pub struct Config<T>(T);
 
@@ -61,6 +79,16 @@ impl<T> Deref for Config<T> {
 
 /// A module's access to its node: tasks, shutdown, the epoch, and calls to other modules. A parameter of the module's
 /// factory. Cheap to clone.
+///
+/// ```
+/// # use std::time::Duration;
+/// # async fn sweep() {}
+/// async fn new(ctx: outpost::Context) -> Result<(), outpost::BoxError> {
+///     // Only the node that serves the module runs this.
+///     ctx.every("sweep", Duration::from_secs(60), sweep);
+///     Ok(())
+/// }
+/// ```
 #[derive(Clone)]
 pub struct Context {
     module: ModuleName,
@@ -255,6 +283,9 @@ impl Context {
     /// }
     /// # }
     /// ```
+    ///
+    /// # Cancel safety
+    /// Dropping the future drops `work`, and ends the span.
     pub async fn trace<F: Future>(&self, name: &str, work: F) -> F::Output {
         root::in_span(self.tasks.supervisor().facts.observer.tracer.get(), &self.module, name, work).await
     }
@@ -277,11 +308,17 @@ impl Context {
     /// use up the time that the other calls have.
     ///
     /// A move may be given up. A later call of this function then waits for the next move or stop.
+    ///
+    /// # Cancel safety
+    /// Cancel safe.
     pub async fn draining(&self) {
         self.tasks.draining().await;
     }
 
     /// Waits until the module should end. Calls in flight have finished by then, and no more calls will come.
+    ///
+    /// # Cancel safety
+    /// Cancel safe.
     pub fn stopping(&self) -> WaitForCancellationFuture<'_> {
         self.tasks.stopping()
     }

@@ -71,6 +71,18 @@ pub use versions::Versions;
 ///
 /// The entities of a [durable](crate::Module::durable) module are in the node's store. An entity is then loaded by its first
 /// call, and each change is committed before its call is answered.
+///
+/// ```
+/// # use std::time::Duration;
+/// # use outpost::{BoxError, Entities, KeyedService, Module, Shards};
+/// # use outpost_docs::{counter::{Counter, Tally}, v1::counter_server::CounterServer};
+/// async fn new(tallies: Entities<Tally>) -> Result<CounterServer<KeyedService<Counter, Tally>>, BoxError> {
+///     let tallies = tallies.idle(Duration::from_secs(60));
+///     Ok(CounterServer::new(tallies.serve(Counter)))
+/// }
+///
+/// let module = Module::new("counter", new).sharded(Shards::default()).durable();
+/// ```
 pub struct Entities<T> {
     table: State<Table<T>>,
     context: Context,

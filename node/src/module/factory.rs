@@ -90,10 +90,13 @@ impl Supply {
 /// [`App::command`](crate::App::command) belong to no module, and have other parameters.
 #[diagnostic::on_unimplemented(
     message = "`{Self}` can't be a parameter here",
+    label = "this function takes a `{Self}`",
     note = "a module's factory takes generated handles (`CartHandle`), `outpost::Config<T>` where T: Serialize + \
             Deserialize + Clone, `outpost::State<T>` where T: Snapshot, `outpost::Entities<T>`, `outpost::Durable<T>`, \
             `outpost::DurableMap<T>`, `outpost::OwnStore<T>`, `outpost::Outbox`, `outpost::Topic<M>`, \
-            `outpost::Broadcast<M>`, `outpost::Resource<T>`, and `outpost::Context`"
+            `outpost::Broadcast<M>`, `outpost::Resource<T>`, and `outpost::Context`",
+    note = "a stored `T` needs `Default` and serde's traits, and `M` is a protobuf message with `prost::Name`",
+    note = "the factory of a resource takes `Config<T>`, `Resource<T>` or `Metrics`; a command takes `Resource<T>` or `Arguments`"
 )]
 pub trait Parameter<S = Supply>: Sized + Send {
     #[doc(hidden)]
@@ -102,6 +105,8 @@ pub trait Parameter<S = Supply>: Sized + Send {
     fn take(supply: &mut S) -> Self;
 }
 
+// Or the compiler would say of each wrong parameter that it is no handle.
+#[diagnostic::do_not_recommend]
 impl<H: Handle> Parameter for H {
     fn declare(needs: &mut Needs) {
         needs.services.push(H::SERVICE);
@@ -169,14 +174,6 @@ impl<T: Snapshot> Parameter for State<T> {
 
 /// An async function that builds a module's services, or a resource. `P` is the tuple of its parameters, which are 12 at
 /// most.
-#[diagnostic::on_unimplemented(
-    message = "this is not a factory",
-    note = "a factory is `async fn(..) -> Result<S, E>` with `E: Into<outpost::BoxError>`, and 12 parameters at the most",
-    note = "that of a module takes handles, `Config<T>`, `State<T>`, `Entities<T>`, `Durable<T>`, `DurableMap<T>`, \
-            `OwnStore<T>`, `Outbox`, `Topic<M>`, `Broadcast<M>`, `Resource<T>` or `Context`; a stored `T` needs `Default` \
-            and serde's traits, and `M` is a protobuf message with `prost::Name`",
-    note = "that of a resource takes `Config<T>`, `Resource<T>` or `Metrics`; a command takes `Resource<T>` or `Arguments`"
-)]
 pub trait Factory<P, S = Supply>: Send + Sync + 'static {
     /// The value that the factory builds.
     type Output: Send + 'static;
@@ -186,27 +183,62 @@ pub trait Factory<P, S = Supply>: Send + Sync + 'static {
     fn build(&self, supply: S) -> BoxFuture<'static, Result<Self::Output, BoxError>>;
 }
 
+// The shape of the function and its parameters are separate bounds, so that the compiler names the one that is wrong.
+impl<F: AsyncFunction<P>, P: Parameters<S>, S> Factory<P, S> for F {
+    type Output = F::Built;
+
+    fn declare(needs: &mut Needs) {
+        P::declare(needs);
+    }
+
+    fn build(&self, mut supply: S) -> BoxFuture<'static, Result<F::Built, BoxError>> {
+        self.call_with(P::take(&mut supply))
+    }
+}
+
+/// An async function that returns a `Result`. `P` is the tuple of its parameters.
+#[diagnostic::on_unimplemented(
+    message = "this is not a factory",
+    note = "a factory is `async fn(..) -> Result<S, E>` with `E: Into<outpost::BoxError>`, and 12 parameters at the most"
+)]
+pub trait AsyncFunction<P>: Send + Sync + 'static {
+    type Built: Send + 'static;
+
+    fn call_with(&self, parameters: P) -> BoxFuture<'static, Result<Self::Built, BoxError>>;
+}
+
+/// A tuple of [`Parameter`]s.
+pub trait Parameters<S> {
+    fn declare(needs: &mut Needs);
+    fn take(supply: &mut S) -> Self;
+}
+
 macro_rules! factory {
     ($($parameter:ident),*) => {
-        impl<F, Fut, S, T, E, $($parameter),*> Factory<($($parameter,)*), S> for F
+        impl<F, Fut, T, E, $($parameter),*> AsyncFunction<($($parameter,)*)> for F
         where
             F: Fn($($parameter),*) -> Fut + Send + Sync + 'static,
             Fut: Future<Output = Result<T, E>> + Send + 'static,
             T: Send + 'static,
             E: Into<BoxError>,
-            $($parameter: Parameter<S>,)*
         {
-            type Output = T;
+            type Built = T;
 
-            #[allow(unused_variables, reason = "there may be no parameter")]
+            #[allow(non_snake_case, reason = "each value has the name of its type")]
+            fn call_with(&self, ($($parameter,)*): ($($parameter,)*)) -> BoxFuture<'static, Result<T, BoxError>> {
+                let built = self($($parameter),*);
+                Box::pin(async move { built.await.map_err(Into::into) })
+            }
+        }
+
+        #[allow(unused_variables, clippy::unused_unit, reason = "there may be no parameter")]
+        impl<S, $($parameter: Parameter<S>),*> Parameters<S> for ($($parameter,)*) {
             fn declare(needs: &mut Needs) {
                 $($parameter::declare(needs);)*
             }
 
-            #[allow(unused_mut, unused_variables, reason = "there may be no parameter")]
-            fn build(&self, mut supply: S) -> BoxFuture<'static, Result<T, BoxError>> {
-                let built = self($($parameter::take(&mut supply)),*);
-                Box::pin(async move { built.await.map_err(Into::into) })
+            fn take(supply: &mut S) -> Self {
+                ($($parameter::take(supply),)*)
             }
         }
     };
@@ -287,8 +319,15 @@ impl ServiceSet for Nothing {
     }
 }
 
-/// Begins a list of a module's services:
-/// `services(CartServer::from_arc(cart.clone())).and(CartAdminServer::from_arc(cart))`.
+/// Begins a list of a module's services.
+///
+/// ```
+/// # use outpost::ServiceSet;
+/// # use outpost_docs::{hello::greeter_server::{Greeter, GreeterServer}, v1::counter_server::{Counter, CounterServer}};
+/// # fn both(greeter: impl Greeter, counter: impl Counter) -> impl ServiceSet {
+/// outpost::services(GreeterServer::new(greeter)).and(CounterServer::new(counter))
+/// # }
+/// ```
 pub fn services<S: ServiceSet>(first: S) -> Services<S, Nothing> {
     Services(first, Nothing)
 }

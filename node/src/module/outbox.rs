@@ -257,6 +257,15 @@ fn insert(wiring: &Wiring, store: &str, key: &Key, call: &Call, methods: &[Strin
 }
 
 /// An event for a transaction of a module's own. [`Topic::statement`] returns one.
+///
+/// ```
+/// # use outpost_docs::v1::Count;
+/// # fn execute_in_transaction(_: &str) {}
+/// # fn publish(counted: outpost::Topic<Count>) -> Result<(), tonic::Status> {
+/// let publication = counted.statement("ada", &Count { value: 1 })?;
+/// execute_in_transaction(publication.sql());
+/// # Ok(()) }
+/// ```
 #[derive(Debug)]
 #[must_use]
 pub struct Publication {

@@ -33,6 +33,17 @@ pub struct NodeSupply {
 /// The words behind a command's name. A parameter of a function of [`App::command`](crate::App::command).
 ///
 /// Words that begin with a hyphen must follow `--`, since the others are the node's own flags.
+///
+/// ```
+/// async fn import(files: outpost::Arguments) -> Result<(), outpost::BoxError> {
+///     for file in files.iter() {
+///         println!("importing {file}");
+///     }
+///     Ok(())
+/// }
+///
+/// let app = outpost::App::new("shop", "1.0.0").command("import", "Imports products from files", import);
+/// ```
 #[derive(Debug, Clone)]
 pub struct Arguments(Vec<String>);
 

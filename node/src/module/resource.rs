@@ -11,6 +11,21 @@ use std::{
 /// of factories and commands. Cheap to clone.
 ///
 /// Each node has its own, so a resource is no place for state. It outlives the restarts of modules.
+///
+/// ```
+/// use outpost::{App, BoxError, Module, Resource};
+///
+/// struct Prices(Vec<u32>);
+///
+/// async fn report(prices: Resource<Prices>) -> Result<(), BoxError> {
+///     println!("{} prices", prices.0.len());
+///     Ok(())
+/// }
+///
+/// let app = App::new("shop", "1.0.0")
+///     .provide("prices", async || Ok::<_, BoxError>(Prices(vec![500, 700])))
+///     .add(Module::worker("report", report));
+/// ```
 #[derive(Debug)]
 pub struct Resource<T>(Arc<T>);
 

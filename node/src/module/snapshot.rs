@@ -109,6 +109,18 @@ pub trait Snapshot: Default + Send + Sync + 'static {
 }
 
 /// The state of a module. A parameter of the module's factory. Cheap to clone.
+///
+/// ```
+/// use outpost::{SerdeState, State};
+///
+/// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), outpost::BoxError> {
+/// // A factory gets the state as a parameter. A test makes its own, and moves it as a cluster would.
+/// let source = State::new(SerdeState::new(vec!["mug".to_owned()]));
+/// let target = State::new(SerdeState::new(Vec::<String>::new()));
+/// State::load(&target, State::save(&source).await?).await?;
+/// assert_eq!(State::save(&target).await?, State::save(&source).await?);
+/// # Ok(()) }
+/// ```
 #[derive(Debug)]
 pub struct State<T>(Arc<T>);
 
@@ -127,6 +139,9 @@ impl<T: Snapshot> State<T> {
     ///
     /// # Errors
     /// The module's error. A panic counts as an error.
+    ///
+    /// # Cancel safety
+    /// Dropping the future drops the module's own.
     pub async fn save(state: &Self) -> Result<Bytes, BoxError> {
         let (mut out, chunks) = SnapshotWriter::new(u64::MAX);
         gather(async move { Hooks::snapshot(&*state.0, &mut out).await }, chunks).await
@@ -136,6 +151,9 @@ impl<T: Snapshot> State<T> {
     ///
     /// # Errors
     /// The module's error. A panic counts as an error, and so do bytes that are left unread.
+    ///
+    /// # Cancel safety
+    /// Not cancel safe. If the future is dropped, the state may have a part of `saved`.
     pub async fn load(state: &Self, saved: impl Into<Bytes>) -> Result<(), BoxError> {
         Hooks::restore(&*state.0, &mut SnapshotReader::of(vec![saved.into()])).await
     }
@@ -144,6 +162,9 @@ impl<T: Snapshot> State<T> {
     ///
     /// # Errors
     /// The errors of [`State::save`].
+    ///
+    /// # Cancel safety
+    /// Dropping the future drops the module's own.
     pub async fn save_changes(state: &Self) -> Result<Bytes, BoxError> {
         let (mut out, chunks) = SnapshotWriter::new(u64::MAX);
         gather(async move { Hooks::changes(&*state.0, &mut out).await }, chunks).await
@@ -153,6 +174,9 @@ impl<T: Snapshot> State<T> {
     ///
     /// # Errors
     /// The errors of [`State::load`].
+    ///
+    /// # Cancel safety
+    /// Not cancel safe. If the future is dropped, the state may have a part of `saved`.
     pub async fn load_changes(state: &Self, saved: impl Into<Bytes>) -> Result<(), BoxError> {
         Hooks::apply(&*state.0, &mut SnapshotReader::of(vec![saved.into()])).await
     }

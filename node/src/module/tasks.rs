@@ -42,6 +42,14 @@ use crate::{
 };
 
 /// The rule that says whether a task starts again after it has ended. An error and a panic are both failures.
+///
+/// ```
+/// # use outpost::{BoxError, Context, Restart};
+/// # async fn warm_the_cache() -> Result<(), BoxError> { Ok(()) }
+/// # fn new(ctx: Context) {
+/// ctx.supervise("cache", Restart::Never, warm_the_cache);
+/// # }
+/// ```
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Restart {
     /// The task starts again however it ends. OTP calls such a child permanent.

@@ -19,12 +19,13 @@ use crate::{
 /// A program made of modules.
 ///
 /// ```no_run
-/// # mod cart { pub async fn new() -> Result<tonic_health::pb::health_server::HealthServer<tonic_health::server::HealthService>, outpost::BoxError> { unimplemented!() } }
-/// use outpost::App;
+/// # use outpost_docs::{counter, site};
+/// use outpost::{App, Module, Shards};
 ///
 /// fn main() -> std::process::ExitCode {
-///     App::new("shop", env!("CARGO_PKG_VERSION"))
-///         .module("cart", cart::new)
+///     App::new("app", env!("CARGO_PKG_VERSION"))
+///         .add(Module::new("counter", counter::new).sharded(Shards::default()).durable())
+///         .add(Module::web("site", site::new))
 ///         .main()
 /// }
 /// ```

@@ -95,7 +95,7 @@ impl ReservedPort {
     }
 }
 
-#[cfg(all(test, not(feature = "simulation")))]
+#[cfg(all(test, not(outpost_simulation)))]
 mod tests {
     use super::*;
 

@@ -9,6 +9,24 @@ use tonic::{Code, Request, Status};
 /// [`App::interceptor`](crate::App::interceptor) runs an interceptor where a module serves a call, and
 /// [`Handle::with_interceptor`](crate::Handle::with_interceptor) where a call is made. Each tonic interceptor that is `Clone`
 /// is one too. It is cloned for each call, so its state belongs in an `Arc`.
+///
+/// ```
+/// use std::time::Duration;
+///
+/// use outpost::{App, CallInfo, Interceptor};
+///
+/// struct SlowCalls;
+///
+/// impl Interceptor for SlowCalls {
+///     fn after(&self, call: &CallInfo<'_>, code: tonic::Code, elapsed: Duration) {
+///         if elapsed > Duration::from_secs(1) {
+///             tracing::warn!(method = call.method, ?code, ?elapsed, "a call was slow");
+///         }
+///     }
+/// }
+///
+/// let app = App::new("shop", "1.0.0").interceptor(SlowCalls);
+/// ```
 pub trait Interceptor: Send + Sync + 'static {
     /// Runs before the call, and may change its metadata. The extensions that a layer adds reach the module.
     ///

@@ -29,6 +29,12 @@ const DEADLINE: &str = "60S";
 /// [`every`](Call::every) and [`cron`](Call::cron) make a [`Reminder`](crate::Reminder) of it.
 ///
 /// The call continues the trace in which it was built.
+///
+/// ```
+/// # use outpost_docs::v1::{Name, counter_server::CounterCall};
+/// let call = CounterCall::add(&Name { name: "ada".into() });
+/// assert_eq!(call.method(), "/app.v1.Counter/Add");
+/// ```
 #[derive(Debug, Clone)]
 #[must_use]
 pub struct Call {

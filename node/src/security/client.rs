@@ -6,6 +6,13 @@ use prost::Message as _;
 
 /// An outside client, by the certificate and the token that it has shown to the node where its call came in. Other metadata
 /// of a client never sets this identity.
+///
+/// ```
+/// fn name(client: &outpost::Client) -> Option<&str> {
+///     let subject = client.token().map(|token| token.subject());
+///     subject.or(client.certificate())
+/// }
+/// ```
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Client {
     certificate: Option<String>,

@@ -27,7 +27,7 @@ impl Location {
             _ if url.is_empty() => {
                 return settings.node.data_dir.as_ref().map(|dir| sqlite(Some(dir.join(FILE)))).transpose();
             }
-            #[cfg(feature = "simulation")]
+            #[cfg(outpost_simulation)]
             _ if url == super::simulated::STORE => Ok(Self { engine: super::simulated::engine(), place: url.into() }),
             Some(("sqlite", ":memory:")) => sqlite(None),
             Some(("sqlite", path)) => match path.strip_prefix("//").unwrap_or(path) {

@@ -61,7 +61,7 @@ impl Sqlite {
     }
 
     /// Lets the simulation look at the tables.
-    #[cfg(feature = "simulation")]
+    #[cfg(outpost_simulation)]
     pub(super) fn peek<T>(&self, look: impl FnOnce(&Connection) -> T) -> Option<T> {
         Some(look(&self.writes.try_lock().ok()?.as_ref()?.connection))
     }

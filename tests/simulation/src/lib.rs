@@ -8,14 +8,17 @@
 //! ```
 //!
 //! Each node is `App::start` with all that belongs to it: ingress, gossip, the placement log, leases, links, the operator's
-//! API. The node's crate is built with its feature `simulation`, and so gets its sockets, clocks and disk from a
+//! API. The node's crate is built with `--cfg outpost_simulation`, and so gets its sockets, clocks and disk from a
 //! `machine::Machine`. All run on one thread, one after the other, a millisecond each; what they draw at random comes
 //! from the seed, see `interpose`. So a seed is a run, and can be run again.
 //!
 //! (turmoil, which does much of this, can't stop a process or a machine, gives all machines one time, and loses what is
 //! sent on a connection while its link is cut, where TCP sends it again.)
 
-#![cfg(feature = "simulation")]
+#[cfg(not(outpost_simulation))]
+compile_error!(
+    "the simulation needs flags of its own: run `cargo simulation` in the root of the repository, without RUSTFLAGS"
+);
 
 pub mod answers;
 pub mod app;

@@ -442,7 +442,7 @@ fn many(from: u64, seeds: u64, minutes: Option<u64>, jobs: usize, options: &Opti
     let Some((seed, why)) = failed else { return Ok(true) };
     writeln!(
         out,
-        "\nseed {seed} failed: {why}\nto see it again:\n  cargo run --profile simulation --package outpost-simulation --features simulation -- replay {seed} {} --trace",
+        "\nseed {seed} failed: {why}\nto see it again:\n  cargo simulation replay {seed} {} --trace",
         options.written().join(" ")
     )?;
     Ok(false)

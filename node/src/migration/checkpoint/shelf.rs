@@ -40,7 +40,7 @@ impl Shelf {
     /// # Errors
     /// Fails if no store understands the URL, or if the folder can't be created.
     pub(crate) fn at(url: &str) -> Result<Self, StartError> {
-        #[cfg(feature = "simulation")]
+        #[cfg(outpost_simulation)]
         if url == crate::machine::simulated::CHECKPOINTS {
             return Ok(Self::Objects { store: crate::machine::simulated::objects(), root: Path::default() });
         }
@@ -72,7 +72,7 @@ impl Shelf {
                 let found = store.get(&below(root, folder).join(name)).await?;
                 let written_ms = u64::try_from(found.meta.last_modified.timestamp_millis()).unwrap_or_default();
                 // A simulated object has the time of the real machine, so its age counts as zero.
-                (found.bytes().await?, if cfg!(feature = "simulation") { u64::MAX } else { written_ms })
+                (found.bytes().await?, if cfg!(outpost_simulation) { u64::MAX } else { written_ms })
             }
         };
         Ok((content, Duration::from_millis(clock::wall().0.saturating_sub(written_ms))))

@@ -172,7 +172,7 @@ impl Writer {
         let trailer = Bytes::from([MAGIC.as_slice(), digest.as_bytes()].concat());
         let object = head.into_iter().chain(state).chain([trailer]).collect();
         // The delay lets the simulation test what a former owner writes late.
-        #[cfg(feature = "simulation")]
+        #[cfg(outpost_simulation)]
         {
             let wait = crate::machine::simulated::machine().disk();
             tokio::time::sleep(wait).await;

@@ -68,6 +68,9 @@ impl<T: EntityState> Durable<T> {
     ///
     /// # Errors
     /// As for [`DurableMap::read`].
+    ///
+    /// # Cancel safety
+    /// Cancel safe: a read changes nothing.
     pub async fn read<R>(&self, look: impl FnOnce(&T) -> R) -> Result<R, Status> {
         self.0.read(ONLY_KEY, look).await
     }
@@ -86,6 +89,9 @@ impl<T: EntityState> Durable<T> {
     ///
     /// # Errors
     /// As for [`DurableMap::try_change`].
+    ///
+    /// # Cancel safety
+    /// If the future is dropped, the change is stored whole or not at all.
     pub async fn try_change<R>(&self, edit: impl FnOnce(&mut T) -> Result<R, Status>) -> Result<R, Status> {
         self.0.try_change(ONLY_KEY, edit).await
     }
@@ -94,6 +100,9 @@ impl<T: EntityState> Durable<T> {
     ///
     /// # Errors
     /// It fails as [`DurableMap::change_entity`] does.
+    ///
+    /// # Cancel safety
+    /// If the future is dropped, the change is stored whole or not at all.
     pub async fn change_entity<R>(&self, edit: impl FnOnce(&mut Entity<T>) -> Result<R, Status>) -> Result<R, Status> {
         self.0.change_entity(ONLY_KEY, edit).await
     }
@@ -105,6 +114,9 @@ impl<T: EntityState> DurableMap<T> {
     /// # Errors
     /// UNAVAILABLE if the store fails. INVALID_ARGUMENT unless the key has 1 to 1,024 bytes, and belongs to this shard.
     /// ABORTED if changes hold the key for five seconds. FAILED_PRECONDITION before the instance serves.
+    ///
+    /// # Cancel safety
+    /// Cancel safe: a read changes nothing.
     pub async fn read<R>(&self, key: &(impl AsKey + ?Sized), look: impl FnOnce(&T) -> R) -> Result<R, Status> {
         let cell = self.cell(Key::new(key)).await?;
         if let Some(entity) = cell.entity.try_read().ok().filter(|entity| entity.is_loaded) {
@@ -131,6 +143,9 @@ impl<T: EntityState> DurableMap<T> {
     ///
     /// # Errors
     /// The error of `edit`, which undoes the change, or one of [`DurableMap::change`].
+    ///
+    /// # Cancel safety
+    /// If the future is dropped, the change is stored whole or not at all.
     pub async fn try_change<R>(
         &self,
         key: &(impl AsKey + ?Sized),
@@ -145,6 +160,9 @@ impl<T: EntityState> DurableMap<T> {
     /// # Errors
     /// It fails as [`DurableMap::try_change`] does. It returns INTERNAL if `edit` sets a reminder, since a value has no
     /// methods.
+    ///
+    /// # Cancel safety
+    /// If the future is dropped, the change is stored whole or not at all.
     pub async fn change_entity<R>(
         &self,
         key: &(impl AsKey + ?Sized),

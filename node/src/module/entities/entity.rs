@@ -25,6 +25,22 @@ impl<T: Default + Serialize + DeserializeOwned + Send + Sync + 'static> EntitySt
 ///
 /// Each mutable access counts as a change, even if the method then returns an error. So check first, and change last.
 /// A change through a shared reference, such as one behind a `Mutex` in the state, is not noticed.
+///
+/// ```
+/// use outpost::Entity;
+/// use tonic::Status;
+///
+/// fn withdraw(cents: &mut Entity<u64>, amount: u64) -> Result<(), Status> {
+///     let left = cents.checked_sub(amount).ok_or_else(|| Status::failed_precondition("too little money"))?;
+///     **cents = left;
+///     Ok(())
+/// }
+///
+/// let mut cents = Entity::new("ada", 500);
+/// withdraw(&mut cents, 200)?;
+/// assert_eq!(*cents, 300);
+/// # Ok::<_, Status>(())
+/// ```
 #[derive(Debug)]
 pub struct Entity<T> {
     pub(super) key: Key,

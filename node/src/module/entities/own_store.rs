@@ -68,6 +68,37 @@ pub struct StoredEntity<T> {
 ///
 /// An error or a panic fails one call with UNAVAILABLE, and `outpost status` shows it until the key works again. A replaced
 /// owner may still save, so a store should [fence](crate::fence) its writes.
+///
+/// ```
+/// use outpost::{BoxError, HashRange, Key, Store, StoredEntity};
+/// # struct Database;
+/// # impl Database {
+/// #     async fn row(&self, _: &Key) -> Result<Option<(u64, Vec<u8>, Vec<u8>)>, BoxError> { Ok(None) }
+/// #     async fn fenced_put(&self, _: &Key, _: u64, _: &[u8], _: &[u8]) -> Result<(), BoxError> { Ok(()) }
+/// #     async fn fenced_delete(&self, _: &Key) -> Result<(), BoxError> { Ok(()) }
+/// #     async fn rows_with_reminders(&self, _: HashRange) -> Result<Vec<(Key, Vec<u8>)>, BoxError> { Ok(Vec::new()) }
+/// # }
+///
+/// struct Balances(Database);
+///
+/// impl Store<u64> for Balances {
+///     async fn load(&self, key: &Key) -> Result<Option<StoredEntity<u64>>, BoxError> {
+///         let row = self.0.row(key).await?;
+///         Ok(row.map(|(state, reminders, answers)| StoredEntity { state, reminders, answers }))
+///     }
+///
+///     async fn save(&self, key: &Key, entity: Option<StoredEntity<&u64>>) -> Result<(), BoxError> {
+///         match entity {
+///             Some(entity) => self.0.fenced_put(key, *entity.state, &entity.reminders, &entity.answers).await,
+///             None => self.0.fenced_delete(key).await,
+///         }
+///     }
+///
+///     async fn reminders(&self, range: HashRange) -> Result<Vec<(Key, Vec<u8>)>, BoxError> {
+///         self.0.rows_with_reminders(range).await
+///     }
+/// }
+/// ```
 pub trait Store<T>: Send + Sync + 'static {
     /// Returns an entity, or `None` for a new key. The future is dropped if the call ends first.
     fn load(&self, key: &Key) -> impl Future<Output = Result<Option<StoredEntity<T>>, BoxError>> + Send;

@@ -25,6 +25,16 @@ const ATTEMPT: char = '~';
 ///
 /// A reminder is parked after its [last attempt](super::Entities::reminder_attempts), after it was under way at two
 /// crashes, and when its method has left half a change. `outpost reminders` lists, retries and cancels parked reminders.
+///
+/// ```
+/// # use std::time::Duration;
+/// # use outpost_docs::v1::{Name, counter_server::CounterCall};
+/// # let mut tally = outpost::Entity::new("ada", 0);
+/// let add = CounterCall::add(&Name { name: "ada".into() });
+/// tally.remind("bonus", add.after(Duration::from_secs(3600)))?;
+/// assert!(tally.cancel("bonus"));
+/// # Ok::<_, tonic::Status>(())
+/// ```
 #[derive(Debug, Clone)]
 #[must_use]
 pub struct Reminder {

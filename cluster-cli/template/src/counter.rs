@@ -1,0 +1,37 @@
+//! Counts by name. Each name is an entity, and each change is stored before its answer leaves.
+
+use outpost::{BoxError, Entities, Entity, KeyedService};
+use serde::{Deserialize, Serialize};
+use tonic::Status;
+
+use crate::v1::counter_server::{CounterServer, KeyedCounter};
+use crate::v1::{Count, Name};
+
+type Server = CounterServer<KeyedService<Counter, Tally>>;
+
+/// The factory of the module.
+pub async fn new(tallies: Entities<Tally>) -> Result<Server, BoxError> {
+    Ok(CounterServer::new(tallies.serve(Counter)))
+}
+
+/// The state of one name. With `serde(default)`, a later version may add fields.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Tally {
+    value: u32,
+}
+
+pub struct Counter;
+
+impl KeyedCounter for Counter {
+    type State = Tally;
+
+    async fn get(&self, tally: &Entity<Tally>, _: Name) -> Result<Count, Status> {
+        Ok(Count { value: tally.value })
+    }
+
+    async fn add(&self, tally: &mut Entity<Tally>, _: Name) -> Result<Count, Status> {
+        tally.value = tally.value.saturating_add(1);
+        Ok(Count { value: tally.value })
+    }
+}

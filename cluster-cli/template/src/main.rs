@@ -1,0 +1,24 @@
+//! Makes one program out of the modules.
+
+mod counter;
+mod site;
+#[cfg(test)]
+mod tests;
+
+use outpost::{App, Module, Shards};
+
+/// The messages, servers and handles of the `.proto` file.
+mod v1 {
+    tonic::include_proto!("app.v1");
+}
+
+fn app() -> App {
+    let counter = Module::new("counter", counter::new);
+    App::new(env!("CARGO_PKG_NAME"), env!("CARGO_PKG_VERSION"))
+        .add(counter.sharded(Shards::new(4)).durable())
+        .add(Module::web("site", site::new))
+}
+
+fn main() -> std::process::ExitCode {
+    app().main()
+}

@@ -1,0 +1,6 @@
+//! Generates the services that examples in the documentation use.
+
+fn main() -> Result<(), outpost_build::Error> {
+    outpost_build::compile(&["../../cluster-cli/template/proto/app.proto"])?;
+    outpost_build::compile(&["../../examples/hello/proto/hello.proto"])
+}
