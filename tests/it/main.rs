@@ -23,6 +23,7 @@ mod outliers;
 mod parity;
 mod pools;
 mod process;
+mod releases;
 mod resources;
 mod rollouts;
 mod secrets;

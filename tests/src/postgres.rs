@@ -202,6 +202,19 @@ impl Postgres {
         self.as_role("admin", "shop", statements).await.unwrap_or_else(|error| panic!("{statements}: {error}"))
     }
 
+    /// Returns statements that [`Self::sql`] turns into a copy of the database `shop`.
+    ///
+    /// # Panics
+    /// When `pg_dump` fails.
+    #[must_use]
+    pub fn dump(&self) -> String {
+        let mut dump = self.command("pg_dump").expect("it comes with the server");
+        let output = dump.args(["--inserts", &self.url()]).output().expect("the program starts");
+        assert!(output.status.success(), "{dump:?}: {}", String::from_utf8_lossy(&output.stderr));
+        // Only psql knows the lines that begin with a backslash.
+        String::from_utf8_lossy(&output.stdout).split_inclusive('\n').filter(|line| !line.starts_with('\\')).collect()
+    }
+
     async fn as_role(&self, role: &str, database: &str, statements: &str) -> Result<Vec<String>, String> {
         query(&format!("postgres://{role}@127.0.0.1:{}/{database}", self.port), statements).await
     }

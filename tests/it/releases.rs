@@ -1,0 +1,167 @@
+//! Each version reads what each release has stored: the log, the checkpoints and the store.
+//!
+//! `tests/releases/record.sh` runs these tests with `TEST_RECORD`, and keeps their archives. So what [`write`] stores is frozen
+//! with each release, and [`read`] must go on to accept the archives of all of them.
+
+use std::{
+    env, fs,
+    path::{Path, PathBuf},
+    process::Command,
+    sync::mpsc,
+    time::Duration,
+};
+
+use auctions::{
+    mail::{Letter, Mailer},
+    v1::{AuctionHandle, BidRequest, BillingHandle, Buyer, LotId, OpenRequest},
+};
+use outpost::{App, StateClass, StopReport};
+use outpost_proto::admin::v1::{HistoryRequest, UnparkRequest};
+use outpost_tests::{
+    cluster::{TestCluster, nodes},
+    postgres::Postgres,
+    store::{
+        Whole, store,
+        v1::{GetRequest, PutRequest, store_client::StoreClient},
+    },
+};
+use tonic::Status;
+
+/// No archive gets so old that its reminder is due.
+const CENTURY: Duration = Duration::from_secs(100 * 365 * 86_400);
+const PLACEMENT: &str = "[module.mail]\nkind = \"replicated\"";
+const DUMP: &str = "store.sql";
+
+#[tokio::test]
+async fn data_of_each_release_is_read_with_sqlite() {
+    check(Engine::Sqlite).await;
+}
+
+#[tokio::test]
+#[ignore = "slow"]
+async fn data_of_each_release_is_read_with_postgres() {
+    check(Engine::Postgres).await;
+}
+
+#[derive(Clone, Copy)]
+enum Engine {
+    Sqlite,
+    Postgres,
+}
+
+/// The folder of one node, and its store.
+struct Data {
+    folder: tempfile::TempDir,
+    /// Without it, the store is SQLite, in the folder.
+    postgres: Option<Postgres>,
+}
+
+async fn check(engine: Engine) {
+    let name = match engine {
+        Engine::Sqlite => "sqlite.tar.gz",
+        Engine::Postgres => "postgres.tar.gz",
+    };
+    let Some(data) = Data::empty(engine).await else { return };
+    write(&data).await;
+    let scratch = tempfile::tempdir().unwrap();
+    let present = env::var_os("TEST_RECORD").map_or(scratch.path().to_owned(), PathBuf::from).join(name);
+    data.pack(&present);
+
+    let releases = fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/releases")).unwrap();
+    let releases = releases.map(|entry| entry.unwrap().path()).filter(|path| path.join("commit").exists());
+    for archive in releases.map(|release| release.join(name)).chain([present]) {
+        println!("reading {}", archive.display());
+        let data = Data::empty(engine).await.unwrap();
+        data.unpack(&archive).await;
+        read(&data).await;
+    }
+}
+
+/// Leaves a placement, a checkpoint, entities, a reminder, and an event that waits.
+async fn write(data: &Data) {
+    let mut cluster = data.start(Mailer(Box::new(|_| Err(Status::unavailable("the provider is down"))))).await;
+    cluster.apply(PLACEMENT).await;
+    StoreClient::new(cluster.client("n1")).put(PutRequest { key: "answer".into(), value: 42 }).await.unwrap();
+
+    let auctions: AuctionHandle = cluster.handle("n1");
+    let seconds = CENTURY.as_secs().try_into().unwrap();
+    for (id, cents) in [("mug", 500), ("vase", 700)] {
+        auctions.open(OpenRequest { id: id.into(), title: format!("A {id}"), seconds }).await.unwrap();
+        auctions.bid(BidRequest { id: id.into(), bidder: "ada".into(), cents }).await.unwrap();
+    }
+    auctions.close(LotId { id: "mug".into() }).await.unwrap();
+    cluster.idle().await;
+    assert_eq!(cluster.stop("n1").await, StopReport::default());
+}
+
+async fn read(data: &Data) {
+    let (mailbox, letters) = mpsc::channel::<Letter>();
+    let mailer = Mailer(Box::new(move |letter| mailbox.send(letter).map_err(|_| Status::internal("the test is over"))));
+    let cluster = data.start(mailer).await;
+    let mails = || letters.try_iter().map(|letter| letter.text).collect::<Vec<_>>();
+    let billing: BillingHandle = cluster.handle("n1");
+    let owed =
+        async || billing.get(Buyer { buyer: "ada".into() }).await.unwrap().get_ref().invoices.values().sum::<u64>();
+
+    let history = cluster.any_admin().history(HistoryRequest {}).await.unwrap().into_inner();
+    assert!(history.versions.iter().any(|version| version.document.contains("replicated")), "the log: {history:?}");
+    let answer = StoreClient::new(cluster.client("n1")).get(GetRequest { key: "answer".into() }).await.unwrap();
+    assert_eq!(answer.get_ref().value, 42, "the checkpoint");
+    assert_eq!(owed().await, 500, "the entity");
+
+    cluster.idle().await;
+    let retry = UnparkRequest { module: "auctions".into(), ..UnparkRequest::default() };
+    cluster.any_admin().unpark(retry).await.unwrap();
+    cluster.idle().await;
+    assert_eq!(mails(), ["A mug is yours for 500 cents"], "the event");
+
+    cluster.advance(CENTURY).await;
+    assert_eq!(owed().await, 1200, "the reminder");
+    assert_eq!(mails(), ["A vase is yours for 700 cents"]);
+}
+
+fn app() -> App {
+    let checkpointed = StateClass::Checkpointed { every: Duration::from_secs(600) };
+    auctions::app().add(store::<Whole>("n1").state(checkpointed))
+}
+
+impl Data {
+    /// Returns `None` if the engine is not installed.
+    async fn empty(engine: Engine) -> Option<Self> {
+        let postgres = match engine {
+            Engine::Sqlite => None,
+            Engine::Postgres => Some(Postgres::start().await?),
+        };
+        Some(Self { folder: tempfile::tempdir().unwrap(), postgres })
+    }
+
+    async fn start(&self, mailer: Mailer) -> TestCluster {
+        let setup = nodes(1)
+            .provide(mailer)
+            .set("node.data_dir", &self.folder.path().to_string_lossy())
+            .set("store.url", &self.postgres.as_ref().map(Postgres::url).unwrap_or_default())
+            .set("cluster.lease", "2s")
+            .set("outbox.attempts", "1");
+        setup.start(app).await
+    }
+
+    fn pack(&self, archive: &Path) {
+        if let Some(postgres) = &self.postgres {
+            fs::write(self.folder.path().join(DUMP), postgres.dump()).unwrap();
+        }
+        self.tar("-czf", archive);
+    }
+
+    async fn unpack(&self, archive: &Path) {
+        self.tar("-xzf", archive);
+        if let Some(postgres) = &self.postgres {
+            postgres.sql(&fs::read_to_string(self.folder.path().join(DUMP)).unwrap()).await;
+        }
+    }
+
+    fn tar(&self, mode: &str, archive: &Path) {
+        let mut tar = Command::new("tar");
+        tar.current_dir(self.folder.path()).arg("--numeric-owner").arg(mode).arg(archive).arg(".");
+        assert!(tar.status().unwrap().success(), "{tar:?}");
+    }
+}
