@@ -1,7 +1,7 @@
 """Buys in the storefront of `cargo demo` with Chromium, while keys move modules and stop nodes.
 
     .ci/slow storefront
-    python tests/storefront.py --pictures docs/pictures    # also takes the picture of the README
+    python tests/storefront.py --pictures docs/pictures    # also takes the picture of the shop's README
 """
 
 import argparse

@@ -131,8 +131,8 @@ fn every_setting_is_documented_with_its_default() {
 #[test]
 fn code_quoted_in_docs_exists_in_the_sources() {
     let pages = [("state", 3), ("testing", 6), ("shards", 1), ("entities", 3), ("events", 3)];
-    for (name, count) in pages {
-        let path = format!("docs/{name}.md");
+    let pages = pages.map(|(name, count)| (format!("docs/{name}.md"), count));
+    for (path, count) in pages.into_iter().chain([("README.md".to_owned(), 2)]) {
         let page = read(&path);
         let quotes: Vec<&str> = page.split("```rust,ignore\n// ").skip(1).collect();
         assert_eq!(quotes.len(), count, "{path}");

@@ -5,10 +5,6 @@ type: application
 version: 0.1.0
 appVersion: 0.1.0
 kubeVersion: ">=1.27.0-0"
-home: https://github.com/outpost-rs/outpost
-sources:
-  - https://github.com/outpost-rs/outpost
 keywords: [grpc, modules, cluster]
 maintainers:
   - name: The Outpost developers
-    url: https://github.com/outpost-rs/outpost

@@ -1,7 +1,7 @@
 """Uses the shop without a pause, through each of many nodes, and counts what fails.
 
     pip install -r requirements.txt
-    python loop_client.py --target 127.0.0.1:7000 --target 127.0.0.1:7010 --seconds 30
+    python loop_client.py --target 127.0.0.1:7010 --target 127.0.0.1:7020 --seconds 30
 
 Without --seconds it goes on until SIGTERM or Ctrl-C. Prints each failure, and how often each method was called through
 each target; ends with status 1 if a call failed, or a target was never called.

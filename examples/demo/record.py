@@ -1,0 +1,84 @@
+"""Records `cargo demo` as the animation of the README, in real time. Needs the font DejaVu Sans Mono.
+
+    cargo build --bin demo
+    pip install pexpect pillow pyte
+    python examples/demo/record.py
+"""
+
+import os
+import time
+from pathlib import Path
+
+import pexpect
+import pyte
+from PIL import Image, ImageDraw, ImageFont
+
+ROOT = Path(__file__).resolve().parents[2]
+COLUMNS = 100
+# The lines below these have hints with temporary paths.
+ROWS = 23
+CELL_WIDTH = 9
+CELL_HEIGHT = 19
+MARGIN = 14
+FRAME_S = 0.25
+LIMIT_S = 60
+FONT = ImageFont.truetype("DejaVuSansMono.ttf", 15)
+COLOURS = {"●": "#3fb950", "○": "#d29922", "×": "#f85149", "·": "#6e7681"}
+
+
+class Recording:
+    """A terminal that runs the demo, and keeps a frame for each moment."""
+
+    def __init__(self):
+        program = ROOT / os.environ.get("CARGO_TARGET_DIR", "target") / "debug/demo"
+        self.demo = pexpect.spawn(str(program), ["--rate=20"], encoding="utf-8", dimensions=(ROWS, COLUMNS))
+        self.screen = pyte.Screen(COLUMNS, ROWS)
+        self.stream = pyte.Stream(self.screen)
+        self.frames = []
+
+    def watch(self, seconds):
+        for _ in range(round(seconds / FRAME_S)):
+            end = time.monotonic() + FRAME_S
+            while (left := end - time.monotonic()) > 0:
+                try:
+                    self.stream.feed(self.demo.read_nonblocking(65536, left))
+                except pexpect.TIMEOUT:
+                    pass
+            self.frames.append(self.screen.display)
+
+    def until(self, text):
+        end = time.monotonic() + LIMIT_S
+        while not any(text in line for line in self.screen.display):
+            assert time.monotonic() < end, "\n".join(self.screen.display)
+            self.watch(FRAME_S)
+
+    def press(self, key, news):
+        self.demo.send(key)
+        self.until(news)
+        self.watch(3)
+
+
+def draw(lines):
+    image = Image.new("RGB", (COLUMNS * CELL_WIDTH + 2 * MARGIN, ROWS * CELL_HEIGHT + 2 * MARGIN), "#0d1117")
+    pen = ImageDraw.Draw(image)
+    for row, line in enumerate(lines):
+        for column, char in enumerate(line.rstrip()):
+            place = (MARGIN + column * CELL_WIDTH, MARGIN + row * CELL_HEIGHT)
+            pen.text(place, char, font=FONT, fill=COLOURS.get(char, "#e6edf3"))
+    return image
+
+
+recording = Recording()
+recording.until("calls a second")
+recording.watch(2)
+recording.frames.clear()
+recording.watch(2)
+recording.press("m", "moved from")
+recording.press("k", "was killed")
+recording.demo.send("q")
+recording.demo.expect(pexpect.EOF, timeout=LIMIT_S)
+
+images = [draw(lines) for lines in recording.frames]
+palette = images[len(images) // 2].quantize(32)
+first, *rest = [image.quantize(palette=palette, dither=Image.Dither.NONE) for image in images]
+first.save(ROOT / "docs/pictures/demo.gif", save_all=True, append_images=rest, duration=FRAME_S * 1000, loop=0)
