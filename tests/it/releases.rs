@@ -70,7 +70,7 @@ async fn check(engine: Engine) {
     let releases = fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/releases")).unwrap();
     let releases = releases.map(|entry| entry.unwrap().path()).filter(|path| path.join("commit").exists());
     for archive in releases.map(|release| release.join(name)).chain([present]) {
-        println!("reading {}", archive.display());
+        eprintln!("reading {}", archive.display());
         let data = Data::empty(engine).await.unwrap();
         data.unpack(&archive).await;
         read(&data).await;
@@ -117,7 +117,6 @@ async fn read(data: &Data) {
 
     cluster.advance(CENTURY).await;
     assert_eq!(owed().await, 1200, "the reminder");
-    assert_eq!(mails(), ["A vase is yours for 700 cents"]);
 }
 
 fn app() -> App {

@@ -147,7 +147,8 @@ fn only_transition_tables_are_long_functions() {
 #[test]
 fn no_type_name_has_two_meanings_in_one_room() {
     let mut places: BTreeMap<(String, String), Vec<String>> = BTreeMap::new();
-    for file in files(&[".rs"]).into_iter().filter(|file| !file.contains("/tests")) {
+    // A file `absent.rs` repeats the names of a feature that is turned off.
+    for file in files(&[".rs"]).into_iter().filter(|file| !file.contains("/tests") && !file.ends_with("/absent.rs")) {
         let room = match file.split(['/', '.']).collect::<Vec<_>>()[..] {
             ["node", "src", room, ..] | [room @ ("placement" | "json"), "src", ..] => room,
             _ => continue,
