@@ -11,5 +11,7 @@ mkdir -p "$site/src"
 git ls-files -co --exclude-standard | xargs cp --parents -t "$site/src"
 cp docs/book.toml "$site"
 sed -E 's#\]\(#](docs/#; s#docs/\.\./##' docs/SUMMARY.md >"$site/src/SUMMARY.md"
+# The README links to the list of all pages, which mdBook shows only at the side.
+echo "- [All pages](docs/SUMMARY.md)" >>"$site/src/SUMMARY.md"
 mdbook build "$site"
 python3 -B tests/site.py "$site/book"

@@ -6,6 +6,7 @@
 """
 
 import os
+import tempfile
 import time
 from pathlib import Path
 
@@ -14,9 +15,8 @@ import pyte
 from PIL import Image, ImageDraw, ImageFont
 
 ROOT = Path(__file__).resolve().parents[2]
-COLUMNS = 100
-# The lines below these have hints with temporary paths.
-ROWS = 23
+COLUMNS = 80
+ROWS = 24
 CELL_WIDTH = 9
 CELL_HEIGHT = 19
 MARGIN = 14
@@ -44,7 +44,8 @@ class Recording:
                     self.stream.feed(self.demo.read_nonblocking(65536, left))
                 except pexpect.TIMEOUT:
                     pass
-            self.frames.append(self.screen.display)
+            # A hint names the temporary folder of the logs.
+            self.frames.append([line for line in self.screen.display if tempfile.gettempdir() not in line])
 
     def until(self, text):
         end = time.monotonic() + LIMIT_S
@@ -74,11 +75,9 @@ recording.watch(2)
 recording.frames.clear()
 recording.watch(2)
 recording.press("m", "moved from")
-recording.press("k", "was killed")
+recording.press("k", "every module was back")
 recording.demo.send("q")
 recording.demo.expect(pexpect.EOF, timeout=LIMIT_S)
 
-images = [draw(lines) for lines in recording.frames]
-palette = images[len(images) // 2].quantize(32)
-first, *rest = [image.quantize(palette=palette, dither=Image.Dither.NONE) for image in images]
+first, *rest = [draw(lines) for lines in recording.frames]
 first.save(ROOT / "docs/pictures/demo.gif", save_all=True, append_images=rest, duration=FRAME_S * 1000, loop=0)
