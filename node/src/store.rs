@@ -11,6 +11,11 @@
 //! **Invariant:** a batch is one transaction. It changes a shard only while that shard's fence names this node, and only if
 //! the store has each batch that it has confirmed, and no later one (INV-12).
 
+#![cfg_attr(
+    not(all(feature = "postgres", feature = "sqlite")),
+    allow(dead_code, reason = "only an engine reads some parts of a request")
+)]
+
 pub(crate) mod batch;
 pub(crate) mod checkpoints;
 mod committer;

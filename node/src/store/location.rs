@@ -50,7 +50,7 @@ fn sqlite(file: Option<PathBuf>) -> Result<Location, String> {
 
 #[cfg(not(feature = "sqlite"))]
 fn sqlite(_: Option<PathBuf>) -> Result<Location, String> {
-    Err("SQLite needs the cargo feature `sqlite` of `outpost`".to_owned())
+    Err("SQLite needs the cargo feature `sqlite` of `outpost-rs`".to_owned())
 }
 
 #[cfg(feature = "postgres")]
@@ -61,5 +61,5 @@ fn postgres(settings: &Settings) -> Result<Location, String> {
 
 #[cfg(not(feature = "postgres"))]
 fn postgres(_: &Settings) -> Result<Location, String> {
-    Err("PostgreSQL needs the cargo feature `postgres` of `outpost`".to_owned())
+    Err("PostgreSQL needs the cargo feature `postgres` of `outpost-rs`".to_owned())
 }
