@@ -62,7 +62,7 @@ impl Settings {
         for (name, _) in
             self.pools.iter().filter(|(_, pool)| pool.deployment.is_some() && !cfg!(feature = "kubernetes-client"))
         {
-            let problem = "build the program with the feature `kubernetes` of crate `outpost`, or use `command`";
+            let problem = "build the program with the feature `kubernetes` of `outpost-rs`, or use `command`";
             faults.push((format!("pools.{name}.deployment"), problem.to_owned()));
         }
         faults

@@ -22,7 +22,7 @@ impl Seed {
     pub(crate) fn parse(seed: &str) -> Result<Self, &'static str> {
         const EXPECTED: &str = "expected a host and a port, such as `node-1.example:7002` or `[fd00::1]:7002`";
         const WITHOUT_CLIENT: &str = "this program is built without a client of Kubernetes: build it with the feature \
-                                      `kubernetes` of crate `outpost`, or write the DNS name of a headless Service, such as \
+                                      `kubernetes` of `outpost-rs`, or write the DNS name of a headless Service, such as \
                                       `shop-nodes.shop.svc:7002`";
         if let Some(service) = seed.strip_prefix("kubernetes://") {
             if !cfg!(feature = "kubernetes-client") {

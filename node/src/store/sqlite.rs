@@ -13,8 +13,8 @@ use std::{
 
 use outpost_proto::shard::AsKey as _;
 use rusqlite::{
-    Connection, ErrorCode, OptionalExtension as _, ToSql, Transaction, TransactionBehavior, params, params_from_iter,
-    types::{ToSqlOutput, ValueRef},
+    Connection, ErrorCode, OptionalExtension as _, Params, Transaction, TransactionBehavior, params, params_from_iter,
+    types::{Value as SqlValue, ValueRef},
 };
 use tokio::sync::Mutex;
 
@@ -197,15 +197,14 @@ fn numbered(statement: &str) -> String {
     statement.replace('$', "?")
 }
 
-impl ToSql for Value {
-    fn to_sql(&self) -> rusqlite::Result<ToSqlOutput<'_>> {
-        Ok(ToSqlOutput::Borrowed(match self {
-            Self::Null => ValueRef::Null,
-            Self::Number(number) => ValueRef::Integer(*number),
-            Self::Text(text) => ValueRef::Text(text.as_bytes()),
-            Self::Bytes(bytes) => ValueRef::Blob(bytes),
-        }))
-    }
+/// Converts parameters. We implement no `ToSql`, since that trait differs between the versions of rusqlite that we allow.
+fn parameters(values: Vec<Value>) -> impl Params {
+    params_from_iter(values.into_iter().map(|value| match value {
+        Value::Null => SqlValue::Null,
+        Value::Number(number) => SqlValue::Integer(number),
+        Value::Text(text) => SqlValue::Text(text),
+        Value::Bytes(bytes) => SqlValue::Blob(bytes),
+    }))
 }
 
 fn columns(row: &rusqlite::Row<'_>) -> rusqlite::Result<Columns> {
@@ -231,14 +230,13 @@ impl Engine for Sqlite {
 
     async fn query(&self, statement: &'static str, values: Vec<Value>) -> Result<Vec<Columns>, StoreError> {
         let query = move |sql: &Transaction<'_>| {
-            sql.prepare_cached(&numbered(statement))?.query_map(params_from_iter(values), columns)?.collect()
+            sql.prepare_cached(&numbered(statement))?.query_map(parameters(values), columns)?.collect()
         };
         self.transact(&self.scans, TransactionBehavior::Deferred, query).await
     }
 
     async fn update(&self, statement: &'static str, values: Vec<Value>) -> Result<u64, StoreError> {
-        let update =
-            move |sql: &Transaction<'_>| sql.prepare_cached(&numbered(statement))?.execute(params_from_iter(values));
+        let update = move |sql: &Transaction<'_>| sql.prepare_cached(&numbered(statement))?.execute(parameters(values));
         Ok(self.transact(&self.writes, TransactionBehavior::Immediate, update).await? as u64)
     }
 
@@ -299,8 +297,9 @@ fn report(sql: &Connection, Report { id, attempts, due_ms }: &Report) -> rusqlit
 }
 
 fn write(sql: &Connection, module: &str, change: &Change, now_ms: i64) -> rusqlite::Result<()> {
-    const WRITE: &str = "INSERT INTO outpost_entities VALUES (?1, ?2, ?3, ?4, ?5, ?6, ?7, ?8, ?9) ON CONFLICT DO UPDATE SET \
-                         version = ?4, state = ?5, changed_ms = ?6, reminders = ?7, reminder_count = ?8, due_ms = ?9";
+    const WRITE: &str = "INSERT INTO outpost_entities VALUES (?1, ?2, ?3, ?4, CAST(?5 AS TEXT), ?6, ?7, ?8, ?9) \
+                         ON CONFLICT DO UPDATE SET version = ?4, state = excluded.state, changed_ms = ?6, reminders = ?7, \
+                         reminder_count = ?8, due_ms = ?9";
     const DELETE: &str = "DELETE FROM outpost_entities WHERE module = ?1 AND hash = ?2 AND key = ?3";
     const ANSWER: &str = "INSERT INTO outpost_answers VALUES (?1, ?2, ?3, ?4, ?5) ON CONFLICT DO NOTHING";
     const SEND: &str =
@@ -310,7 +309,6 @@ fn write(sql: &Connection, module: &str, change: &Change, now_ms: i64) -> rusqli
     let key = key.as_bytes();
     match row {
         Some(Row { version, state, reminders }) => {
-            let state = ToSqlOutput::Borrowed(ValueRef::Text(state));
             let values = params![module, hash, key, version, state, now_ms, reminders, reminder_count, due_ms];
             sql.prepare_cached(WRITE)?.execute(values)?
         }
