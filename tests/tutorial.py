@@ -128,7 +128,7 @@ class Reader:
         if line == "q":
             self.client.finish()
         else:
-            assert not self.client.failures, self.client.failures
+            assert self.client.answered > 0 and not self.client.failures, self.client.failures
         self.terminal.type(line)
 
     def wait_for(self, line):

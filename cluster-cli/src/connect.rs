@@ -180,6 +180,12 @@ impl Target {
         Ok(Self { address, ingress, tls, bearer: BearerToken::of(token.as_ref()), tunnel })
     }
 
+    /// Returns a node on this machine.
+    pub(crate) fn local(port: u16, way: &Security) -> Result<Self, CliError> {
+        let address = Address::local(port);
+        Ok(Self { address, ingress: None, tls: Tls::of(way)?, bearer: BearerToken::of(None), tunnel: None })
+    }
+
     /// Returns the tunnel, which must stay open while a connection is used.
     pub(crate) fn into_tunnel(self) -> Option<Tunnel> {
         self.tunnel.map(|(_, tunnel)| tunnel)

@@ -54,7 +54,8 @@ use tokio::{
 use crate::{
     args::dev::DevArgs,
     ca::{Authority, IssuedCertificate},
-    context::{Context, Files, LocalContext},
+    connect::Target,
+    context::{Context, Files, LocalContext, Security},
     error::{CliError, authority::BadAuthority, dev::BadDev},
     exit,
     output::Output,
@@ -68,7 +69,8 @@ pub(crate) async fn run(args: &DevArgs, out: &mut Output) -> Result<(), CliError
     let known = known_nodes(&dir);
     let trust = if args.plain { None } else { Some(Trust::open(&dir, &flags::cluster(&args.settings))?) };
     let mut builds = pin!(Builder::events(source, args.watch.then(|| dir.clone().into())).fuse());
-    let mut shell = Shell { args, arguments, dir, trust, ports: Vec::new(), claims: Vec::new(), out };
+    let operator = trust.as_ref().map(Trust::operator).transpose()?;
+    let mut shell = Shell { args, arguments, dir, trust, operator, ports: Vec::new(), claims: Vec::new(), out };
     let build = tokio::select! {
         biased;
         () = signals.any() => return Ok(()),
@@ -154,6 +156,8 @@ struct Shell<'a> {
     arguments: &'a [OsString],
     dir: String,
     trust: Option<Trust>,
+    /// The credentials of the user, if the cluster has certificates.
+    operator: Option<Files>,
     /// The ports, one block for each node.
     ports: Vec<Block>,
     claims: Vec<std::net::TcpListener>,
@@ -208,9 +212,9 @@ impl Shell<'_> {
 
     /// Adds a context, so that the tool finds the cluster while this command runs.
     async fn context(&mut self, front: Block) -> Result<Option<LocalContext>, CliError> {
-        let files = self.trust.as_ref().map(Trust::operator).transpose()?;
         let folder = absolute(Path::new("."))?;
-        match LocalContext::begin(Context::local(folder.into(), front.admin(), front.ingress(), files)) {
+        match LocalContext::begin(Context::local(folder.into(), front.admin(), front.ingress(), self.operator.clone()))
+        {
             Ok(local) => Ok(Some(local)),
             Err(error) => {
                 self.say(&format!("note: the tool does not find this cluster by itself: {error}")).await?;
@@ -332,7 +336,10 @@ impl Shell<'_> {
             Action::Probe(node, run) => {
                 // A node that has got no ports has not started.
                 if let Some(health) = self.ports.get(node).map(|ports| ports.health()) {
-                    running.waits.spawn(async move { Event::Probed { node, run, ready: probe::ready(health).await } });
+                    let way = self.operator.clone().map_or(Security::Plain, Security::Certificate);
+                    let nodes = self.ports.iter().map(|ports| Target::local(ports.admin().port(), &way));
+                    let ready = probe::ready(node, health, nodes.collect::<Result<_, _>>()?);
+                    running.waits.spawn(async move { Event::Probed { node, run, ready: ready.await } });
                 }
             }
             // The main loop handles this action.

@@ -117,6 +117,7 @@ async fn read(data: &Data) {
 
     cluster.advance(CENTURY).await;
     assert_eq!(owed().await, 1200, "the reminder");
+    assert!(mails().contains(&"A vase is yours for 700 cents".to_owned()), "the reminder's event");
 }
 
 fn app() -> App {

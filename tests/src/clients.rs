@@ -101,13 +101,13 @@ impl Load {
         .await;
     }
 
-    /// Waits until each client has got answers to this many calls that it has sent from now on.
+    /// Waits until each client has got answers to more than this many calls that it has sent from now on.
     pub async fn more(&self, wanted: usize) {
         let began = Instant::now();
         let answers = |calls: &[Call], client: &str| {
             calls.iter().filter(|call| call.client == client && call.sent > began && call.answer.is_ok()).count()
         };
-        self.until("more answers", |calls| self.stops.keys().all(|client| answers(calls, client) >= wanted)).await;
+        self.until("more answers", |calls| self.stops.keys().all(|client| answers(calls, client) > wanted)).await;
     }
 
     /// Waits until the running calls have ended. Returns all calls.

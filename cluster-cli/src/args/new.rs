@@ -7,7 +7,7 @@ use clap::Args;
 pub(super) const EXAMPLES: &str = "\
 Examples:
   outpost new visits && cd visits && outpost dev --watch
-  outpost new ~/work/visits --checkout ~/src/outpost";
+  outpost new visits --checkout ../outpost";
 
 #[derive(Debug, Args)]
 pub(crate) struct NewArgs {

@@ -52,10 +52,10 @@ impl Project {
             lines.filter_map(|line| serde_json::from_slice::<Message>(line).ok()?.executable).collect();
         match &programs[..] {
             [program] => Ok(program.clone()),
-            [] => Err(BadDev::NotOneProgram { programs: "only libraries".to_owned() }),
+            [] => Err(BadDev::OnlyLibraries),
             several => {
                 let files = several.iter().filter_map(|program| program.file_name()?.to_str());
-                Err(BadDev::NotOneProgram { programs: files.collect::<Vec<_>>().join(", ") })
+                Err(BadDev::SeveralPrograms { programs: files.collect::<Vec<_>>().join(", ") })
             }
         }
     }

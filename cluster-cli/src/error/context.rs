@@ -18,7 +18,9 @@ pub(crate) enum BadContext {
          authorities and cluster; `outpost context set` mends it"
     )]
     Half(String),
-    #[error("a context of the name `{0}` is there, and not a local cluster's")]
+    #[error(
+        "a context of the name `{0}` is there, and not a local cluster's; remove it with `outpost context remove {0}`, or choose another --base-port"
+    )]
     Taken(String),
     #[error("several local clusters run: {}; go to the folder of one, or name it with --context", .0.join(", "))]
     Several(Vec<String>),

@@ -19,11 +19,13 @@ pub(crate) enum BadDev {
     NoCargo(io::Error),
     #[error("{0}\n  run this in a project (`outpost new NAME` creates one), or name a program: outpost dev -- PROGRAM")]
     NoProject(String),
+    #[error("the project builds no program; give it a src/main.rs, or go to the folder of a package that has one")]
+    OnlyLibraries,
     #[error("the project builds {programs}; name one program with --bin")]
-    NotOneProgram { programs: String },
+    SeveralPrograms { programs: String },
     #[error("the build failed")]
     BuildFailed,
-    #[error("can't copy {}: {error}", path.display())]
+    #[error("can't copy {} to the cluster's folder: {error}; make room there, or name another with --dir", path.display())]
     Copy { path: PathBuf, error: io::Error },
     #[error("no five free ports in a row are left from {from} on; choose others with --base-port")]
     NoPorts { from: u16 },
@@ -49,7 +51,8 @@ impl BadDev {
             | Self::BuiltAlready { .. }
             | Self::NoCargo(_)
             | Self::NoProject(_)
-            | Self::NotOneProgram { .. }
+            | Self::OnlyLibraries
+            | Self::SeveralPrograms { .. }
             | Self::NoPorts { .. }
             | Self::Path { .. } => exit::USAGE,
             Self::BuildFailed

@@ -1,16 +1,6 @@
 //! `outpost dev` with a shell script for an application: what nodes are started with, and that none is left behind.
 
-use std::{
-    fs,
-    net::TcpListener,
-    os::unix::fs::PermissionsExt as _,
-    path::Path,
-    process::Stdio,
-    sync::{
-        Arc,
-        atomic::{AtomicU16, Ordering},
-    },
-};
+use std::{fs, net::TcpListener, os::unix::fs::PermissionsExt as _, path::Path, process::Stdio, sync::Arc};
 
 use crate::tool::{HANG, line_with, outpost, ran, send};
 use tempfile::TempDir;
@@ -47,9 +37,8 @@ impl Dev {
         let dir = tempfile::tempdir().unwrap();
         let program = write_program(dir.path(), application);
         let data = dir.path().join("data").to_str().unwrap().to_owned();
-        let base = free_base().to_string();
         let args =
-            [&["dev", "--dir", &data, "--base-port", &base], args, &["--", &program, "--config", "x.toml"]].concat();
+            [&["dev", "--dir", &data, "--base-port", BASE], args, &["--", &program, "--config", "x.toml"]].concat();
         let contexts = dir.path().join("contexts.toml");
         let mut child = outpost(&args)
             .env("OUTPOST_NODE", "127.0.0.1:1")
@@ -96,12 +85,8 @@ fn write_program(dir: &Path, text: &str) -> String {
     path.to_str().unwrap().to_owned()
 }
 
-/// Below the ports that the system gives out, and elsewhere for each test.
-fn free_base() -> u16 {
-    static TESTS: AtomicU16 = AtomicU16::new(0);
-    let process = u16::try_from(std::process::id() % 20).unwrap();
-    20_000 + process * 600 + TESTS.fetch_add(1, Ordering::Relaxed) * 50
-}
+/// Below the ports that the system gives out. Clusters that run at once pass over each other's ports.
+const BASE: &str = "20000";
 
 async fn is_alive(pid: &str) -> bool {
     Command::new("kill").args(["-0", pid]).stderr(Stdio::null()).status().await.unwrap().success()
@@ -216,17 +201,19 @@ async fn dev_skips_used_ports_and_reuses_earlier_data() {
     let data = dir.path().join("data");
     fs::create_dir_all(data.join("node-1")).unwrap();
     fs::create_dir_all(data.join("node-4")).unwrap();
-    let base = free_base();
+    // No other test has ports here.
+    let base = 19_500;
     let _taken = TcpListener::bind(("127.0.0.1", base + 1)).unwrap();
     let args =
         ["dev", "--plain", "--nodes", "1", "--dir", data.to_str().unwrap(), "--base-port", &base.to_string(), &program];
     // Nobody types, from the start.
-    let mut child = outpost(&args).spawn().unwrap();
+    let mut child = outpost(&args).env("OUTPOST_CONTEXTS", dir.path().join("contexts.toml")).spawn().unwrap();
     let mut lines = BufReader::new(child.stdout.take().unwrap()).lines();
-    line_with(&mut lines, &format!("because ports from {base} on are in use")).await;
+    line_with(&mut lines, "the cluster has 19510-19514, because ports from 19500 on are in use").await;
     line_with(&mut lines, "from an earlier run").await;
     line_with(&mut lines, "part of this cluster: node-4. If they are most of its voters, the cluster waits for them")
         .await;
+    line_with(&mut lines, "export OUTPOST_CONTEXT=dev-19510").await;
     let started = line_with(&mut lines, "node-1 | args ").await;
     assert!(started.contains("initial_voters=[\"node-1\"]"), "{started}");
     send("-TERM", &child).await;
@@ -249,7 +236,7 @@ async fn watcher_builds_after_each_edit_and_outlasts_a_build_that_fails() {
     write("Cargo.toml", "package = { name = 'app', edition = '2024' }\nbin = [{ name = 'app', path = 'main.rs' }]");
     write("main.rs", "fn main() { broken }");
     write("page.txt", "first");
-    let mut command = outpost(&["dev", "--watch", "--plain", "--nodes", "1", "--base-port", &free_base().to_string()]);
+    let mut command = outpost(&["dev", "--watch", "--plain", "--nodes", "1", "--base-port", BASE]);
     command.current_dir(&project).env_remove("CARGO_TARGET_DIR").env_remove("RUSTC_WORKSPACE_WRAPPER");
     let mut child = command.spawn().unwrap();
     let mut lines = BufReader::new(child.stdout.take().unwrap()).lines();
@@ -265,7 +252,8 @@ async fn watcher_builds_after_each_edit_and_outlasts_a_build_that_fails() {
     write("main.rs", "fn main() { broken }");
     line_with(&mut lines, "the build failed").await;
     send("-TERM", &child).await;
-    assert_eq!(lines.next_line().await.unwrap().unwrap(), "dev    | stopping all; Ctrl-C kills them");
+    // The failed build has stopped no node.
+    assert_eq!(line_with(&mut lines, "stopping").await, "dev    | stopping all; Ctrl-C kills them");
     line_with(&mut lines, "node-1 has stopped").await;
     assert_eq!(child.wait().await.unwrap().code(), Some(0));
 }
