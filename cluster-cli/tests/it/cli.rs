@@ -61,13 +61,13 @@ impl Shop {
 #[tokio::test]
 async fn replicated_module_moves_to_one_node_and_scale_undoes_that() {
     let shop = Shop::start().await;
-    let moved = shop.run(&["move", "storefront", "--to", "node-1"]).await.ok();
+    let moved = shop.run(&["move", "storefront", "--to", "node-1"]).await.done();
     assert!(moved.starts_with("storefront runs on node-1 alone"), "{moved}");
     assert!(shop.run(&["history"]).await.ok().contains("move storefront to node-1 alone"));
-    shop.run(&["scale", "storefront", "every"]).await.ok();
+    shop.run(&["scale", "storefront", "every"]).await.done();
     let modules = shop.run(&["modules"]).await.ok();
     assert!(modules.lines().any(|line| line.contains("storefront") && line.contains("replicated")), "{modules}");
-    let moved = shop.run(&["move", "storefront", "--to", "node-1", "-o", "json"]).await.ok();
+    let moved = shop.run(&["move", "storefront", "--to", "node-1", "-o", "json"]).await.done();
     assert!(moved.contains(r#""outcome": "moved""#), "{moved}");
     assert!(shop.run(&["modules", "--local"]).await.ok().contains("HTTP at /"));
 }

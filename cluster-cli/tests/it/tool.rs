@@ -34,6 +34,13 @@ impl Ran {
         self.out
     }
 
+    /// Its stdout, if a change went well. Its stderr has progress if the change was not done at once, and nothing else.
+    pub(crate) fn done(mut self) -> String {
+        let is_progress = |line: &str| line.split_once(" ms  ").is_some_and(|(ms, _)| ms.trim().parse::<u64>().is_ok());
+        self.err = self.err.lines().filter(|line| !is_progress(line)).collect();
+        self.ok()
+    }
+
     /// Its stderr, if it failed with this code.
     pub(crate) fn failed(self, code: i32) -> String {
         assert_eq!(self.code, Some(code), "{self:?}");
