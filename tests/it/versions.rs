@@ -109,10 +109,10 @@ async fn returning_node_is_compared_with_current_versions() {
     changed.store(true, Ordering::Relaxed);
     for node in ["n1", "n2"] {
         cluster.stop(node).await;
-        cluster.add(node).await;
+        cluster.restart(node).await;
     }
     // The last that this one knows is that the others had the version before.
-    cluster.add("n3").await;
+    cluster.restart("n3").await;
     let ready = |view: &outpost_proto::admin::v1::Cluster| match view.nodes.iter().find(|node| node.name == "n3") {
         Some(node) if node.state == "ready" => Ok(()),
         other => Err(format!("{other:?}")),
