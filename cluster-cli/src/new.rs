@@ -32,6 +32,8 @@ const CRATES: [&str; 3] = ["node", "proto/codegen", "testkit"];
 /// The names of cargo's own folders, and of the crates that the project's code uses.
 const RESERVED: [&str; 10] =
     ["build", "deps", "examples", "incremental", "axum", "outpost", "prost", "serde", "tokio", "tonic"];
+/// The names of the packages that a project gets from Outpost, after `outpost-`.
+const PACKAGES: [&str; 7] = ["build", "identity", "json", "placement", "proto", "rs", "testkit"];
 
 /// The workspace gets its `repository` when its crates are published.
 const IS_PUBLISHED: bool = !env!("CARGO_PKG_REPOSITORY").is_empty();
@@ -69,7 +71,8 @@ fn name_of(folder: &Path) -> Result<&str, BadProject> {
     if !has_good_signs || !has_good_ends || name.len() > 40 {
         return Err(bad());
     }
-    if RESERVED.contains(&name) {
+    let is_package = name.strip_prefix("outpost-").is_some_and(|rest| PACKAGES.contains(&rest));
+    if is_package || RESERVED.contains(&name) {
         return Err(BadProject::Reserved(name.to_owned()));
     }
     Ok(name)
@@ -135,7 +138,9 @@ mod tests {
     #[test]
     fn name_must_suit_cargo_and_kubernetes() {
         assert_eq!(name_of(Path::new("Work/my-shop2")).unwrap(), "my-shop2");
-        for bad in ["", ".", "Shop", "my_shop", "2shop", "shop-", "a b", "build", "outpost", &"a".repeat(41)] {
+        for bad in
+            ["", ".", "Shop", "my_shop", "2shop", "shop-", "a b", "build", "outpost", "outpost-rs", &"a".repeat(41)]
+        {
             assert!(name_of(Path::new(bad)).is_err(), "{bad}");
         }
     }

@@ -23,6 +23,7 @@ pub struct Tally {
 
 pub struct Counter;
 
+// Unlike tonic's trait, this one takes no `#[async_trait]`.
 impl KeyedCounter for Counter {
     type State = Tally;
 
