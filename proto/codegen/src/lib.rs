@@ -294,7 +294,10 @@ fn path_of(file: &str, includes: &[PathBuf]) -> Option<PathBuf> {
 /// Formats a compiler error with the file's path: `shop/v1/cart.proto:3:9: ...`.
 fn located(error: &protox::Error, includes: &[PathBuf]) -> String {
     // protox's `Debug` is the text with file, line and column; its `Display` has no place.
-    let text = format!("{error:?}");
+    let mut text = format!("{error:?}");
+    if text.contains("name 'outpost.v1.") {
+        text.push_str("; add `import \"outpost/v1/options.proto\";`");
+    }
     let Some(file) = error.file() else { return text };
     let path = path_of(file, includes);
     if let Some(fault) = path.as_deref().and_then(edition) {
@@ -380,6 +383,13 @@ mod tests {
     fn missing_import_error_has_its_position() {
         let text = error_of("syntax = \"proto3\";\nimport \"shop/line.proto\";\n");
         assert!(text.starts_with("DIR/shop/cart.proto:2:1: ") && text.contains("shop/line.proto"), "{text}");
+    }
+
+    #[test]
+    fn option_without_its_import_is_refused_with_the_import() {
+        let text =
+            error_of("syntax = \"proto3\";\npackage shop;\nservice Cart { option (outpost.v1.key) = \"id\"; }\n");
+        assert!(text.ends_with("add `import \"outpost/v1/options.proto\";`"), "{text}");
     }
 
     #[test]
