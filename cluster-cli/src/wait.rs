@@ -200,8 +200,9 @@ fn miss(cluster: &Cluster, target: &WantedHosts) -> Option<String> {
         Hosts::Nodes(nodes) => {
             let mut names: Vec<&String> = module.hosts.iter().map(|host| &host.node).collect();
             names.sort();
+            let only = if nodes.iter().all(|node| names.contains(&node)) { "only " } else { "" };
             let there = names.into_iter().eq(nodes) || *nodes == [&*module.address];
-            (!there).then(|| format!("{} is on {}, not on {}", module.name, host_names(module), nodes.join(", ")))
+            (!there).then(|| format!("{} is on {}, not {only}on {}", module.name, host_names(module), nodes.join(", ")))
         }
         Hosts::Shards => module.problems.first().cloned(),
         Hosts::Count(0) => (module.replicas != 0).then(|| format!("{} is on {hosts} of all nodes", module.name)),
