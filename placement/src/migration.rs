@@ -345,7 +345,10 @@ impl Core {
             MoveEvent::Look => {}
         }
         if std::mem::replace(&mut self.looked, state.index) != state.index {
-            let wanted = state.assignments.iter().filter(|(_, assignment)| self.want(assignment) != Want::Nothing);
+            let wanted = state
+                .assignments
+                .iter()
+                .filter(|(module, assignment)| self.want(module, assignment, state) != Want::Nothing);
             self.wanted = wanted.map(|(module, _)| module.clone()).collect();
         }
         for module in only.map_or_else(|| self.concerned(), |module| BTreeSet::from([module])) {
@@ -482,10 +485,12 @@ impl Core {
         (instance.id, own)
     }
 
-    fn want(&self, assignment: &Assignment) -> Want {
+    fn want(&self, module: &ModuleName, assignment: &Assignment, state: &State) -> Want {
         let epoch = assignment.epoch;
+        // Hosts are names of nodes, so they outlast an upgrade that removes the module.
+        let has_code = || state.nodes.get(&self.me.node).is_none_or(|own| own.modules.contains_key(module));
         match &assignment.hosting {
-            Hosting::Replicated { hosts } | Hosting::Pool { hosts } if hosts.contains(&self.me.node) => {
+            Hosting::Replicated { hosts } | Hosting::Pool { hosts } if hosts.contains(&self.me.node) && has_code() => {
                 Want::Serve { epoch, since: Epoch::default(), exclusive: false, active: true }
             }
             Hosting::Exclusive { owner, from: Some(from), .. } if *owner == self.me => {
@@ -507,7 +512,7 @@ impl Core {
 
     fn look_at(&mut self, now: Tick, module: &ModuleName, state: &State, commands: &mut Vec<MoveCommand>) {
         let assignment = state.assignments.get(module);
-        let want = assignment.map_or(Want::Nothing, |assignment| self.want(assignment));
+        let want = assignment.map_or(Want::Nothing, |assignment| self.want(module, assignment, state));
         let version = assignment.map_or(0, |assignment| assignment.version);
         if assignment.is_none() {
             self.hand_to_children(module, commands);

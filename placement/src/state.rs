@@ -27,6 +27,7 @@ mod event_draft;
 mod external;
 mod jobs;
 mod nodes;
+mod orphans;
 mod programs;
 mod split;
 mod store;
@@ -55,6 +56,7 @@ use copy_on_write::CopyOnWrite;
 use event_draft::EventDraft;
 pub use jobs::{Job, JobChange};
 pub use nodes::Registration;
+pub use orphans::Orphan;
 pub use programs::PackedState;
 pub use split::Split;
 pub use store::{KnownStore, StoreReach};
@@ -92,6 +94,8 @@ pub struct State {
     pub store: Option<KnownStore>,
     /// The last loss that a node has reported for each module, apart from those of take-overs.
     pub losses: BTreeMap<ModuleName, Loss>,
+    /// The states that no program uses any more, by their modules.
+    pub orphans: BTreeMap<ModuleName, Orphan>,
     /// The jobs on a schedule, by their module and their name.
     pub jobs: CopyOnWrite<BTreeMap<String, BTreeMap<String, Job>>>,
     /// Members that must never come back, since a log may name them.
@@ -436,7 +440,7 @@ impl State {
         match command {
             Command::Batch(_) => unreachable!("a batch is applied by its members"),
             Command::Found { cluster } => self.found(cluster),
-            Command::Register(registration) => self.register(registration),
+            Command::Register(registration) => self.register(registration, proposal.at),
             Command::Leave(incarnation) => self.leave(incarnation, proposal.at),
             Command::Expire(incarnation) => self.expire(incarnation),
             Command::Forget(node) => self.forget(node),

@@ -71,6 +71,10 @@ impl Versions {
         record: &Node,
         brings: &BTreeMap<String, Interface>,
     ) -> Option<String> {
+        let mut others = state.nodes.iter().filter(|(other, theirs)| *other != node && !theirs.left);
+        if let Some(problem) = others.find_map(|(other, theirs)| second_state(record, other, theirs)) {
+            return Some(problem);
+        }
         let mut with = state.clone();
         with.nodes.insert(node.clone(), record.clone());
         for (digest, interface) in brings {
@@ -101,6 +105,24 @@ impl Versions {
     fn verdicts(&self) -> MutexGuard<'_, HashMap<(String, String), Option<String>>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
+}
+
+/// Returns the reason why a service would have two states. A state belongs to the name of its module, so a renamed module would
+/// begin empty, and serve beside the old one.
+fn second_state(own: &Node, other: &NodeId, theirs: &Node) -> Option<String> {
+    let theirs = owners_of_state(theirs);
+    owners_of_state(own).into_iter().find_map(|(service, module)| {
+        let old = theirs.get(service).filter(|old| **old != module)?;
+        Some(format!(
+            "{module}: on {other}, {service} has its state in the module {old}, and a state does not follow a new name"
+        ))
+    })
+}
+
+/// Returns the module of each service whose state outlasts a rollout.
+fn owners_of_state(node: &Node) -> BTreeMap<&String, &ModuleName> {
+    let modules = node.modules.iter().filter(|(_, declared)| declared.state.travels());
+    modules.flat_map(|(module, declared)| declared.services.iter().map(move |service| (service, module))).collect()
 }
 
 fn compare(old: &Interface, new: &Interface) -> Result<Option<String>, DescriptorError> {

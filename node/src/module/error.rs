@@ -123,8 +123,8 @@ pub enum StartError {
     /// The program's version of a module is incompatible with the version that the cluster runs.
     #[error(
         "this version of the program is incompatible with the running cluster: {0}; make the change backward \
-         compatible, or set `cluster.incompatible_versions` to \"join\": this node then hosts the module only after \
-         the nodes with the other version have left. If such a node is gone for good, remove it with `outpost forget`"
+         compatible, or stop the nodes with the other version first. If such a node is gone for good, remove it with \
+         `outpost forget`. To join in spite of them, set `cluster.incompatible_versions` to \"join\""
     )]
     Incompatible(String),
     /// The descriptors of the program's services contradict each other, or are incomplete.

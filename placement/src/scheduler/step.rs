@@ -37,10 +37,6 @@ pub(crate) fn steps(survey: &Survey<'_>, targets: &Targets<'_>) -> Plan {
     for (module, _) in survey.sharded.keys().flat_map(|module| survey.facts.shards.of(module.as_str())) {
         Step { survey, targets, module, plan: &mut plan }.exclusive();
     }
-    for module in survey.facts.assignments.keys().filter(|module| survey.rules_of(module).is_none()) {
-        let reasons = vec!["no program in the cluster has this module any more; its record is kept".to_owned()];
-        plan.misplaced.push(Shortfall { module: module.clone(), reasons });
-    }
     plan
 }
 

@@ -653,7 +653,7 @@ fn balancing_skips_chosen_pinned_and_stateful_modules() {
 }
 
 #[test]
-fn module_gone_from_all_programs_is_kept_and_reported() {
+fn module_gone_from_all_programs_keeps_its_assignment() {
     let mut world = World::new(&["node-1"], &["cart", "old"]);
     world.settle();
     world.program.remove(&module("old"));
@@ -661,7 +661,6 @@ fn module_gone_from_all_programs_is_kept_and_reported() {
     world.ended.insert(Incarnation { node: node("node-1"), generation: 1 });
     world.settle();
     assert_eq!(world.hosts("old"), "node-1");
-    assert_eq!(world.misplaced("old"), ["no program in the cluster has this module any more; its record is kept"]);
 }
 
 fn explained(world: &World, name: &str) -> Vec<String> {

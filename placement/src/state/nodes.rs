@@ -22,7 +22,7 @@ pub struct Registration {
 }
 
 impl State {
-    pub(super) fn register(&mut self, registration: &Registration) -> Result<EventDraft, Rejection> {
+    pub(super) fn register(&mut self, registration: &Registration, at: Timestamp) -> Result<EventDraft, Rejection> {
         let Registration { node, before, .. } = registration;
         let mut record = registration.record.clone();
         if self.retired.contains(&record.raft_id) {
@@ -77,7 +77,8 @@ impl State {
         }
         self.begin_epochs_above(record.epochs_above);
         self.learn_keys(&record);
-        self.nodes.insert(node.clone(), record);
+        let replaced = self.nodes.insert(node.clone(), record);
+        self.note_orphans(&replaced.map(|replaced| replaced.modules).unwrap_or_default(), at);
         self.learn_store(node);
         self.share_programs();
         self.drop_interfaces();
@@ -158,6 +159,8 @@ impl State {
             record.left = true;
             record.left_at = at;
         }
+        let program = record.modules.clone();
+        self.note_orphans(&program, at);
         self.drop_interfaces();
         Ok(EventDraft::new("node-left", format!("{node} has left")).on(node))
     }

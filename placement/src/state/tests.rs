@@ -123,6 +123,29 @@ fn only_a_node_that_has_left_and_hosts_nothing_expires() {
 }
 
 #[test]
+fn state_is_an_orphan_while_no_program_uses_it() {
+    let mut world = World::default();
+    let orphans = |world: &World| world.0.orphans.keys().map(ToString::to_string).collect::<Vec<_>>();
+    let first = [("cart", StateClass::Ephemeral), ("links", StateClass::Durable), ("site", StateClass::None)];
+    let second = [("links", StateClass::Ephemeral)];
+    let with_store = |record: &mut Node| {
+        Arc::make_mut(&mut record.modules).get_mut(&module("links")).unwrap().uses_store = true;
+    };
+    for name in ["a", "b"] {
+        world.register(name, "", &[], &first, 0).unwrap();
+        world.restart(name, with_store).unwrap();
+    }
+    world.register("a", "", &[], &second, 0).unwrap();
+    assert_eq!(orphans(&world), [""; 0], "b still has the first program");
+    world.apply(Command::Leave(world.0.incarnation(&node("b")).unwrap())).unwrap();
+    assert_eq!(orphans(&world), ["cart", "links"]);
+    world.register("b", "", &[], &first, 0).unwrap();
+    assert_eq!(orphans(&world), ["links"], "it does not look into the store");
+    world.restart("b", with_store).unwrap();
+    assert_eq!(orphans(&world), [""; 0]);
+}
+
+#[test]
 fn protocol_levels_in_a_cluster_differ_by_one_at_most() {
     let mut world = World::default();
     let level = |level| move |record: &mut Node| record.protocol = ProtocolLevel(level);

@@ -177,6 +177,29 @@ fn joining_node_is_compared_with_all_that_have_not_left() {
 }
 
 #[test]
+fn service_with_state_cannot_be_in_two_modules() {
+    let program = |module: &str, state| {
+        let (mut record, _) = record(1, "1.0.0", &[]);
+        let declared = ModuleDeclaration { state, interface: None, ..record.modules[&named("m")].clone() };
+        record.modules = BTreeMap::from([(named(module), declared)]).into();
+        record
+    };
+    let mut state = State::default();
+    state.nodes.insert(node("a"), program("counter", StateClass::Durable));
+    let misfit =
+        |state: &State, name, record| Versions::default().misfit(state, &node(name), &record, &BTreeMap::new());
+    assert_eq!(
+        misfit(&state, "b", program("tally", StateClass::Durable)).unwrap(),
+        "tally: on a, a.S has its state in the module counter, and a state does not follow a new name"
+    );
+    assert_eq!(misfit(&state, "b", program("counter", StateClass::Durable)), None);
+    assert_eq!(misfit(&state, "b", program("tally", StateClass::None)), None);
+    assert_eq!(misfit(&state, "a", program("tally", StateClass::Durable)), None, "the old module is gone with it");
+    leave(&mut state, "a");
+    assert_eq!(misfit(&state, "b", program("tally", StateClass::Durable)), None);
+}
+
+#[test]
 fn registration_without_full_comparison_is_refused() {
     let one = descriptors(&["Do"], Type::String);
     let two = descriptors(&["Do"], Type::Bytes);

@@ -141,13 +141,13 @@ fn reaches<'a>(module: &ModuleName, members: &'a Members) -> Vec<(&'a NodeId, &'
 pub(super) fn describe(
     mut module: ClusterModule,
     name: &ModuleName,
-    declared: Option<&ModuleDeclaration>,
+    declared: &ModuleDeclaration,
     state: &State,
     members: &Members,
 ) -> ClusterModule {
     let wanted = state.spec().1.external(name);
     let current = state.assignments.get(name).and_then(Assignment::address);
-    let lacks_code = declared.is_some_and(|declared| declared.kind == Kind::External);
+    let lacks_code = declared.kind == Kind::External;
     if wanted.is_none() && current.is_none() && !lacks_code {
         return module;
     }

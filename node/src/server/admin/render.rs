@@ -18,7 +18,7 @@ use crate::{
     server::view::View,
 };
 
-/// How long a module's loss of state is reported, in milliseconds.
+/// How long a module's lost or unused state is reported, in milliseconds.
 const TOLD_MS: u64 = 24 * 60 * 60 * 1000;
 /// Maximum number of events in an explanation.
 const EVENTS: usize = 20;
@@ -72,6 +72,7 @@ pub(crate) fn cluster(view: &View, state: &State, members: &Members, leadership:
     }
     faults.extend(view.log.lost().borrow().as_ref().map(|lost| lost.reason.clone()));
     faults.extend(protocol_problems(members));
+    faults.extend(orphans(state, now));
     let alive = members.iter().filter(|(_, member)| member.alive);
     let wrong_clocks = alive.clone().filter(|(_, member)| !member.clock_problem.is_empty());
     faults.extend(wrong_clocks.map(|(name, member)| format!("on {name}, {}", member.clock_problem)));
@@ -91,6 +92,18 @@ pub(crate) fn cluster(view: &View, state: &State, members: &Members, leadership:
         problems: faults,
         crashed,
     }
+}
+
+/// Describes the states that the program has lately ceased to use.
+fn orphans(state: &State, now: Timestamp) -> impl Iterator<Item = String> {
+    let recent = state.orphans.iter().filter(move |(_, orphan)| now.0.saturating_sub(orphan.since.0) < TOLD_MS);
+    recent.map(|(module, orphan)| {
+        let remedy = match orphan.is_in_store {
+            true => "The store keeps it for a durable module of that name",
+            false => "Only a checkpoint of it is kept, if it had one",
+        };
+        format!("no program uses the state of `{module}` any more. {remedy}. This note ends after a day")
+    })
 }
 
 /// The facts from which the modules are described.
@@ -118,16 +131,13 @@ impl<'a> Modules<'a> {
 
     fn describe_all(&self) -> Vec<proto::ClusterModule> {
         let state = self.state;
-        let split = state.shards.splits().map(|(parent, _)| parent);
-        let names = self.declared.keys().copied().chain(state.assignments.keys()).chain(split);
-        let modules: BTreeSet<&ModuleName> = names.filter(|name| !name.is_shard()).collect();
-        let modules = modules.into_iter().map(|module| {
+        // A module that no program has keeps its assignment, so that its epochs rise if it returns. It is not shown.
+        let modules = self.declared.iter().map(|(&module, &declared)| {
             let shards = state.shards.of(module.as_str()).into_iter().map(|(shard, range)| proto::ClusterModule {
                 kind: "shard".to_owned(),
                 range: range.to_string(),
                 ..self.describe(shard)
             });
-            let declared = self.declared.get(module).copied();
             let whole = external::describe(self.describe(module), module, declared, state, self.members);
             with_problems(summary::module(whole, shards.collect()), module, self.members)
         });
