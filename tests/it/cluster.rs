@@ -262,6 +262,9 @@ async fn take_over_skips_node_whose_factory_fails_and_says_why() {
     let explained = cluster.any_admin().explain(ExplainRequest { module: "frail".into() }).await.unwrap().into_inner();
     let why = format!("{failed}: the module failed to start there lately (no database)");
     assert!(explained.events.iter().any(|event| event.text.contains(&why)), "{why}: {:#?}", explained.events);
+    let tree = cluster.admin(failed).tree(admin::TreeRequest {}).await.unwrap().into_inner();
+    let there = tree.nodes.iter().find(|node| node.name == *failed).unwrap();
+    assert!(there.modules[0].failed_starts > 0 && there.modules[0].state != "serving", "{there:#?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

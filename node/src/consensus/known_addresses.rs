@@ -18,6 +18,7 @@ use crate::{
     membership::{Members, identity},
 };
 
+/// `outpost dev` removes this file, since its seeds are always right.
 const FILE: &str = "members.json";
 /// The shortest time between two writes of the file.
 const MIN_INTERVAL: Duration = Duration::from_secs(1);

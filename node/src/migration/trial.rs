@@ -83,6 +83,15 @@ enum Verdict {
     Unreadable,
 }
 
+impl Subject {
+    /// Lets the module come to this node.
+    fn clear(&self) {
+        for problem in Problem::OF_TRIAL {
+            self.supervisor.problem_ends(problem, self.supervisor.module());
+        }
+    }
+}
+
 impl Trial {
     pub(crate) fn new(deps: &Deps, modules: &BTreeMap<ModuleName, Runnable>, limit: Duration) -> Self {
         let subject = |runnable: &Runnable| {
@@ -126,9 +135,7 @@ impl Trial {
                 }
             }
         }
-        for Subject { supervisor, .. } in &self.subjects {
-            supervisor.problem_ends(Problem::Unreadable, supervisor.module());
-        }
+        self.subjects.iter().for_each(Subject::clear);
     }
 
     /// Tries the shards of a module that were not read yet, up to the first one that fails.
@@ -154,7 +161,7 @@ impl Trial {
         }
         // While a shard looks for an owner, the problem keeps it away from this node.
         if verdict == Verdict::Readable {
-            subject.supervisor.problem_ends(Problem::Unreadable, module);
+            subject.clear();
         }
         verdict
     }
@@ -207,9 +214,10 @@ impl Trial {
             runs && *node != self.me && record.modules.contains_key(module) && !is_same_program(record, own)
         };
         if state.nodes.iter().any(is_heir) {
-            let text =
-                format!("the node is not ready, since it has yet to try the state of {shard}, whose owner is down");
-            subject.supervisor.problem_begins(Problem::Unreadable, module, &text);
+            let text = format!(
+                "the node is not ready, since it has yet to try the state of {shard}, whose owner it does not hear"
+            );
+            subject.supervisor.problem_begins(Problem::Untried, module, &text);
         }
     }
 

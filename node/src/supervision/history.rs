@@ -131,6 +131,7 @@ struct StallStats {
 pub(super) struct History {
     pub(super) tasks: BTreeMap<&'static str, Task>,
     pub(super) restarts: u64,
+    pub(super) failed_starts: u64,
     /// The module's last failure, with what followed.
     pub(super) last_failure: String,
     /// The last failure that no restart has followed. Its reporter repeats it while it lasts.
@@ -227,6 +228,7 @@ impl History {
         });
         admin::SupervisedModule {
             restarts: self.restarts,
+            failed_starts: self.failed_starts,
             last_error: self.last_failure.clone(),
             tasks: tasks.collect(),
             stalls: stalls.collect(),

@@ -302,7 +302,10 @@ impl Supervisor {
         self.present.store(record.problems.mask(), Ordering::Relaxed);
         let line = format!("{}: {}", problem.kind(), record.problems.line(problem).unwrap_or_default());
         if self.note_in(&mut record, now, Incident::ProblemBegan, problem.kind(), &line) {
-            tracing::error!(module = %shard, problem = problem.kind(), "{text}");
+            match problem {
+                Problem::Untried => tracing::info!(module = %shard, problem = problem.kind(), "{text}"),
+                _ => tracing::error!(module = %shard, problem = problem.kind(), "{text}"),
+            }
         }
     }
 
@@ -323,6 +326,11 @@ impl Supervisor {
                 tracing::info!(module = %self.module(), "{text}");
             }
         }
+    }
+
+    /// Returns whether the trial of this version keeps the module away from the node.
+    pub(crate) fn is_on_trial(&self) -> bool {
+        Problem::OF_TRIAL.into_iter().any(|problem| self.has_problem(problem))
     }
 
     /// Returns whether some shard has a problem.
@@ -393,7 +401,9 @@ impl Supervisor {
     pub(crate) fn start_failed(&self, shard: &ModuleName, error: &str) {
         let text = format!("{} can't start: {error}", subject(shard));
         self.note_failure(Incident::ModuleFailed, "", &text);
-        self.record().0.of(shard).failure = Some(clip(&text));
+        let (mut record, _) = self.record();
+        record.history.failed_starts += 1;
+        record.of(shard).failure = Some(clip(&text));
     }
 
     /// Counts a failure of the module, which is down now. Returns the pause before its restart.
@@ -496,8 +506,8 @@ impl Supervisor {
         let of_instances = failure.into_iter().chain(record.history.troubles(now));
         let of_instances = of_instances.chain(threadless).chain(stall).chain(misspelt).filter(|_| !hosted.is_empty());
         let mut texts: Vec<String> = record.problems.lines().chain(of_instances).collect();
-        let mut unreadable =
-            self.has_problem(Problem::Unreadable).then(|| "its version can't read the state".to_owned());
+        let verb = if self.has_problem(Problem::Unreadable) { "can't read" } else { "has yet to try" };
+        let mut trial = self.is_on_trial().then(|| format!("its version {verb} the state"));
         let mut problems = record.problems.kinds();
         // The module sorts before its shards, and so gets the texts.
         record.of(self.module());
@@ -506,7 +516,7 @@ impl Supervisor {
                 texts: std::mem::take(&mut texts),
                 problems: std::mem::take(&mut problems),
                 down: *down,
-                avoid: unreadable.take().or_else(|| escalation.is_avoided(now).then(|| avoided_for.clone())),
+                avoid: trial.take().or_else(|| escalation.is_avoided(now).then(|| avoided_for.clone())),
                 exhausted: escalation.is_exhausted(now, limit) && hosted.contains(&name),
             };
             (trouble != Trouble::default()).then(|| (name.clone(), trouble))

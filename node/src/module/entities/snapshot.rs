@@ -133,7 +133,8 @@ impl<T: EntityState> Table<T> {
     fn put(&self, record: Record) -> Result<(), String> {
         let key = Key::new(&record.key);
         let read = (!record.state.is_empty()).then(|| self.versions.read(record.version.into(), record.encoded()));
-        let read = read.transpose().map_err(|error| format!("can't read entity {key:?}: {error}"))?;
+        let remedy = "give new fields `#[serde(default)]`, or the state a new version";
+        let read = read.transpose().map_err(|error| format!("can't read entity {key:?}: {error}; {remedy}"))?;
         let Record { state, is_unsaved, reminders, answers, .. } = record;
         self.schedule.set(&key, &reminders);
         let mut entity = Entity::<T>::empty(key.clone(), true);
