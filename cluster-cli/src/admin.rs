@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use futures_util::TryStreamExt as _;
 use outpost_proto::admin::v1::{
-    Cluster, DescribeRequest, DescribeResponse, Event, EventsRequest, TrafficRequest, TrafficResponse, WatchRequest,
-    admin_client::AdminClient,
+    Cluster, DescribeRequest, DescribeResponse, Event, EventsRequest, TrafficRequest, TrafficResponse, TreeRequest,
+    TreeResponse, WatchRequest, admin_client::AdminClient,
 };
 use tonic::{Code, Response, Status, Streaming, service::interceptor::InterceptedService, transport::Channel};
 
@@ -66,6 +66,11 @@ impl Admin {
     /// Returns the counters of all nodes.
     pub(crate) async fn traffic(&self) -> Result<TrafficResponse, CliError> {
         self.ask("the question who calls whom", self.client().traffic(TrafficRequest {})).await
+    }
+
+    /// Returns the modules and tasks of all nodes.
+    pub(crate) async fn tree(&self) -> Result<TreeResponse, CliError> {
+        self.ask("the question for the tree", self.client().tree(TreeRequest {})).await
     }
 
     /// Returns the cluster as the node sees it now.

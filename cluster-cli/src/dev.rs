@@ -15,6 +15,7 @@ mod child;
 mod command;
 mod flags;
 mod fleet;
+mod folder;
 mod lines;
 mod ports;
 mod probe;
@@ -37,6 +38,7 @@ use builder::{Build, BuildEvent, Builder, Source};
 use child::{Child, ChildEvent};
 use flags::Flags;
 use fleet::{Action, Event, Fleet};
+use folder::{Folder, absolute};
 use futures_util::{Stream, StreamExt as _};
 use lines::Prefix;
 use outpost_identity::Role;
@@ -65,8 +67,8 @@ use crate::{
 pub(crate) async fn run(args: &DevArgs, out: &mut Output) -> Result<(), CliError> {
     let (source, arguments) = source(args).await?;
     let mut signals = Signals::listen().map_err(BadDev::Signals)?;
-    let dir = absolute(&args.dir)?;
-    let known = known_nodes(&dir);
+    let folder = Folder::open(&args.dir)?;
+    let dir = folder.path.clone();
     let trust = if args.plain { None } else { Some(Trust::open(&dir, &flags::cluster(&args.settings))?) };
     let mut builds = pin!(Builder::events(source, args.watch.then(|| dir.clone().into())).fuse());
     let operator = trust.as_ref().map(Trust::operator).transpose()?;
@@ -82,7 +84,7 @@ pub(crate) async fn run(args: &DevArgs, out: &mut Output) -> Result<(), CliError
     }
     let running = Processes::new(args, front).await?;
     let context = shell.context(front).await?;
-    shell.print_header(&build, front, &known, context.as_ref()).await?;
+    shell.print_header(&build, front, &folder.known_nodes, context.as_ref()).await?;
     match shell.run(running, build, builds, &mut signals).await? {
         exit::OK => Ok(()),
         exit::INTERRUPTED => Err(BadDev::Killed.into()),
@@ -99,22 +101,6 @@ async fn source(args: &DevArgs) -> Result<(Source, &[OsString]), BadDev> {
         }
         Some((program, _)) => Err(BadDev::BuiltAlready { program: program.display().to_string() }),
     }
-}
-
-fn absolute(dir: &Path) -> Result<String, BadDev> {
-    let folder = |error| BadDev::Folder { path: dir.to_owned(), error };
-    fs::create_dir_all(dir).map_err(folder)?;
-    let path = fs::canonicalize(dir).map_err(folder)?;
-    path.into_os_string().into_string().map_err(|path| BadDev::Path { path: path.into() })
-}
-
-/// Returns the nodes that have data in the folder from an earlier run.
-fn known_nodes(dir: &str) -> Vec<String> {
-    let entries = fs::read_dir(dir).into_iter().flatten().flatten();
-    let names = entries.filter_map(|entry| entry.file_name().into_string().ok());
-    let mut names: Vec<String> = names.filter(|name| name.starts_with("node-")).collect();
-    names.sort();
-    names
 }
 
 /// The certificates and keys of the cluster, in a folder beside the nodes' own.

@@ -14,7 +14,10 @@ use futures_util::stream::{self, Stream};
 use tempfile::TempDir;
 use tokio::time::sleep;
 
-use super::project::{self, Project};
+use super::{
+    folder,
+    project::{self, Project},
+};
 use crate::error::dev::BadDev;
 
 /// The time between two looks at the files.
@@ -119,7 +122,7 @@ impl Builder {
             return Ok(BuildEvent::Unchanged);
         }
         let failed = |error| BadDev::Copy { path: origin.clone(), error };
-        let copy = TempDir::with_prefix_in("build-", copies).map_err(failed)?;
+        let copy = TempDir::with_prefix_in(folder::BUILD, copies).map_err(failed)?;
         let build = Build { origin: origin.clone(), copy: Some(copy) };
         fs::copy(&origin, build.path()).map_err(failed)?;
         self.built = built;

@@ -1,7 +1,7 @@
 //! Decides what to do with the nodes after each event: a pure state machine.
 //!
 //! A new build is rolled out: one node stops, starts with that build, and is ready before the next one stops. If a node
-//! fails with it, all go back to the last build that has served.
+//! fails with it, or can't start a module, all go back to the last build that has served.
 
 use super::{command::Command, flags::name};
 use crate::{exit, text::count};
@@ -15,7 +15,7 @@ pub(super) enum Event {
     Probed {
         node: usize,
         run: u64,
-        ready: Result<(), String>,
+        ready: Result<Vec<FailedStart>, String>,
     },
     /// The end of stdin. No more commands can follow.
     StdinClosed,
@@ -31,6 +31,13 @@ pub(super) enum Event {
         node: usize,
         run: u64,
     },
+}
+
+/// A module that can't start on a node.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct FailedStart {
+    pub(super) node: usize,
+    pub(super) module: String,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -94,6 +101,8 @@ pub(super) struct Fleet {
     wanted: u64,
     /// The last build that all running nodes have served.
     good: Option<u64>,
+    /// A module that can't start with the wanted build, if there is no good build to go back to.
+    broken: Option<String>,
     /// Whether the user has been told that the nodes serve the wanted build.
     is_announced: bool,
 }
@@ -102,7 +111,16 @@ impl Fleet {
     /// Returns the state of a fleet that waits for its first build.
     pub(super) fn new(nodes: usize, is_watching: bool) -> Self {
         let nodes = (0..nodes).map(|_| Node { phase: Phase::AwaitsBuild, run: 0, build: 0 }).collect();
-        Self { nodes, ending: None, can_type: true, is_watching, wanted: 0, good: None, is_announced: false }
+        Self {
+            nodes,
+            ending: None,
+            can_type: true,
+            is_watching,
+            wanted: 0,
+            good: None,
+            broken: None,
+            is_announced: false,
+        }
     }
 
     /// Returns the build with which nodes start.
@@ -167,22 +185,37 @@ impl Fleet {
             return Vec::new();
         }
         self.wanted = build;
+        self.broken = None;
         self.is_announced = false;
         let waiting = self.those(|node| node.phase == Phase::AwaitsBuild);
         waiting.into_iter().flat_map(|node| self.start(node)).collect()
     }
 
-    fn probed(&mut self, node: usize, run: u64, ready: Result<(), String>) -> Vec<Action> {
+    fn probed(&mut self, node: usize, run: u64, ready: Result<Vec<FailedStart>, String>) -> Vec<Action> {
         let state = &mut self.nodes[node];
         if state.run != run || state.phase != Phase::Starting {
             return Vec::new();
         }
-        let Err(why) = ready else {
-            state.phase = Phase::Ready;
-            return Vec::new();
-        };
-        let said = Action::Say(format!("{} is not ready: {why}", name(node)));
-        vec![said, self.roll_back(node).unwrap_or(Action::Probe(node, run))]
+        match ready {
+            Ok(failures) => {
+                state.phase = Phase::Ready;
+                failures.into_iter().flat_map(|failure| self.failed_start(failure)).collect()
+            }
+            Err(why) => {
+                let said = Action::Say(format!("{} is not ready: {why}", name(node)));
+                vec![said, self.roll_back(node).unwrap_or(Action::Probe(node, run))]
+            }
+        }
+    }
+
+    fn failed_start(&mut self, FailedStart { node, module }: FailedStart) -> Vec<Action> {
+        if let Some(said) = self.roll_back(node) {
+            return vec![Action::Say(format!("`{module}` can't start on {}", name(node))), said];
+        }
+        if self.good.is_none() && self.nodes[node].build == self.wanted {
+            self.broken = Some(module);
+        }
+        Vec::new()
     }
 
     /// Takes the next step towards the wanted build.
@@ -199,8 +232,16 @@ impl Fleet {
         if let Some(outdated) = ready.iter().find(|node| self.nodes[**node].build != wanted) {
             actions.extend(self.stop(*outdated, true));
         } else if !std::mem::replace(&mut self.is_announced, true) {
-            self.good = Some(wanted);
-            actions.push(Action::Say(format!("build {wanted} is ready on {}", count(ready.len(), "node"))));
+            let nodes = count(ready.len(), "node");
+            actions.push(Action::Say(match &self.broken {
+                Some(module) => {
+                    format!("build {wanted} runs on {nodes}, but `{module}` can't start; `outpost status` says why")
+                }
+                None => {
+                    self.good = Some(wanted);
+                    format!("build {wanted} is ready on {nodes}")
+                }
+            }));
         }
         actions
     }
@@ -346,6 +387,12 @@ mod tests {
     }
 
     fn probed(fleet: &mut Fleet, node: usize, ready: Result<(), String>) -> Vec<Action> {
+        fleet.on_event(Event::Probed { node, run: fleet.nodes[node].run, ready: ready.map(|()| Vec::new()) })
+    }
+
+    /// Tells the fleet that `node` is ready, and that a module can't start on `failed`.
+    fn probed_with_failure(fleet: &mut Fleet, node: usize, failed: usize) -> Vec<Action> {
+        let ready = Ok(vec![FailedStart { node: failed, module: "cart".to_owned() }]);
         fleet.on_event(Event::Probed { node, run: fleet.nodes[node].run, ready })
     }
 
@@ -372,7 +419,11 @@ mod tests {
         assert_eq!(stopped(fleet.on_event(Event::Built(2))), [0]);
         assert_eq!(fleet.ready(), [2], "no client goes to a node that stops");
         assert_eq!(without_words(fleet.on_event(exited(0))), [Action::Start(0)]);
-        assert_eq!(fleet.on_event(Event::Probed { node: 0, run: 1, ready: Ok(()) }), [], "a probe of the run before");
+        assert_eq!(
+            fleet.on_event(Event::Probed { node: 0, run: 1, ready: Ok(Vec::new()) }),
+            [],
+            "a probe of the run before"
+        );
         assert_eq!(stopped(probed(&mut fleet, 0, Ok(()))), [2], "the killed node stays down");
         fleet.on_event(exited(2));
         assert!(fleet.needs(1));
@@ -395,6 +446,29 @@ mod tests {
             assert_eq!(fleet.wanted(), 1);
             assert_eq!(stopped(probed(&mut fleet, 1, Ok(()))), [0], "it had the failed build too");
         }
+    }
+
+    #[test]
+    fn build_whose_module_cannot_start_is_rolled_back() {
+        let mut fleet = serving(3, true);
+        fleet.on_event(Event::Built(2));
+        fleet.on_event(exited(0));
+        assert_eq!(stopped(probed_with_failure(&mut fleet, 0, 2)), [1], "that failure is the old build's");
+        fleet.on_event(exited(1));
+        assert_eq!(stopped(probed_with_failure(&mut fleet, 1, 0)), [0]);
+        assert_eq!(fleet.wanted(), 1);
+    }
+
+    #[test]
+    fn first_build_whose_module_cannot_start_is_nothing_to_go_back_to() {
+        let mut fleet = Fleet::new(1, true);
+        fleet.on_event(Event::Built(1));
+        let said = "build 1 runs on 1 node, but `cart` can't start; `outpost status` says why";
+        assert_eq!(probed_with_failure(&mut fleet, 0, 0), [Action::Say(said.to_owned())]);
+        fleet.on_event(Event::Built(2));
+        fleet.on_event(exited(0));
+        probed_with_failure(&mut fleet, 0, 0);
+        assert_eq!(fleet.wanted(), 2);
     }
 
     #[test]

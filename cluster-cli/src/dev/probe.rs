@@ -1,16 +1,17 @@
-//! Asks a node whether it is ready, as an orchestrator does. Then asks all nodes whether they know that.
+//! Asks a node whether it is ready, as an orchestrator does. Then asks all nodes whether they know that, and whether their
+//! modules start.
 
 use std::{io, net::SocketAddr, time::Duration};
 
 use futures_util::future::join_all;
-use outpost_proto::admin::v1::Cluster;
+use outpost_proto::admin::v1::{Cluster, SupervisedModule, TreeResponse};
 use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _},
     net::TcpStream,
     time::{sleep, timeout},
 };
 
-use super::flags::name;
+use super::{flags::name, fleet::FailedStart};
 use crate::{admin::Admin, connect::Target};
 
 /// The time that a node has to become ready.
@@ -23,7 +24,9 @@ const MAX_ANSWER: u64 = 16 << 10;
 
 /// Waits until the node with this `health.listen` is ready. `nodes` has the admin API of each node, in their order. The error is
 /// the last reason against it.
-pub(super) async fn ready(node: usize, health: SocketAddr, nodes: Vec<Target>) -> Result<(), String> {
+///
+/// Returns the modules that can't start. A node builds a module only when it is to host it, so any node may have one.
+pub(super) async fn ready(node: usize, health: SocketAddr, nodes: Vec<Target>) -> Result<Vec<FailedStart>, String> {
     let mut why = "it does not answer".to_owned();
     let asking = async {
         loop {
@@ -39,7 +42,21 @@ pub(super) async fn ready(node: usize, health: SocketAddr, nodes: Vec<Target>) -
             sleep(PAUSE).await;
         }
     };
-    timeout(LIMIT, asking).await.map_err(|_| why)
+    timeout(LIMIT, asking).await.map_err(|_| why)?;
+    let tree = async { Admin::at(nodes[node].clone()).await?.tree().await };
+    // A node that has ended meanwhile is reported as such.
+    Ok(tree.await.map(|tree| failed_starts(&tree, nodes.len())).unwrap_or_default())
+}
+
+/// Returns a module that can't start for each of the first `nodes` that has one.
+fn failed_starts(tree: &TreeResponse, nodes: usize) -> Vec<FailedStart> {
+    let has_failed = |module: &&SupervisedModule| module.failed_starts > 0 && module.state != "serving";
+    let of_node = |node| {
+        let modules = &tree.nodes.iter().find(|known| known.name == name(node))?.modules;
+        let module = modules.iter().find(has_failed)?;
+        Some(FailedStart { node, module: module.name.clone() })
+    };
+    (0..nodes).filter_map(of_node).collect()
 }
 
 /// Returns each node's view of the cluster. A node that is down has none.
@@ -77,13 +94,30 @@ async fn ask(health: SocketAddr) -> io::Result<String> {
 
 #[cfg(test)]
 mod tests {
-    use outpost_proto::admin::v1::ClusterNode;
+    use outpost_proto::admin::v1::{ClusterNode, SupervisedNode};
 
     use super::*;
 
     fn view(states: [&str; 3]) -> Option<Cluster> {
         let node = |index| ClusterNode { name: name(index), state: states[index].into(), ..ClusterNode::default() };
         Some(Cluster { nodes: (0..3).map(node).collect(), ..Cluster::default() })
+    }
+
+    #[test]
+    fn failed_start_counts_until_the_module_serves_on_that_node() {
+        let node = |index, state: &str, failed_starts| SupervisedNode {
+            name: name(index),
+            modules: vec![SupervisedModule {
+                name: "cart".into(),
+                state: state.into(),
+                failed_starts,
+                ..Default::default()
+            }],
+            ..SupervisedNode::default()
+        };
+        let tree =
+            TreeResponse { nodes: vec![node(0, "serving", 1), node(1, "elsewhere", 1), node(2, "elsewhere", 0)] };
+        assert_eq!(failed_starts(&tree, 4), [FailedStart { node: 1, module: "cart".into() }]);
     }
 
     #[test]

@@ -31,8 +31,10 @@ pub(crate) enum BadDev {
     NoPorts { from: u16 },
     #[error("can't listen on {address}: {error}; choose other ports with --base-port")]
     Listen { address: SocketAddr, error: io::Error },
-    #[error("can't make the folder {}: {error}", path.display())]
+    #[error("can't use the folder {}: {error}; name another with --dir", path.display())]
     Folder { path: PathBuf, error: io::Error },
+    #[error("`outpost dev` already runs with the data in {path}; end it, or name another folder with --dir")]
+    FolderInUse { path: String },
     #[error("the path {} is not UTF-8, and can't be a setting", path.display())]
     Path { path: PathBuf },
     #[error("can't listen for signals: {0}")]
@@ -54,6 +56,7 @@ impl BadDev {
             | Self::OnlyLibraries
             | Self::SeveralPrograms { .. }
             | Self::NoPorts { .. }
+            | Self::FolderInUse { .. }
             | Self::Path { .. } => exit::USAGE,
             Self::BuildFailed
             | Self::Listen { .. }

@@ -2,7 +2,7 @@
 
 use std::{io::IsTerminal as _, time::Duration};
 
-use outpost_proto::admin::v1::{SupervisedModule, SupervisedNode, SupervisedTask, TreeRequest, TreeResponse};
+use outpost_proto::admin::v1::{SupervisedModule, SupervisedNode, SupervisedTask, TreeResponse};
 use serde_json::json;
 
 use crate::{
@@ -28,7 +28,7 @@ pub(crate) async fn run(args: &TreeArgs, out: &mut Output) -> Result<(), CliErro
     let mut last = None;
     let mut closed = std::pin::pin!(output::closed());
     loop {
-        let tree = admin.ask("the question for the tree", admin.client().tree(TreeRequest {})).await?;
+        let tree = admin.tree().await?;
         let shown = render(tree, args);
         if last.as_ref() != Some(&shown) {
             let before = match (redraws, &last, args.output) {
@@ -89,6 +89,7 @@ fn node(node: &SupervisedNode, history: bool) -> Branch {
 fn module(module: &SupervisedModule, history: bool) -> Branch {
     let counts = [
         (module.restarts, "restart"),
+        (module.failed_starts, "failed start"),
         (module.panics, "panic"),
         (module.queued, "queued call"),
         (module.refused + module.shed, "refused call"),
