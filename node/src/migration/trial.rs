@@ -135,7 +135,9 @@ impl Trial {
                 }
             }
         }
-        self.subjects.iter().for_each(Subject::clear);
+        for subject in &self.subjects {
+            subject.clear();
+        }
     }
 
     /// Tries the shards of a module that were not read yet, up to the first one that fails.
