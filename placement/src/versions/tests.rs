@@ -200,6 +200,25 @@ fn service_with_state_cannot_be_in_two_modules() {
 }
 
 #[test]
+fn module_cannot_cease_to_be_durable_in_a_rollout() {
+    let program = |uses_store| {
+        let (mut record, _) = record(1, "1.0.0", &[]);
+        let state = if uses_store { StateClass::Durable } else { StateClass::Ephemeral };
+        let declared = ModuleDeclaration { state, uses_store, interface: None, ..record.modules[&named("m")].clone() };
+        record.modules = BTreeMap::from([(named("m"), declared)]).into();
+        record
+    };
+    let misfit = |others: [bool; 2], own| {
+        let mut state = State::default();
+        state.nodes.extend([node("a"), node("b")].into_iter().zip(others.map(program)));
+        Versions::default().misfit(&state, &node("c"), &program(own), &BTreeMap::new())
+    };
+    assert!(misfit([true, true], false).unwrap().starts_with("m: it is not durable here"));
+    assert_eq!(misfit([false, false], true), None);
+    assert_eq!(misfit([true, false], false), None, "the rollout that makes it durable is not done");
+}
+
+#[test]
 fn registration_without_full_comparison_is_refused() {
     let one = descriptors(&["Do"], Type::String);
     let two = descriptors(&["Do"], Type::Bytes);
