@@ -36,6 +36,7 @@ use std::{
 
 use builder::{Build, BuildEvent, Builder, Source};
 use child::{Child, ChildEvent};
+use command::Command;
 use flags::Flags;
 use fleet::{Action, Event, Fleet};
 use folder::{Folder, absolute};
@@ -43,6 +44,7 @@ use futures_util::{Stream, StreamExt as _};
 use lines::Prefix;
 use outpost_identity::Role;
 use ports::Block;
+use probe::Probe;
 use project::Project;
 use tokio::{
     io::{AsyncBufReadExt as _, BufReader},
@@ -68,23 +70,26 @@ pub(crate) async fn run(args: &DevArgs, out: &mut Output) -> Result<(), CliError
     let (source, arguments) = source(args).await?;
     let mut signals = Signals::listen().map_err(BadDev::Signals)?;
     let folder = Folder::open(&args.dir)?;
-    let dir = folder.path.clone();
-    let trust = if args.plain { None } else { Some(Trust::open(&dir, &flags::cluster(&args.settings))?) };
+    let dir = &folder.path;
+    let trust = if args.plain { None } else { Some(Trust::open(dir, &flags::cluster(&args.settings))?) };
     let mut builds = pin!(Builder::events(source, args.watch.then(|| dir.clone().into())).fuse());
     let operator = trust.as_ref().map(Trust::operator).transpose()?;
-    let mut shell = Shell { args, arguments, dir, trust, operator, ports: Vec::new(), claims: Vec::new(), out };
+    let stdin = Some(BufReader::new(tokio::io::stdin()).lines());
+    let mut shell =
+        Shell { args, arguments, folder, stdin, trust, operator, ports: Vec::new(), claims: Vec::new(), out };
     let build = tokio::select! {
         biased;
         () = signals.any() => return Ok(()),
         build = shell.first_build(&mut builds) => build?,
     };
+    let Some(build) = build else { return Ok(()) };
     let front = shell.claim_ports("the cluster", args.base_port).await?;
     while shell.ports.len() < args.nodes.into() {
         shell.next_ports(front).await?;
     }
     let running = Processes::new(args, front).await?;
     let context = shell.context(front).await?;
-    shell.print_header(&build, front, &folder.known_nodes, context.as_ref()).await?;
+    shell.print_header(&build, front, context.as_ref()).await?;
     match shell.run(running, build, builds, &mut signals).await? {
         exit::OK => Ok(()),
         exit::INTERRUPTED => Err(BadDev::Killed.into()),
@@ -140,7 +145,8 @@ struct Shell<'a> {
     args: &'a DevArgs,
     /// The user's arguments for the program.
     arguments: &'a [OsString],
-    dir: String,
+    folder: Folder,
+    stdin: Stdin,
     trust: Option<Trust>,
     /// The credentials of the user, if the cluster has certificates.
     operator: Option<Files>,
@@ -151,16 +157,32 @@ struct Shell<'a> {
 }
 
 impl Shell<'_> {
-    /// Waits for a build that succeeds. Only a watcher goes on after one that has failed.
-    async fn first_build(&mut self, builds: &mut (impl Stream<Item = BuildEvent> + Unpin)) -> Result<Build, CliError> {
+    /// Waits for a build that succeeds. Only a watcher goes on after one that has failed. Returns `None` if the user quits then.
+    async fn first_build(
+        &mut self,
+        builds: &mut (impl Stream<Item = BuildEvent> + Unpin),
+    ) -> Result<Option<Build>, CliError> {
+        // Until a build fails, what a script types waits for the nodes.
+        let mut has_failed = false;
         loop {
-            match builds.next().await.ok_or(BadDev::BuildFailed)? {
+            let event = tokio::select! {
+                event = builds.next() => event.ok_or(BadDev::BuildFailed)?,
+                Some(line) = typed(&mut self.stdin), if has_failed => {
+                    if matches!(command::parse(&line), Ok(Some(Command::Quit))) {
+                        return Ok(None);
+                    }
+                    self.say("no node runs before a build succeeds; `q` quits").await?;
+                    continue;
+                }
+            };
+            has_failed = matches!(event, BuildEvent::Failed(_));
+            match event {
                 BuildEvent::Failed(error) if !self.args.watch || error.exit_code() == exit::USAGE => {
                     return Err(error.into());
                 }
                 event => {
                     if let Some(build) = self.tell(event).await? {
-                        return Ok(build);
+                        return Ok(Some(build));
                     }
                 }
             }
@@ -213,12 +235,12 @@ impl Shell<'_> {
         &mut self,
         build: &Build,
         front: Block,
-        known: &[String],
         context: Option<&LocalContext>,
     ) -> Result<(), CliError> {
         let nodes = count(self.ports.len(), "node");
+        let known = &self.folder.known_nodes;
         let state = if known.is_empty() { "new" } else { "from an earlier run; remove the folder to begin anew" };
-        let mut lines = vec![format!("{nodes} of {}; data in {} ({state})", build.origin.display(), self.dir)];
+        let mut lines = vec![format!("{nodes} of {}; data in {} ({state})", build.origin.display(), self.folder.path)];
         lines.push(format!("any     clients {}  operators {}", front.ingress(), front.admin()));
         for (index, block) in self.ports.iter().enumerate() {
             let [ingress, admin, cluster] = [block.ingress(), block.admin(), block.cluster()];
@@ -232,11 +254,11 @@ impl Shell<'_> {
                  type `add` for each, or run with --nodes {}. For a new cluster, remove {}",
                 others.join(", "),
                 others.iter().filter_map(|name| name.strip_prefix("node-")?.parse::<u16>().ok()).max().unwrap_or_default(),
-                self.dir
+                self.folder.path
             ));
         }
         if self.trust.is_some() {
-            lines.push(format!("nodes and operators need certificates, which are in {}/trust", self.dir));
+            lines.push(format!("nodes and operators need certificates, which are in {}/trust", self.folder.path));
         }
         lines.push("in another terminal in this folder: outpost status, outpost move MODULE --to NODE".to_owned());
         lines.extend(context.map(|context| format!("in other folders: export OUTPOST_CONTEXT={}", context.name)));
@@ -255,7 +277,6 @@ impl Shell<'_> {
         mut builds: impl Stream<Item = BuildEvent> + Unpin,
         signals: &mut Signals,
     ) -> Result<u8, CliError> {
-        let mut stdin = Some(BufReader::new(tokio::io::stdin()).lines());
         let built = running.add(build);
         let mut actions = VecDeque::from(running.fleet.on_event(built));
         loop {
@@ -281,7 +302,7 @@ impl Shell<'_> {
                     None => continue,
                 },
                 () = signals.any() => Event::Interrupt,
-                line = typed(&mut stdin) => match line.as_deref().map(command::parse) {
+                line = typed(&mut self.stdin) => match line.as_deref().map(command::parse) {
                     Some(Ok(None)) => continue,
                     Some(Ok(Some(command))) => Event::Typed(command),
                     Some(Err(error)) => {
@@ -289,7 +310,7 @@ impl Shell<'_> {
                         continue;
                     }
                     None => {
-                        stdin = None;
+                        self.stdin = None;
                         Event::StdinClosed
                     }
                 },
@@ -324,7 +345,8 @@ impl Shell<'_> {
                 if let Some(health) = self.ports.get(node).map(|ports| ports.health()) {
                     let way = self.operator.clone().map_or(Security::Plain, Security::Certificate);
                     let nodes = self.ports.iter().map(|ports| Target::local(ports.admin().port(), &way));
-                    let ready = probe::ready(node, health, nodes.collect::<Result<_, _>>()?);
+                    let nodes = nodes.collect::<Result<_, _>>()?;
+                    let ready = Probe { node, health, nodes, same_build: running.fleet.same_build(node) }.ready();
                     running.waits.spawn(async move { Event::Probed { node, run, ready: ready.await } });
                 }
             }
@@ -358,7 +380,7 @@ impl Shell<'_> {
     }
 
     fn program_of(&self, node: usize, build: &Build) -> Result<child::Program, CliError> {
-        let data_dir = flags::data_dir(&self.dir, node);
+        let data_dir = flags::data_dir(&self.folder.path, node);
         fs::create_dir_all(&data_dir).map_err(|error| BadDev::Folder { path: data_dir.clone().into(), error })?;
         if let Some(trust) = &self.trust {
             trust.issue(Role::Node(flags::name(node)))?;
@@ -367,13 +389,18 @@ impl Shell<'_> {
             node,
             trust: self.trust.as_ref().map(|trust| trust.folder.as_str()),
             ports: &self.ports,
-            dir: &self.dir,
+            dir: &self.folder.path,
             // Nodes that are added later join the existing cluster.
             begin_with: usize::from(self.args.nodes),
             settings: &self.args.settings,
         };
         let arguments = flags.arguments().into_iter().map(Into::into).chain(self.arguments.iter().cloned());
-        Ok(child::Program { path: build.path(), arguments: arguments.collect(), colours: colours() })
+        Ok(child::Program {
+            path: build.path(),
+            arguments: arguments.collect(),
+            colours: colours(),
+            lock: self.folder.lock()?,
+        })
     }
 
     async fn say(&mut self, text: &str) -> Result<(), CliError> {
@@ -450,8 +477,11 @@ impl Processes {
     }
 }
 
+/// The lines that the user types. `None` once they have ended.
+type Stdin = Option<tokio::io::Lines<BufReader<tokio::io::Stdin>>>;
+
 /// Reads a typed line. Returns `None` at the end of stdin.
-async fn typed(stdin: &mut Option<tokio::io::Lines<BufReader<tokio::io::Stdin>>>) -> Option<String> {
+async fn typed(stdin: &mut Stdin) -> Option<String> {
     match stdin {
         Some(lines) => lines.next_line().await.ok().flatten(),
         None => pending().await,

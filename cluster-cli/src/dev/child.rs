@@ -2,6 +2,7 @@
 
 use std::{
     ffi::OsString,
+    fs::File,
     io,
     os::unix::process::ExitStatusExt as _,
     path::PathBuf,
@@ -30,6 +31,8 @@ pub(super) struct Program {
     pub(super) arguments: Vec<OsString>,
     /// Whether the node colours its log although it writes to a pipe.
     pub(super) colours: bool,
+    /// The lock of the cluster's folder, an empty file. The node holds it as its stdin, also if this tool is killed.
+    pub(super) lock: File,
 }
 
 #[derive(Debug)]
@@ -53,7 +56,7 @@ impl Child {
         tasks: &mut JoinSet<()>,
     ) -> io::Result<Self> {
         let mut command = Command::new(&program.path);
-        command.args(&program.arguments).stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
+        command.args(&program.arguments).stdin(program.lock.try_clone()?).stdout(Stdio::piped()).stderr(Stdio::piped());
         // These variables are for the operator's tool. An application would take them for settings.
         for name in ["OUTPOST_NODE", "OUTPOST_CONTEXT", "OUTPOST_CONTEXTS", "OUTPOST_TOKEN_FILE"] {
             command.env_remove(name);

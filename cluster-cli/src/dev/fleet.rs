@@ -144,6 +144,11 @@ impl Fleet {
         if ready.is_empty() { self.those(|node| node.phase == Phase::Starting) } else { ready }
     }
 
+    /// Returns the nodes that were last started with the build of this one.
+    pub(super) fn same_build(&self, node: usize) -> Vec<usize> {
+        self.those(|other| other.build == self.nodes[node].build)
+    }
+
     fn those(&self, fits: impl Fn(&Node) -> bool) -> Vec<usize> {
         (0..self.nodes.len()).filter(|node| fits(&self.nodes[*node])).collect()
     }

@@ -18,7 +18,7 @@ pub(super) struct Folder {
     pub(super) path: String,
     /// The nodes that have data from an earlier run.
     pub(super) known_nodes: Vec<String>,
-    _lock: File,
+    lock: File,
 }
 
 impl Folder {
@@ -26,7 +26,7 @@ impl Folder {
     pub(super) fn open(dir: &Path) -> Result<Self, BadDev> {
         let path = absolute(dir)?;
         let failed = |error| BadDev::Folder { path: dir.to_owned(), error };
-        let lock = File::create(dir.join("lock")).map_err(failed)?;
+        let lock = File::options().read(true).append(true).create(true).open(dir.join("lock")).map_err(failed)?;
         match lock.try_lock() {
             Ok(()) => {}
             Err(TryLockError::WouldBlock) => return Err(BadDev::FolderInUse { path }),
@@ -40,7 +40,12 @@ impl Folder {
         for node in &known_nodes {
             forget_addresses(&dir.join(node)).map_err(failed)?;
         }
-        Ok(Self { path, known_nodes, _lock: lock })
+        Ok(Self { path, known_nodes, lock })
+    }
+
+    /// Returns another handle to the lock. The folder is free when all of them are closed.
+    pub(super) fn lock(&self) -> Result<File, BadDev> {
+        self.lock.try_clone().map_err(|error| BadDev::Folder { path: self.path.clone().into(), error })
     }
 }
 

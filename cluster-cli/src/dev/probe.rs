@@ -4,7 +4,7 @@
 use std::{io, net::SocketAddr, time::Duration};
 
 use futures_util::future::join_all;
-use outpost_proto::admin::v1::{Cluster, SupervisedModule, TreeResponse};
+use outpost_proto::admin::v1::{Cluster, ClusterModule, SupervisedModule, TreeResponse};
 use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _},
     net::TcpStream,
@@ -19,44 +19,78 @@ const LIMIT: Duration = Duration::from_secs(20);
 /// The time that a node has to tell its view. A frozen one must not hold the others up.
 const VIEW_LIMIT: Duration = Duration::from_secs(2);
 const PAUSE: Duration = Duration::from_millis(50);
+const NO_ANSWER: &str = "it does not answer";
 /// The most bytes of an answer.
 const MAX_ANSWER: u64 = 16 << 10;
 
-/// Waits until the node with this `health.listen` is ready. `nodes` has the admin API of each node, in their order. The error is
-/// the last reason against it.
-///
-/// Returns the modules that can't start. A node builds a module only when it is to host it, so any node may have one.
-pub(super) async fn ready(node: usize, health: SocketAddr, nodes: Vec<Target>) -> Result<Vec<FailedStart>, String> {
-    let mut why = "it does not answer".to_owned();
-    let asking = async {
-        loop {
-            let answer = ask(health).await.unwrap_or_default();
-            match answer.split_once("\r\n\r\n") {
-                Some((head, _)) if head.split(' ').nth(1) == Some("200") => match doubt(node, &views(&nodes).await) {
-                    Some(doubt) => why = doubt,
-                    None => return,
-                },
-                Some((_, body)) => why = body.trim().to_owned(),
-                None => {}
-            }
-            sleep(PAUSE).await;
-        }
-    };
-    timeout(LIMIT, asking).await.map_err(|_| why)?;
-    let tree = async { Admin::at(nodes[node].clone()).await?.tree().await };
-    // A node that has ended meanwhile is reported as such.
-    Ok(tree.await.map(|tree| failed_starts(&tree, nodes.len())).unwrap_or_default())
+/// The question whether a node is ready.
+pub(super) struct Probe {
+    pub(super) node: usize,
+    /// The node's `health.listen`.
+    pub(super) health: SocketAddr,
+    /// The admin API of each node, in their order.
+    pub(super) nodes: Vec<Target>,
+    /// The nodes with the same build. A node builds a module only when it is to host it, so any of them may show a fault.
+    pub(super) same_build: Vec<usize>,
 }
 
-/// Returns a module that can't start for each of the first `nodes` that has one.
-fn failed_starts(tree: &TreeResponse, nodes: usize) -> Vec<FailedStart> {
+impl Probe {
+    /// Waits until the node is ready, and returns the modules that can't start. The error is the last reason against it.
+    pub(super) async fn ready(self) -> Result<Vec<FailedStart>, String> {
+        let mut why = NO_ANSWER.to_owned();
+        let asking = async {
+            loop {
+                match self.look().await {
+                    Ok(failures) => return failures,
+                    Err(reason) => why = reason,
+                }
+                sleep(PAUSE).await;
+            }
+        };
+        timeout(LIMIT, asking).await.map_err(|_| why)
+    }
+
+    async fn look(&self) -> Result<Vec<FailedStart>, String> {
+        let answer = ask(self.health).await.unwrap_or_default();
+        let (head, body) = answer.split_once("\r\n\r\n").ok_or(NO_ANSWER)?;
+        if head.split(' ').nth(1) != Some("200") {
+            return Err(body.trim().to_owned());
+        }
+        let views = views(&self.nodes).await;
+        if let Some(doubt) = doubt(self.node, &views) {
+            return Err(doubt);
+        }
+        let tree = async { Admin::at(self.nodes[self.node].clone()).await?.tree().await };
+        let failures = failed_starts(&tree.await.map_err(|error| error.to_string())?, &self.same_build);
+        match views[self.node].as_ref().and_then(|view| still_starting(view, &self.same_build)) {
+            Some(module) if failures.is_empty() => Err(format!("`{module}` is still starting")),
+            _ => Ok(failures),
+        }
+    }
+}
+
+/// Returns a module that can't start for each of these nodes that has one.
+fn failed_starts(tree: &TreeResponse, nodes: &[usize]) -> Vec<FailedStart> {
     let has_failed = |module: &&SupervisedModule| module.failed_starts > 0 && module.state != "serving";
-    let of_node = |node| {
+    let of_node = |&node| {
         let modules = &tree.nodes.iter().find(|known| known.name == name(node))?.modules;
         let module = modules.iter().find(has_failed)?;
         Some(FailedStart { node, module: module.name.clone() })
     };
-    (0..nodes).filter_map(of_node).collect()
+    nodes.iter().filter_map(of_node).collect()
+}
+
+/// Returns a module that starts on one of these nodes, or is about to get a node.
+fn still_starting<'a>(view: &'a Cluster, nodes: &[usize]) -> Option<&'a str> {
+    let is_starting = |module: &&ClusterModule| match module.state.as_str() {
+        "starting" => module.hosts.iter().any(|host| nodes.iter().any(|node| name(*node) == host.node)),
+        "unplaced" => module.problems.is_empty() && !matches!(module.kind.as_str(), "pool" | "external"),
+        _ => false,
+    };
+    // A sharded module mixes the state of one shard with the hosts of all.
+    let whole = view.modules.iter().filter(|module| module.shards.is_empty());
+    let shards = view.modules.iter().flat_map(|module| &module.shards);
+    whole.chain(shards).find(is_starting).map(|module| module.name.as_str())
 }
 
 /// Returns each node's view of the cluster. A node that is down has none.
@@ -94,13 +128,30 @@ async fn ask(health: SocketAddr) -> io::Result<String> {
 
 #[cfg(test)]
 mod tests {
-    use outpost_proto::admin::v1::{ClusterNode, SupervisedNode};
+    use outpost_proto::admin::v1::{ClusterNode, ModuleHost, SupervisedNode};
 
     use super::*;
 
     fn view(states: [&str; 3]) -> Option<Cluster> {
         let node = |index| ClusterNode { name: name(index), state: states[index].into(), ..ClusterNode::default() };
         Some(Cluster { nodes: (0..3).map(node).collect(), ..Cluster::default() })
+    }
+
+    #[test]
+    fn probe_waits_only_for_modules_whose_start_says_something_about_the_build() {
+        let waits = |state: &str, problems: &[&str], nodes: &[usize]| {
+            let module = ClusterModule {
+                state: state.into(),
+                hosts: vec![ModuleHost { node: name(1), ..ModuleHost::default() }],
+                problems: problems.iter().map(ToString::to_string).collect(),
+                ..ClusterModule::default()
+            };
+            still_starting(&Cluster { modules: vec![module], ..Cluster::default() }, nodes).is_some()
+        };
+        assert!(waits("starting", &[], &[0, 1]));
+        assert!(!waits("starting", &[], &[0]), "another build starts it");
+        assert!(waits("unplaced", &[], &[0]));
+        assert!(!waits("unplaced", &["no node has a GPU"], &[0]));
     }
 
     #[test]
@@ -117,7 +168,7 @@ mod tests {
         };
         let tree =
             TreeResponse { nodes: vec![node(0, "serving", 1), node(1, "elsewhere", 1), node(2, "elsewhere", 0)] };
-        assert_eq!(failed_starts(&tree, 4), [FailedStart { node: 1, module: "cart".into() }]);
+        assert_eq!(failed_starts(&tree, &[0, 1, 2, 3]), [FailedStart { node: 1, module: "cart".into() }]);
     }
 
     #[test]

@@ -33,7 +33,10 @@ pub(crate) enum BadDev {
     Listen { address: SocketAddr, error: io::Error },
     #[error("can't use the folder {}: {error}; name another with --dir", path.display())]
     Folder { path: PathBuf, error: io::Error },
-    #[error("`outpost dev` already runs with the data in {path}; end it, or name another folder with --dir")]
+    #[error(
+        "`outpost dev` already runs with the data in {path}; end it, or name another folder with --dir\n  \
+         if it was killed, end its nodes: pkill -f '{path}/node-'"
+    )]
     FolderInUse { path: String },
     #[error("the path {} is not UTF-8, and can't be a setting", path.display())]
     Path { path: PathBuf },

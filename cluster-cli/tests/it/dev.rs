@@ -222,6 +222,30 @@ async fn dev_skips_used_ports_and_reuses_earlier_data() {
 }
 
 #[tokio::test]
+async fn node_of_a_killed_tool_keeps_the_folder_taken() {
+    let mut dev = Dev::start(APPLICATION, &["--nodes", "1"]);
+    let pid = dev.pid("node-1").await;
+    dev.child.kill().await.unwrap();
+    let again = outpost(&["dev", "--dir", "data", "--", "./application"]).current_dir(&*dev.dir).spawn().unwrap();
+    let refused = ran(again).await;
+    Command::new("kill").args(["-KILL", &pid]).status().await.unwrap();
+    assert!(refused.failed(2).contains("if it was killed, end its nodes: pkill"));
+}
+
+#[tokio::test]
+async fn watcher_quits_although_no_build_has_succeeded() {
+    let project = tempfile::tempdir().unwrap();
+    let manifest = "package = { name = 'app', edition = '2024' }\nbin = [{ name = 'app', path = 'main.rs' }]";
+    fs::write(project.path().join("Cargo.toml"), manifest).unwrap();
+    fs::write(project.path().join("main.rs"), "broken").unwrap();
+    let mut command = outpost(&["dev", "--watch", "--plain"]);
+    let mut child = command.current_dir(&project).env_remove("CARGO_TARGET_DIR").stdin(Stdio::piped()).spawn().unwrap();
+    child.stdin.take().unwrap().write_all(b"q\n").await.unwrap();
+    let ran = ran(child).await;
+    assert!(ran.code == Some(0) && ran.out.contains("the build failed"), "{ran:?}");
+}
+
+#[tokio::test]
 async fn missing_program_is_reported_before_any_start() {
     let err = ran(outpost(&["dev", "--", "target/release/no-shop"]).spawn().unwrap()).await.failed(2);
     assert!(err.contains("there is no program target/release/no-shop; build it: cargo build --release -p no-shop"));
