@@ -113,10 +113,11 @@ async fn bridge(network: &Network, scene: &Scene, span: Duration) {
     let name = scene.fleet.node(source).name.clone();
     scene.home(shared, PROMISED, |owner| owner != name).await;
     let taken_over = cut.elapsed();
-    sleep(span.saturating_sub(taken_over)).await;
+    // These calls count towards the span. After it, they could make a short cut outlast the deadline of the calls that wait.
+    callers.more(200, LIMIT).await;
+    sleep(span.saturating_sub(cut.elapsed())).await;
     let view = scene.fleet.until(shared, "a leader", ELECTION, |view| !view.leader.is_empty()).await;
     let elections = view.term - term;
-    callers.more(200, LIMIT).await;
     network.heal();
     let healed = Instant::now();
     for at in 0..count {
