@@ -33,7 +33,7 @@ impl Folder {
             Err(TryLockError::Error(error)) => return Err(failed(error)),
         }
         for build in names(dir, BUILD) {
-            // What stays only takes room.
+            // This ignores a failure, since an old copy only takes room.
             fs::remove_dir_all(dir.join(build)).ok();
         }
         let known_nodes = names(dir, "node-");
