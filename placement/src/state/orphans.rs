@@ -1,6 +1,7 @@
 //! Notes the state that a new version of the program no longer uses: its module is gone, renamed, or not durable any more.
 //!
-//! That may be what the developer wants, so nothing is refused, and nothing is deleted. But it must not go unseen.
+//! The developer may want that, so the cluster only reports it, and deletes nothing. `versions.rs` refuses a rollout in which
+//! two states would serve at once.
 
 use outpost_proto::id::{ModuleName, Timestamp};
 use serde::{Deserialize, Serialize};
