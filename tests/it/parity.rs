@@ -537,8 +537,15 @@ async fn deadline_ends_the_call_for_caller_and_module() {
 async fn a_stream_that_never_pauses_ends_at_its_deadline() {
     everywhere(async |fixture| {
         let endless = Ask { count: u32::MAX, payload: Vec::new(), ..ask(Deed::Unspecified) };
-        let request = within(endless, Duration::from_millis(500));
-        let mut answers = fixture.kinds.server_stream(request).await.unwrap().into_inner();
+        let mut limit = Duration::from_millis(500);
+        let mut answers = loop {
+            match fixture.kinds.server_stream(within(endless.clone(), limit)).await {
+                Ok(answers) => break answers.into_inner(),
+                // All nodes share this thread, and the stream keeps it busy. So the deadline may pass before the headers arrive.
+                Err(late) if matches!(late.code(), Code::DeadlineExceeded | Code::Cancelled) => limit *= 2,
+                Err(status) => panic!("{status:?}"),
+            }
+        };
         let status = loop {
             if let Err(status) = answers.next().await.unwrap() {
                 break status;

@@ -95,7 +95,8 @@ impl Load {
     /// Waits until the calls so far show a fact.
     pub async fn until(&self, what: &str, holds: impl Fn(&[Call]) -> bool) {
         until(what, async || {
-            let calls = self.so_far();
+            // A copy of all calls would hold up the clients on this thread.
+            let calls = self.calls.lock().unwrap_or_else(PoisonError::into_inner);
             if holds(&calls) { Ok(()) } else { Err(format!("{} calls have ended", calls.len())) }
         })
         .await;
