@@ -327,6 +327,9 @@ mod tests {
         let missed = "cart is on node-1, not on node-2".to_owned();
         assert_eq!(wait(10, goal(false)).on_cluster(&here), Progress::Quiet(missed.clone()));
         assert_eq!(wait(10, goal(true)).on_cluster(&here), Progress::Going(missed));
+
+        let both = cluster(10, vec![module("cart", "serving", 2, "", &[("node-1", "serving"), ("node-2", "serving")])]);
+        assert_eq!(miss(&both, &target).unwrap(), "cart is on node-1, node-2, not only on node-2");
     }
 
     #[test]
