@@ -45,6 +45,7 @@ python3 -B "$root/tests/tutorial.py" "$root/docs/tutorial.md"
 
 cd visits
 cargo fmt --check
+python3 -B "$root/tests/mishaps.py"
 sed -i 's/counter: CounterHandle) ->/counter: CounterHandle, _: String) ->/' src/greeter.rs
 (cargo build 2>&1 || true) | grep -F "\`String\` can't be a parameter"
 # A program has one libsqlite3-sys, so cargo must find a version that suits both users, with the newest releases of all crates.

@@ -18,6 +18,7 @@ import time
 import urllib.request
 from pathlib import Path
 
+BLOCK = re.compile(r"^```(\w+).*?\n(.*?)^```", re.DOTALL | re.MULTILINE)
 SERVERS = ("cargo run", "outpost dev")
 # The seconds that the first build may take.
 LIMIT = 1800
@@ -60,6 +61,7 @@ class Client(threading.Thread):
 
     def __init__(self):
         super().__init__(daemon=True)
+        self.before = self.call("Get")
         self.answered = 0
         self.failures = []
         self.is_wanted = True
@@ -69,7 +71,7 @@ class Client(threading.Thread):
     def call(method):
         url = f"http://127.0.0.1:7000/app.v1.Counter/{method}"
         request = urllib.request.Request(url, b'{"name": "load"}', {"content-type": "application/json"})
-        return json.load(urllib.request.urlopen(request, timeout=60))["value"]
+        return json.load(urllib.request.urlopen(request, timeout=60)).get("value", 0)
 
     def run(self):
         while self.is_wanted:
@@ -83,8 +85,8 @@ class Client(threading.Thread):
     def finish(self):
         self.is_wanted = False
         self.join()
-        count = self.call("Get")
-        print(f"{self.answered} calls were answered, {len(self.failures)} failed in the crash, and the count is {count}")
+        count = self.call("Get") - self.before
+        print(f"{self.answered} calls were answered, {len(self.failures)} failed, and the count is {count}")
         assert self.answered <= count <= self.answered + len(self.failures)
 
 
@@ -153,12 +155,13 @@ class Reader:
         Path(block.splitlines()[0].removeprefix("// ")).write_text(block)
 
 
-reader = Reader()
-try:
-    for kind, block in re.findall(r"^```(\w+).*?\n(.*?)^```", Path(sys.argv[1]).read_text(), re.DOTALL | re.MULTILINE):
-        getattr(reader, kind)(block)
-except BaseException:
-    if reader.terminal:
-        print("the first terminal:\n" + "".join(reader.terminal.seen[-150:]), file=sys.stderr)
-        reader.terminal.end()
-    raise
+if __name__ == "__main__":
+    reader = Reader()
+    try:
+        for kind, block in BLOCK.findall(Path(sys.argv[1]).read_text()):
+            getattr(reader, kind)(block)
+    except BaseException:
+        if reader.terminal:
+            print("the first terminal:\n" + "".join(reader.terminal.seen[-150:]), file=sys.stderr)
+            reader.terminal.end()
+        raise
