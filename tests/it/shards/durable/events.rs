@@ -318,8 +318,11 @@ async fn shard_that_is_down_delays_no_call_for_another_shard() {
     post.sources = post.cluster.handle("n1");
     // Each shard of the source has more keys for the shard that is down than it makes calls at a time.
     let keys: Vec<String> = (0..1200).map(|key| key.to_string()).collect();
-    let sent = keys.iter().map(|key| post.sources.publish(Batch { is_one_way: true, ..notes(key, 1) }));
-    assert!(join_all(sent).await.iter().all(Result::is_ok));
+    // On a busy machine, the last of 1,200 writes at once would outlast `store.timeout`.
+    for keys in keys.chunks(100) {
+        let sent = keys.iter().map(|key| post.sources.publish(Batch { is_one_way: true, ..notes(key, 1) }));
+        futures_util::future::try_join_all(sent).await.unwrap();
+    }
     let stuck = keys.iter().filter(|key| sink.shard_of(*key).name == "sink/0").count() as u64;
     let others_pass = async || {
         let Backlog { waiting, error, .. } = post.backlog("/post.v1.Sink/Take").await;
