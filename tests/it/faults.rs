@@ -243,8 +243,8 @@ async fn frozen(leads: bool) {
     sleep(SECOND).await;
     fleet.thaw(lost);
     fleet.settled(lost, 3, START).await;
-    // The node that woke passes calls on. It has fifty clients, so a few calls of each are enough.
-    load.more(3).await;
+    // The node that woke passes calls on.
+    load.more(50).await;
     calls.extend(load.finish().await);
 
     let kinds = of(&calls, "kinds");
