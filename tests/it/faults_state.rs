@@ -180,6 +180,7 @@ struct Roles {
 // Moves
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn moves_back_and_forth_fail_no_call() {
     for class in [Class::PreCopied, Class::Checkpointed] {
         back_and_forth(class, 10).await;

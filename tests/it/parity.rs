@@ -545,6 +545,7 @@ async fn a_stream_that_never_pauses_ends_at_its_deadline() {
                 Err(late) if matches!(late.code(), Code::DeadlineExceeded | Code::Cancelled) => limit *= 2,
                 Err(status) => panic!("{status:?}"),
             }
+            assert!(limit <= Duration::from_secs(4), "the stream holds its own headers back");
         };
         let status = loop {
             if let Err(status) = answers.next().await.unwrap() {

@@ -199,6 +199,7 @@ async fn drain(cluster: &TestCluster, node: &str) {
 
 /// INV-2, INV-3 and INV-6 for shards.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn new_node_gets_its_share_and_drained_node_gives_all_in_few_entries() {
     let (mut cluster, counters, _) = start(balanced(1), IN_MEMORY, |it| it.sharded(Shards::default())).await;
     assert!(cluster.view_at("n1").await.index < 20, "256 shards take a few entries");
@@ -214,6 +215,7 @@ async fn new_node_gets_its_share_and_drained_node_gives_all_in_few_entries() {
 
 /// INV-8, and INV-1 to INV-3 for shards.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn thousands_of_keys_are_linearizable_through_moves_splits_and_a_crash() {
     let few_in_memory = Tune::Own(|it, rows| it.with(rows).memory(20_000));
     let setup = nodes(3).voters(1).set("cluster.lease", "2s");

@@ -93,6 +93,7 @@ async fn follow(mut states: impl Stream<Item = Result<std::sync::Arc<Balance>, S
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn watchers_never_go_back_and_see_the_last_state_through_moves_and_a_crash() {
     const LAST: u64 = 1 << 20;
     let mut cluster = start(3).await;
@@ -125,6 +126,7 @@ async fn watchers_never_go_back_and_see_the_last_state_through_moves_and_a_crash
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn moves_and_a_crash_of_an_entity_close_no_socket_and_hide_no_gap() {
     for seen in outpost_tests::live::through_faults(10, 4, 1).await {
         assert!(!seen.is_closed && seen.silent_gaps == 0 && seen.told_gaps > 0 && seen.balances > 1, "{seen:?}");

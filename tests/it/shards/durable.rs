@@ -77,9 +77,10 @@ impl Engine {
 
 /// Defines each test twice.
 macro_rules! on_both_engines {
-    ($($name:ident),* $(,)?) => {
+    ($($(#[$attribute:meta])* $name:ident),* $(,)?) => {
         mod sqlite {
             $(#[tokio::test]
+            $(#[$attribute])*
             async fn $name() {
                 super::$name(super::Engine::sqlite()).await;
             })*
@@ -87,6 +88,7 @@ macro_rules! on_both_engines {
 
         mod postgres {
             $(#[tokio::test]
+            $(#[$attribute])*
             async fn $name() {
                 let Some(server) = outpost_tests::postgres::Postgres::start().await else { return };
                 super::$name(super::Engine::Postgres(server)).await;

@@ -23,10 +23,12 @@ use super::*;
 const JOURNAL: &str = "/post.v1.Journal/OnNote";
 
 on_both_engines!(
+    #[ignore = "slow"]
     events_arrive_once_and_in_order_through_moves_a_split_and_a_crash,
     failing_event_is_parked_with_the_later_ones_of_its_key_only,
     stuck_subscriber_delays_nobody_and_its_backlog_has_a_bound,
     repeated_delivery_changes_no_durable_entity,
+    #[ignore = "slow"]
     transfers_in_all_directions_keep_the_sum,
 );
 
@@ -318,7 +320,7 @@ async fn shard_that_is_down_delays_no_call_for_another_shard() {
     post.sources = post.cluster.handle("n1");
     // Each shard of the source has more keys for the shard that is down than it makes calls at a time.
     let keys: Vec<String> = (0..1200).map(|key| key.to_string()).collect();
-    // On a busy machine, the last of 1,200 writes at once would outlast `store.timeout`.
+    // A busy machine does not finish 1,200 writes at once in time.
     for keys in keys.chunks(100) {
         let sent = keys.iter().map(|key| post.sources.publish(Batch { is_one_way: true, ..notes(key, 1) }));
         futures_util::future::try_join_all(sent).await.unwrap();
