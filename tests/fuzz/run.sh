@@ -1,0 +1,20 @@
+#!/usr/bin/env bash
+# Runs libFuzzer on each target, and prints how many inputs it has tried. An input that fails is kept in tests/fuzz/artifacts.
+# run.sh [SECONDS [TARGET...]]
+set -euo pipefail
+cd "$(dirname "$0")/.."
+# A stable compiler then measures coverage too.
+export RUSTC_BOOTSTRAP=1
+
+seconds=${1:-60}
+targets=("${@:2}")
+if [ ${#targets[@]} -eq 0 ]; then mapfile -t targets < <(ls fuzz/corpus); fi
+options=(--fuzz-dir fuzz --sanitizer none --codegen-units 16 --debug-assertions)
+log=$(mktemp)
+trap 'rm "$log"' EXIT
+
+cargo fuzz build "${options[@]}"
+for target in "${targets[@]}"; do
+  cargo fuzz run "${options[@]}" "$target" -- -max_total_time="$seconds" -timeout=10 2>"$log" || { tail -n 60 "$log"; exit 1; }
+  echo "$target: $(grep '^Done' "$log")"
+done
