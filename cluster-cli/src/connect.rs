@@ -237,7 +237,7 @@ impl Target {
 }
 
 /// The default port of the admin API.
-const ADMIN_PORT: u16 = 7001;
+pub(crate) const ADMIN_PORT: u16 = 7001;
 
 fn credentials(files: &Files) -> Result<Credentials, CliError> {
     let read = |path: &PathBuf| fs::read(path).map_err(|error| CliError::File { path: path.clone(), error });

@@ -32,6 +32,7 @@ use crate::{
         common::DataOutput,
         trust::{ContextSetArgs, ContextVerb},
     },
+    connect::ADMIN_PORT,
     error::{CliError, context::BadContext},
     files,
     output::Output,
@@ -154,15 +155,17 @@ impl Contexts {
         Ok(context)
     }
 
-    /// Returns the name of the local cluster of this folder, or else the current context, or else the only local cluster.
+    /// Returns the name of the local cluster of this folder, or else the current context, or else the local cluster
+    /// at the default address. Any other one belongs to another project.
     fn default_in(&self, here: &Path) -> Result<Option<&str>, BadContext> {
         let mut local: Vec<(&str, &Path)> =
             self.contexts.iter().filter_map(|(name, it)| Some((name.as_str(), it.folder.as_deref()?))).collect();
+        let default = format!("127.0.0.1:{ADMIN_PORT}");
         let nearest = here.ancestors().find(|above| local.iter().any(|(_, folder)| folder == above));
         match nearest {
             Some(nearest) => local.retain(|(_, folder)| *folder == nearest),
             None if self.current.is_some() => return Ok(self.current.as_deref()),
-            None => {}
+            None => local.retain(|(name, _)| self.contexts[*name].node.as_ref() == Some(&default)),
         }
         match local[..] {
             [] => Ok(None),
@@ -389,10 +392,12 @@ mod tests {
             assert_eq!(contexts.default_in(Path::new(here)).unwrap(), Some(name), "{here}");
         }
         contexts.current = None;
-        let several = contexts.default_in(Path::new("/")).unwrap_err().to_string();
-        assert!(several.contains("dev-7000 in /srv/shop, dev-7040 in /srv/shop/admin"), "{several}");
-        contexts.contexts.remove("dev-7040");
+        assert_eq!(contexts.default_in(Path::new("/")).unwrap(), None, "both belong to other projects");
+        let usual = Context { folder: Some("/srv/shop/admin".into()), ..context("127.0.0.1:7001") };
+        contexts.contexts.insert("dev-7000".to_owned(), usual);
         assert_eq!(contexts.default_in(Path::new("/")).unwrap(), Some("dev-7000"));
+        let several = contexts.default_in(Path::new("/srv/shop/admin")).unwrap_err().to_string();
+        assert!(several.contains("dev-7000 in /srv/shop/admin, dev-7040 in /srv/shop/admin"), "{several}");
     }
 
     #[test]

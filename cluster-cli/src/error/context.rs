@@ -22,7 +22,7 @@ pub(crate) enum BadContext {
         "a context of the name `{0}` is there, and not a local cluster's; remove it with `outpost context remove {0}`, or choose another --base-port"
     )]
     Taken(String),
-    #[error("several local clusters run: {}; go to the folder of one, or name it with --context", .0.join(", "))]
+    #[error("several local clusters run: {}; name one with --context", .0.join(", "))]
     Several(Vec<String>),
 }
 
