@@ -14,6 +14,7 @@ pub(crate) mod gossip;
 pub(crate) mod identity;
 pub(crate) mod own_address;
 #[cfg(not(outpost_simulation))]
+mod rival;
 mod transport;
 
 use std::{collections::BTreeMap, net::SocketAddr, sync::Arc};

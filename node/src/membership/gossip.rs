@@ -43,6 +43,7 @@ use super::{
     InstanceReport, Lifecycle, Load, Member, Members,
     core::{self, MalformedValue, SizeError},
     discovery::Seeds,
+    rival::Rival,
 };
 use crate::{
     machine::{Switch, SwitchedTransport, UdpTransport, latch::first_value},
@@ -542,11 +543,6 @@ struct Run {
     _gone: DropGuard,
 }
 
-struct Rival {
-    since: Instant,
-    warned: bool,
-}
-
 impl Run {
     async fn run(mut self, news: Arc<Notify>, mut live: watch::Receiver<BTreeMap<ChitchatId, chitchat::NodeState>>) {
         let mut own = self.own.subscribe();
@@ -621,14 +617,15 @@ impl Run {
             .chitchat
             .with_chitchat(|chitchat| {
                 refresh(known, chitchat, |id, problem| complaints.add(now, id, &problem));
-                let alive: BTreeSet<ChitchatId> = chitchat.live_nodes().cloned().collect();
+                let heartbeat = |id: &ChitchatId| Some((id.clone(), chitchat.node_state(id)?.heartbeat().into()));
+                let alive: BTreeMap<ChitchatId, u64> = chitchat.live_nodes().filter_map(heartbeat).collect();
                 (alive, chitchat.self_chitchat_id().clone())
             })
             .await;
         let cluster = self.own.borrow().cluster.clone();
         self.judge_rivals(now, &own, &alive, &cluster);
         for (id, known) in &mut self.known {
-            let is_alive = alive.contains(id);
+            let is_alive = alive.contains_key(id);
             if let Some((_, member)) = known.member.as_mut().filter(|(_, it)| it.alive != is_alive) {
                 Arc::make_mut(member).alive = is_alive;
             }
@@ -664,8 +661,8 @@ impl Run {
         process.member.as_ref().is_some_and(|(_, it)| it.persistent && own.persistent && it.raft_id == own.raft_id)
     }
 
-    /// Looks for other processes of this node's name.
-    fn judge_rivals(&mut self, now: Instant, own: &ChitchatId, alive: &BTreeSet<ChitchatId>, cluster: &str) {
+    /// Looks for other processes of this node's name. `alive` has the heartbeat of each process that counts as alive.
+    fn judge_rivals(&mut self, now: Instant, own: &ChitchatId, alive: &BTreeMap<ChitchatId, u64>, cluster: &str) {
         let place = |id: &ChitchatId| core::Process { generation: id.generation_id, address: id.gossip_advertise_addr };
         // A node of another cluster may have any name. A node that has yet to join may belong to any cluster.
         let of_this = |known: &KnownProcess| known.member.as_ref().is_some_and(|(_, member)| member.cluster == cluster);
@@ -682,7 +679,7 @@ impl Run {
             if newer && copy {
                 continue;
             }
-            if newer && alive.contains(id) {
+            if newer && alive.contains_key(id) {
                 // If there are several newer processes, the first is reason enough.
                 if self.superseded.borrow().is_none() {
                     error!(node_id = %self.node, generation, %address, "a newer process has this node's name");
@@ -690,15 +687,17 @@ impl Run {
                 }
                 continue;
             }
-            if !newer && !alive.contains(id) {
+            if !newer && !alive.contains_key(id) {
                 self.rivals.remove(&place(id));
                 continue;
             }
-            let rival = self.rivals.entry(place(id)).or_insert(Rival { since: now, warned: false });
-            if rival.warned || now.duration_since(rival.since) < self.patience {
+            let rival = self.rivals.entry(place(id)).or_insert(Rival::new(now, self.patience));
+            rival.hear(now, alive.get(id).copied().unwrap_or_default());
+            // A newer process hides this one even if it has ended.
+            let matters = if newer { rival.has_lasted(now) } else { rival.runs() };
+            if !matters || std::mem::replace(&mut rival.is_judged, true) {
                 continue;
             }
-            rival.warned = true;
             if copy {
                 error!(node_id = %self.node, %address, "this node's data directory is a copy of one that is in use");
                 self.copied.send_replace(Some(address));
