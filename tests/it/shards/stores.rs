@@ -47,6 +47,21 @@ async fn second_process_in_one_folder_is_refused_and_the_first_goes_on_after_a_r
 }
 
 #[tokio::test]
+async fn second_process_on_the_default_store_is_told_that_the_first_runs() {
+    let alone = ["cluster.seeds=[]", "cluster.initial_voters=[]", "node.name=node-1", "store.url="];
+    let mut fleet = Fleet::of(env!("CARGO_BIN_EXE_node"), 2, &alone);
+    for index in 0..2 {
+        fleet.node_mut(index).wrapper.extend(["env", "TEST_APP=wallets"].map(str::to_owned));
+        fleet.node_mut(index).data_dir = "".into();
+    }
+    fleet.start(0);
+    fleet.until(0, "the first", START, processes::all_served).await;
+    fleet.start(1);
+    assert_eq!(fleet.ended(1, START).await.code(), Some(3), "{}", fleet.node(1).log());
+    fleet.logs(1, "is in use by another process; stop that one", START).await;
+}
+
+#[tokio::test]
 async fn other_cluster_is_refused_at_any_epoch_until_it_adopts_the_data() {
     let (first, counters, rig) = start(nodes(1), FENCED, |it| it.state(StateClass::Durable)).await;
     counters.add(add("ada", 100)).await.unwrap();
