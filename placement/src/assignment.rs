@@ -32,6 +32,9 @@ pub struct Assignment {
     /// The address of an external module that returns to nodes. It gets the calls until a node serves the module.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub returning_from: Option<String>,
+    /// Whether the last owner that served has put the state into the cluster's store.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_in_store: bool,
 }
 
 /// The owner that had a module's newest state.
@@ -233,6 +236,7 @@ impl Assignment {
             taken_from: None,
             returning_from: None,
             sole_host: None,
+            is_in_store: false,
         }
     }
 

@@ -139,6 +139,10 @@ pub struct NodeFacts {
     pub avoids: BTreeMap<ModuleName, String>,
     /// Modules whose version on the node does not fit earlier ones, with the reason. The node keeps those that it hosts.
     pub unfit: BTreeMap<ModuleName, String>,
+    /// Whether the node may begin a module anew whose state is in the store.
+    pub is_forced: bool,
+    /// Whether the node has yet to try the states of other programs. They belong elsewhere, if they can go.
+    pub is_on_trial: bool,
     /// Whether the node runs the version of the program that came last. While some node does not, no module moves for
     /// balance: a rollout causes enough moves.
     pub newest: bool,
@@ -268,6 +272,8 @@ impl<'a> Facts<'a> {
                 failed: seen.map(|seen| seen.failed.clone()).unwrap_or_default(),
                 avoids: seen.map(|seen| seen.avoids.clone()).unwrap_or_default(),
                 unfit: seen.map(|seen| seen.unfit.clone()).unwrap_or_default(),
+                is_forced: record.is_forced,
+                is_on_trial: record.is_on_trial,
                 newest: true,
                 checkpoints_since: (record.keeps_checkpoints && !record.lets_go).then_some(record.marker_since),
                 store_problem: state.store_problem(record),

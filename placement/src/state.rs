@@ -154,6 +154,17 @@ pub struct Node {
     pub store: Option<StoreReach>,
     /// Tells apart two programs of one version, by their files. Empty if that is not possible.
     pub build: String,
+    /// Whether the node joins even if its version is incompatible. It skips its trial, and may give up a state in the store.
+    pub is_forced: bool,
+    /// Whether the node has yet to show that it can read the states of other programs. These stay away from it until then.
+    pub is_on_trial: bool,
+}
+
+impl Node {
+    /// Returns whether two nodes are known to run the same program. A developer may have left the version as it was.
+    pub fn has_program_of(&self, other: &Self) -> bool {
+        self.version == other.version && self.build == other.build && !self.build.is_empty()
+    }
 }
 
 /// A module as its registration declares it.
@@ -172,6 +183,13 @@ pub struct ModuleDeclaration {
     pub interface: Option<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub sharding: Option<Sharding>,
+}
+
+impl ModuleDeclaration {
+    /// Returns whether the module has a state, and does not look for it in the cluster's store.
+    pub(crate) fn ignores_store(&self) -> bool {
+        self.state.is_some() && !self.uses_store
+    }
 }
 
 /// An interface that a module has on some nodes.
@@ -277,6 +295,8 @@ pub enum Command {
     Found { cluster: String },
     /// Registers a node that has started, for the first time or again.
     Register(Registration),
+    /// Ends the trial of a node. It has read the states of the other programs.
+    PassTrial(Incarnation),
     /// Marks a node as left. It has stopped, and has handed over what it hosted.
     Leave(Incarnation),
     /// Removes a node that has left, unless it is cordoned or an assignment names it. If the node comes back, it joins as it
@@ -334,6 +354,11 @@ pub enum Rejection {
          that node has started since; delete the directory, so that the node joins as a new one"
     )]
     Copied { node: NodeId, of: NodeId },
+    #[error(
+        "module `{0}` has its state in the store, and would not see it in this version; register it `.durable()`. To let it \
+         begin empty, stop all nodes, and start them once with `cluster.incompatible_versions = \"join\"`"
+    )]
+    NotDurable(ModuleName),
     #[error("nodes with another version have joined since node `{node}` compared itself with them, by entry {index}")]
     Uncompared { node: NodeId, index: u64 },
     #[error("node `{0}` still hosts modules; stop it, and wait until other nodes host them")]
@@ -441,6 +466,7 @@ impl State {
             Command::Batch(_) => unreachable!("a batch is applied by its members"),
             Command::Found { cluster } => self.found(cluster),
             Command::Register(registration) => self.register(registration, proposal.at),
+            Command::PassTrial(incarnation) => self.pass_trial(incarnation),
             Command::Leave(incarnation) => self.leave(incarnation, proposal.at),
             Command::Expire(incarnation) => self.expire(incarnation),
             Command::Forget(node) => self.forget(node),

@@ -16,7 +16,7 @@ use outpost_proto::{
 
 use super::{
     interface::{DescriptorError, Interface},
-    state::{KnownInterface, ModuleDeclaration, Node, State},
+    state::{KnownInterface, Node, State},
 };
 
 /// Modules that each node must not get although its program has them, with the reason for people.
@@ -71,9 +71,8 @@ impl Versions {
         record: &Node,
         brings: &BTreeMap<String, Interface>,
     ) -> Option<String> {
-        let others = || state.nodes.iter().filter(|(other, theirs)| *other != node && !theirs.left);
-        let renamed = others().find_map(|(other, theirs)| second_state(record, other, theirs));
-        if let Some(problem) = renamed.or_else(|| store_given_up(record, others().map(|(_, theirs)| theirs))) {
+        let mut others = state.nodes.iter().filter(|(other, theirs)| *other != node && !theirs.left);
+        if let Some(problem) = others.find_map(|(other, theirs)| second_state(record, other, theirs)) {
             return Some(problem);
         }
         let mut with = state.clone();
@@ -118,19 +117,6 @@ fn second_state(own: &Node, other: &NodeId, theirs: &Node) -> Option<String> {
             "{module}: on {other}, {service} has its state in the module {old}, and a state does not follow a new name"
         ))
     })
-}
-
-/// Returns the reason why a module would lose sight of its state in the store. A rollout that makes a module durable may still be
-/// undone, so the module must be durable on all other nodes.
-fn store_given_up<'a>(own: &Node, others: impl Iterator<Item = &'a Node> + Clone) -> Option<String> {
-    let in_memory = |declared: &ModuleDeclaration| declared.state.is_some() && !declared.uses_store;
-    let (module, _) = own.modules.iter().filter(|(_, declared)| in_memory(declared)).find(|(module, _)| {
-        let theirs = || others.clone().filter_map(|other| other.modules.get(*module));
-        theirs().any(|declared| declared.uses_store) && !theirs().any(in_memory)
-    })?;
-    Some(format!(
-        "{module}: it is not durable here, so it would not see the state that the other nodes have in the store"
-    ))
 }
 
 /// Returns the module of each service whose state outlasts a rollout.

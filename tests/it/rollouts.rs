@@ -1,6 +1,14 @@
-//! A version that can't read the state of the running one is not ready, before any state moves to it.
+//! A version that can't read the state of the running one is not ready, before any state moves to it. A version that is not
+//! durable gets no state that is in the store.
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{
+    collections::BTreeMap,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering::SeqCst},
+    },
+    time::Duration,
+};
 
 use outpost::{App, BoxError, Entities, EntityState, Module, SerdeState, Shards, State, StateClass};
 use outpost_proto::admin::v1::{Cluster, TopRequest};
@@ -20,7 +28,7 @@ use outpost_tests::{
         relay_server::{Relay, RelayServer},
     },
 };
-use tonic::{Request, Response, Status};
+use tonic::{Code, Request, Response, Status};
 
 use crate::versions::why;
 
@@ -179,4 +187,54 @@ async fn changed_type_is_noticed_while_all_entities_sleep_in_their_store() {
     becomes_ready(&cluster, "same").await;
     let reason = add_unready(&mut cluster, "changed", "counter").await;
     assert!(reason.contains("expected a string"), "{reason}");
+}
+
+/// Starts `n1`. Module `counter` is durable on a node for which `is_durable` holds when it starts.
+async fn partly_durable(setup: Setup, is_durable: impl Fn(&str) -> bool + Send + Sync + 'static) -> TestCluster {
+    let app = move |node: &str| {
+        let counter = keyed::counter(&Arc::default(), Tune::Plain(|it| it));
+        App::new("shop", "1").add(if is_durable(node) { counter.durable() } else { counter })
+    };
+    setup.set("health.listen", "127.0.0.1:0").set("store.url", "sqlite:{folder}/store.db").start_each(app).await
+}
+
+/// Adds to the counter of Ada, and returns what it had before.
+async fn add_seven(cluster: &TestCluster, node: &str) -> Result<i64, Status> {
+    let step = Step { key: "ada".to_owned(), amount: 7, ..Step::default() };
+    Ok(cluster.handle::<CounterHandle>(node).add(step).await?.get_ref().value)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn state_that_has_reached_the_store_waits_for_a_durable_version() {
+    let setup = nodes(1).set("cluster.max_voters", "1").set_on("n1", "cluster.call_wait", "200ms");
+    let mut cluster = partly_durable(setup, |node| node == "durable").await;
+    add_seven(&cluster, "n1").await.unwrap();
+    cluster.add("durable").await;
+    cluster.move_module("counter", "durable").await;
+    let refusal = cluster.begin_move("counter", "n1").await.unwrap_err();
+    assert!(refusal.message().contains("the module is not durable in its version"), "{refusal}");
+
+    cluster.stop("durable").await;
+    assert_eq!(add_seven(&cluster, "n1").await.unwrap_err().code(), Code::Unavailable, "it must not begin empty");
+    assert!(why(&cluster, "counter").await.contains("would not see its state in the store"));
+    cluster.restart("durable").await;
+    assert_eq!(add_seven(&cluster, "durable").await.unwrap(), 7);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn lone_node_gives_up_a_state_in_the_store_only_if_it_is_forced() {
+    let is_durable = Arc::new(AtomicBool::new(true));
+    let version = Arc::clone(&is_durable);
+    let mut cluster = partly_durable(nodes(1), move |_| version.load(SeqCst)).await;
+    add_seven(&cluster, "n1").await.unwrap();
+    cluster.stop("n1").await;
+
+    is_durable.store(false, SeqCst);
+    let refusal = cluster.try_add("n1").await.unwrap_err().to_string();
+    assert!(refusal.contains("module `counter` has its state in the store"), "{refusal}");
+    let forced = cluster.sources("n1").set("cluster.incompatible_versions", "join");
+    let app = App::new("shop", "1").add(keyed::counter(&Arc::default(), Tune::Plain(|it| it)));
+    let node = app.start(&forced).await.unwrap();
+    let step = Step { key: "ada".to_owned(), ..Step::default() };
+    assert_eq!(node.handle::<CounterHandle>().unwrap().add(step).await.unwrap().get_ref().value, 0);
 }

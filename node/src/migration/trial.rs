@@ -4,7 +4,8 @@
 //! old owner: snapshot, while it serves ═ Handoff.Sample ═▶ new node: restore into an empty state, and drop it ─▶ ready
 //! ```
 //! In a rolling update, a new node must be ready before any old node stops and hands state to it. A refused move would come
-//! too late. So a node whose program differs reads a sample of each shard first.
+//! too late. So a node whose program differs reads a sample of each shard first. The log puts it on trial when it registers,
+//! so the leader keeps states away from it from the start.
 //!
 //! **Invariant:** a trial changes no state, and runs no factory.
 
@@ -15,10 +16,10 @@ use std::{
 };
 
 use futures_util::FutureExt as _;
-use outpost_placement::{Node, State, scheduler::missing_label};
+use outpost_placement::{Command, State, scheduler::missing_label};
 use outpost_proto::{
     cluster::v1::{SampleRequest, TransferResponse, handoff_client::HandoffClient, transfer_response::Step},
-    id::{ModuleName, NodeId},
+    id::{Incarnation, ModuleName, NodeId},
     keys::labels,
     text::with_causes,
 };
@@ -31,6 +32,7 @@ use tonic::{Status, Streaming, transport::Channel};
 
 use super::{Deps, Runnable, error::has_no_state, transfer::connect};
 use crate::{
+    consensus::Log,
     machine::clock,
     membership::Members,
     module::{SnapshotReader, StateMaker},
@@ -48,7 +50,8 @@ const MAX_PAUSE: Duration = Duration::from_secs(30);
 /// The trial of one node.
 #[derive(Debug)]
 pub(crate) struct Trial {
-    me: NodeId,
+    me: Incarnation,
+    log: Log,
     trust: NodeTls,
     state: watch::Receiver<Arc<State>>,
     members: watch::Receiver<Arc<Members>>,
@@ -84,11 +87,9 @@ enum Verdict {
 }
 
 impl Subject {
-    /// Lets the module come to this node.
+    /// Ends the report that the state can't be read.
     fn clear(&self) {
-        for problem in Problem::OF_TRIAL {
-            self.supervisor.problem_ends(problem, self.supervisor.module());
-        }
+        self.supervisor.problem_ends(Problem::Unreadable, self.supervisor.module());
     }
 }
 
@@ -99,7 +100,8 @@ impl Trial {
             Some(Subject { supervisor: Arc::clone(&runnable.supervisor), make_state })
         };
         Self {
-            me: deps.me.node.clone(),
+            me: deps.me.clone(),
+            log: deps.log.clone(),
             trust: deps.trust.clone(),
             state: deps.log.state(),
             members: deps.membership.members(),
@@ -109,12 +111,25 @@ impl Trial {
         }
     }
 
-    /// Returns once this node has read each state that another program has. Until then, each module that fails has the
-    /// problem [`Problem::Unreadable`], and is tried again: the state may change, and its owner may go.
+    /// Returns once the log no longer has this node on trial.
     pub(crate) async fn pass(mut self, joined_at: u64) {
-        if self.subjects.is_empty() || self.state.wait_for(|state| state.index >= joined_at).await.is_err() {
+        if self.state.wait_for(|state| state.index >= joined_at).await.is_err() {
             return;
         }
+        if !self.state.borrow().nodes.get(&self.me.node).is_some_and(|record| record.is_on_trial) {
+            return;
+        }
+        self.read_all().await;
+        // A refusal means that a later process has replaced this one.
+        while let Err(error) = self.log.propose_own(Command::PassTrial(self.me.clone())).await {
+            tracing::debug!(%error, "the placement log did not take the end of the trial");
+            sleep(FIRST_PAUSE).await;
+        }
+    }
+
+    /// Returns once this node has read each state that another program has. Until then, each module that fails has the
+    /// problem [`Problem::Unreadable`], and is tried again: the state may change, and its owner may go.
+    async fn read_all(&self) {
         let mut undecided_since = Instant::now();
         let mut progress = Progress::default();
         let mut pause = FIRST_PAUSE;
@@ -143,7 +158,7 @@ impl Trial {
     /// Tries the shards of a module that were not read yet, up to the first one that fails.
     async fn round(&self, subject: &Subject, progress: &mut Progress) -> Verdict {
         let module = subject.supervisor.module();
-        let shards = shards_to_try(&self.state.borrow(), &self.me, module);
+        let shards = shards_to_try(&self.state.borrow(), &self.me.node, module);
         let mut verdict = Verdict::Readable;
         for shard in shards {
             if progress.read.contains(&shard) {
@@ -161,7 +176,6 @@ impl Trial {
                 }
             }
         }
-        // While a shard looks for an owner, the problem keeps it away from this node.
         if verdict == Verdict::Readable {
             subject.clear();
         }
@@ -178,11 +192,10 @@ impl Trial {
         let node = &owner.who.node;
         let member = self.members.borrow().get(node).cloned();
         let Some(member) = member.filter(|it| it.alive && it.generation == owner.who.generation) else {
-            self.leave_to_old_version(subject, shard, &state);
             return Ok(false);
         };
-        let programs = state.nodes.get(node).zip(state.nodes.get(&self.me));
-        if *node == self.me || programs.is_some_and(|(other, own)| is_same_program(other, own)) {
+        let programs = state.nodes.get(node).zip(state.nodes.get(&self.me.node));
+        if *node == self.me.node || programs.is_some_and(|(other, own)| other.has_program_of(own)) {
             return Ok(true);
         }
         let sample = async {
@@ -191,8 +204,11 @@ impl Trial {
                 None => connect(&self.trust, node, member.address).await.map_err(no_sample)?,
             };
             progress.clients.insert(node.clone(), client.clone());
-            let request =
-                SampleRequest { cluster: state.cluster.clone(), module: shard.to_string(), node: self.me.to_string() };
+            let request = SampleRequest {
+                cluster: state.cluster.clone(),
+                module: shard.to_string(),
+                node: self.me.node.to_string(),
+            };
             match client.sample(request).await {
                 Ok(sample) => self.read(subject.make_state.clone(), sample.into_inner()).await.map(|()| true),
                 // If the shard has moved meanwhile, its new owner is asked. If not, it has no state in that program.
@@ -205,22 +221,6 @@ impl Trial {
         let late = || format!("that takes more than {} (cluster.move_timeout)", humantime::format_duration(self.limit));
         let tried = timeout(self.limit, sample).await.unwrap_or_else(|_| Err(late()));
         tried.map_err(|error| format!("on {node}: {error}"))
-    }
-
-    /// Keeps a shard whose owner is down away from this node, if another program can take it over and give a sample.
-    fn leave_to_old_version(&self, subject: &Subject, shard: &ModuleName, state: &State) {
-        let module = subject.supervisor.module();
-        let Some(own) = state.nodes.get(&self.me) else { return };
-        let is_heir = |(node, record): (&NodeId, &Node)| {
-            let runs = self.members.borrow().get(node).is_some_and(|it| it.alive && it.generation == record.generation);
-            runs && *node != self.me && record.modules.contains_key(module) && !is_same_program(record, own)
-        };
-        if state.nodes.iter().any(is_heir) {
-            let text = format!(
-                "the node is not ready, since it has yet to try the state of {shard}, whose owner it does not hear"
-            );
-            subject.supervisor.problem_begins(Problem::Untried, module, &text);
-        }
     }
 
     /// Lets an empty state read a sample.
@@ -260,11 +260,6 @@ fn no_sample(status: Status) -> String {
     format!("that node gives no sample: {}", status.message())
 }
 
-/// Returns whether two nodes are known to run the same program. A developer may have left the version as it was.
-fn is_same_program(a: &Node, b: &Node) -> bool {
-    a.version == b.version && a.build == b.build && !a.build.is_empty()
-}
-
 /// Returns the shards of a module, or the module itself. Returns none if no other program has the module, or if the node's
 /// labels keep the module away: such a node gets no copy of the state.
 fn shards_to_try(state: &State, me: &NodeId, module: &ModuleName) -> Vec<ModuleName> {
@@ -274,7 +269,7 @@ fn shards_to_try(state: &State, me: &NodeId, module: &ModuleName) -> Vec<ModuleN
     let may_host = missing_label(&rules.require, &own.labels).is_none()
         && own.labels.get(labels::DEDICATED).is_none_or(|only| only == module.as_str());
     let mut others = state.nodes.iter().filter(|(node, record)| *node != me && !record.left);
-    if !may_host || !others.any(|(_, other)| other.modules.contains_key(module) && !is_same_program(other, own)) {
+    if !may_host || !others.any(|(_, other)| other.modules.contains_key(module) && !other.has_program_of(own)) {
         return Vec::new();
     }
     let inside = state.assignments.iter().filter(|(_, assignment)| assignment.address().is_none());

@@ -161,8 +161,7 @@ impl Monitor {
             let all = self.facts.supervisors().map(|it| (it.module().as_str(), &**it));
             have_run.extend(all.filter(|(module, _)| hosted.contains_key(module)));
         }
-        let on_trial = self.facts.supervisors().filter(|it| it.is_on_trial());
-        have_run.extend(on_trial.map(|it| (it.module().as_str(), &**it)));
+        have_run.extend(self.facts.unreadable().map(|it| (it.module().as_str(), it)));
         let troubles =
             have_run.iter().flat_map(|(module, it)| it.troubles(hosted.get(module).map_or(&[], Vec::as_slice)));
         let mut troubles: BTreeMap<ModuleName, Trouble> = troubles.collect();

@@ -33,7 +33,7 @@ use super::{
 };
 use crate::{
     call::table::Table,
-    config::{Configuration, IncompatibleVersions, ModuleValues, Settings},
+    config::{Configuration, ModuleValues, Settings},
     consensus::LogLoss,
     host::{dedupe::book::Bounds, local::Tonic},
     machine::{ClusterClock, Runtimes, Standby, TcpListener, heap},
@@ -442,8 +442,7 @@ impl<'a> Startup<'a> {
         let Self { settings, phase, tasks, .. } = self;
         let workers = &self.runtimes.workers;
         let facts = Arc::clone(&self.modules.facts);
-        let is_tried = settings.cluster.incompatible_versions == IncompatibleVersions::Refuse;
-        let mut trial = follow_trial(is_tried.then_some(trial), cluster.joined_at, facts).boxed();
+        let mut trial = follow_trial(trial, cluster.joined_at, facts).boxed();
         // Most starts have nothing to try, and are ready when this function returns.
         if workers.enter(|| (&mut trial).now_or_never()).is_none() {
             tasks.spawn_on(trial, workers.handle());
@@ -469,10 +468,8 @@ async fn follow_voters(voters: impl Future<Output = ()>, phase: watch::Sender<Ph
 }
 
 /// Lets the node be ready once it has passed its trial, if it has one.
-async fn follow_trial(trial: Option<Trial>, joined_at: u64, facts: Arc<Facts>) {
-    if let Some(trial) = trial {
-        trial.pass(joined_at).await;
-    }
+async fn follow_trial(trial: Trial, joined_at: u64, facts: Arc<Facts>) {
+    trial.pass(joined_at).await;
     facts.reads_state.set(()).ok();
 }
 

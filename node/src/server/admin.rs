@@ -314,6 +314,7 @@ fn told(command: &Command) -> (&'static str, String) {
         // Operators can't give these commands.
         Command::Found { .. }
         | Command::Register(_)
+        | Command::PassTrial(_)
         | Command::Leave(_)
         | Command::Expire(_)
         | Command::ReachStore { .. }

@@ -17,8 +17,6 @@ const UNLISTED_FOR: Duration = Duration::from_secs(1);
 pub(crate) enum Problem {
     /// This version of the program can't read the state that other nodes have. The node need not host the module.
     Unreadable,
-    /// This version waits for an owner whose state it can try. A node that has just started hears nobody for a moment.
-    Untried,
     /// The data belongs to another cluster, or the fence is off.
     Fence,
     /// The node's store does not answer.
@@ -42,7 +40,6 @@ pub(crate) enum Problem {
 impl Problem {
     pub(super) const ALL: &[Self] = &[
         Self::Unreadable,
-        Self::Untried,
         Self::Fence,
         Self::StoreAway,
         Self::Store,
@@ -54,14 +51,10 @@ impl Problem {
         Self::Health,
     ];
 
-    /// The problems of a new version as a whole. They need no instance, and keep the module away from the node.
-    pub(crate) const OF_TRIAL: [Self; 2] = [Self::Unreadable, Self::Untried];
-
     /// Returns the word for events and metrics. Scripts may rely on these words.
     pub(super) fn kind(self) -> &'static str {
         match self {
             Self::Unreadable => "unreadable-state",
-            Self::Untried => "untried-state",
             Self::Fence => "fence",
             Self::StoreAway => "store-away",
             Self::Store => "store",
@@ -117,7 +110,7 @@ impl Problems {
 
     /// Notes that a new instance of a shard begins.
     pub(super) fn inherit(&mut self, shard: &ModuleName) {
-        let of_instances = self.present.iter_mut().filter(|(problem, _)| !Problem::OF_TRIAL.contains(problem));
+        let of_instances = self.present.iter_mut().filter(|(problem, _)| **problem != Problem::Unreadable);
         for report in of_instances.filter_map(|(_, shards)| shards.get_mut(shard)) {
             report.is_inherited = true;
         }
@@ -135,7 +128,7 @@ impl Problems {
 
     /// Ends the problems of the shards that are not `hosted`, a sorted list. Returns those that no shard has any more.
     pub(super) fn end_elsewhere(&mut self, now: Tick, hosted: &[&ModuleName]) -> Vec<Problem> {
-        for (_, shards) in self.present.iter_mut().filter(|(problem, _)| !Problem::OF_TRIAL.contains(problem)) {
+        for (_, shards) in self.present.iter_mut().filter(|(problem, _)| **problem != Problem::Unreadable) {
             shards.retain(|shard, report| now - report.at < UNLISTED_FOR || hosted.binary_search(&shard).is_ok());
         }
         self.take_ended()

@@ -302,10 +302,7 @@ impl Supervisor {
         self.present.store(record.problems.mask(), Ordering::Relaxed);
         let line = format!("{}: {}", problem.kind(), record.problems.line(problem).unwrap_or_default());
         if self.note_in(&mut record, now, Incident::ProblemBegan, problem.kind(), &line) {
-            match problem {
-                Problem::Untried => tracing::info!(module = %shard, problem = problem.kind(), "{text}"),
-                _ => tracing::error!(module = %shard, problem = problem.kind(), "{text}"),
-            }
+            tracing::error!(module = %shard, problem = problem.kind(), "{text}");
         }
     }
 
@@ -326,11 +323,6 @@ impl Supervisor {
                 tracing::info!(module = %self.module(), "{text}");
             }
         }
-    }
-
-    /// Returns whether the trial of this version keeps the module away from the node.
-    pub(crate) fn is_on_trial(&self) -> bool {
-        Problem::OF_TRIAL.into_iter().any(|problem| self.has_problem(problem))
     }
 
     /// Returns whether some shard has a problem.
@@ -506,8 +498,7 @@ impl Supervisor {
         let of_instances = failure.into_iter().chain(record.history.troubles(now));
         let of_instances = of_instances.chain(threadless).chain(stall).chain(misspelt).filter(|_| !hosted.is_empty());
         let mut texts: Vec<String> = record.problems.lines().chain(of_instances).collect();
-        let verb = if self.has_problem(Problem::Unreadable) { "can't read" } else { "has yet to try" };
-        let mut trial = self.is_on_trial().then(|| format!("its version {verb} the state"));
+        let mut trial = self.has_problem(Problem::Unreadable).then(|| "its version can't read the state".to_owned());
         let mut problems = record.problems.kinds();
         // The module sorts before its shards, and so gets the texts.
         record.of(self.module());

@@ -292,6 +292,8 @@ impl Cluster {
                 serves: std::collections::BTreeSet::new(),
                 failed: BTreeMap::new(),
                 unfit: std::collections::BTreeMap::new(),
+                is_forced: false,
+                is_on_trial: false,
                 newest: true,
             };
             (NodeId::parse(name).unwrap(), facts)

@@ -90,6 +90,16 @@ fn new_node_gets_its_share_with_the_fewest_moves() {
 
 /// INV-11.
 #[test]
+fn new_build_gets_no_shard_before_it_has_passed_its_trial() {
+    let mut world = world(&["node-1"], 4, StateClass::Ephemeral);
+    world.register("node-2", &[]);
+    assert_eq!(settle(&mut world, &[]), 0);
+    world.command(Command::PassTrial(world.incarnation("node-2")));
+    settle(&mut world, &[]);
+    assert_eq!(on(&world, "node-2"), 2);
+}
+
+#[test]
 fn shards_whose_state_cannot_travel_stay() {
     let mut world = world(&["a"], 8, StateClass::Fixed);
     world.join("b", &[]);

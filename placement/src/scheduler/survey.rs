@@ -62,7 +62,7 @@ pub enum Obstacle<'a> {
     },
     Left,
     Unfit(&'a str),
-    /// The node does not reach the cluster's store.
+    /// The node does not reach the cluster's store, or its version of the module does not look there.
     Store(&'a str),
     Silent,
     Draining,
@@ -229,8 +229,8 @@ impl<'a> Survey<'a> {
             .get(module.module())
             .filter(|_| !(present && self.keeps(module, node)))
             .map(|problem| Obstacle::Unfit(problem));
-        let uses_store = facts.modules.get(module.module()).is_some_and(|declared| declared.uses_store);
-        let store = facts.store_problem.as_deref().filter(|_| uses_store).map(Obstacle::Store);
+        let is_in_store = self.assignment(module).is_some_and(|assignment| assignment.is_in_store);
+        let store = facts.misses_store(module, is_in_store).map(Obstacle::Store);
         self.rule_against(module, node, facts).or(facts.standing.obstacle()).or(store).or(failed).or(unfit).or(cordoned)
     }
 
@@ -371,8 +371,20 @@ impl NodeFacts {
     }
 
     /// Returns why a module or a shard belongs on another node.
-    fn avoids(&self, name: &ModuleName) -> Option<&String> {
-        self.avoids.get(name).or_else(|| self.avoids.get(name.module()))
+    fn avoids(&self, name: &ModuleName) -> Option<&str> {
+        let reported = self.avoids.get(name).or_else(|| self.avoids.get(name.module()));
+        let is_untried = self.is_on_trial && self.modules.get(name.module()).is_some_and(|it| it.state.travels());
+        reported.map(String::as_str).or(is_untried.then_some("its version has yet to try the state"))
+    }
+
+    /// Returns why a module or a shard would not find its state in the store, if it ran on this node.
+    fn misses_store(&self, name: &ModuleName, is_in_store: bool) -> Option<&str> {
+        let declared = self.modules.get(name.module())?;
+        if declared.uses_store {
+            return self.store_problem.as_deref();
+        }
+        let begins_empty = is_in_store && declared.ignores_store() && !self.is_forced;
+        begins_empty.then_some("the module is not durable in its version, and would not see its state in the store")
     }
 }
 

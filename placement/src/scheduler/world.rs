@@ -54,6 +54,8 @@ pub fn node_record(generation: u64, modules: BTreeMap<ModuleName, ModuleDeclarat
         keeps_checkpoints: false,
         store: None,
         build: String::new(),
+        is_forced: false,
+        is_on_trial: false,
     }
 }
 
@@ -102,6 +104,14 @@ impl World {
 
     /// Lets a node join, or start again.
     pub fn join(&mut self, name: &str, labels: &[(&str, &str)]) {
+        self.register(name, labels);
+        if self.state.nodes[&node(name)].is_on_trial {
+            self.command(Command::PassTrial(self.incarnation(name)));
+        }
+    }
+
+    /// Lets a node join, but not pass its trial.
+    pub fn register(&mut self, name: &str, labels: &[(&str, &str)]) {
         let name = node(name);
         let generation = self.state.nodes.get(&name).map_or(1, |node| node.generation + 1);
         let record = Node {

@@ -78,6 +78,15 @@ impl Edit<'_> {
         self.assignment.lost = Some(self.state.loss(self.proposal, lost));
     }
 
+    /// Records whether an owner that has begun to serve keeps the state in the store.
+    fn note_store(&mut self, owner: &Incarnation) {
+        // A later process of the node may run another program.
+        let record = self.state.nodes.get(&owner.node).filter(|record| record.generation == owner.generation);
+        if let Some(declared) = record.and_then(|record| record.modules.get(self.module.module())) {
+            self.assignment.is_in_store = declared.uses_store;
+        }
+    }
+
     fn assign(&mut self, to: &Incarnation) -> Result<EventDraft, Rejection> {
         self.state.in_force(to)?;
         let module = self.module;
@@ -222,6 +231,7 @@ impl Edit<'_> {
         };
         let Some(from) = from.take() else { return Err(self.refuse_step()) };
         *active = true;
+        self.note_store(&from.by.to);
         self.assignment.chosen = from.by.is_chosen();
         let node = &from.by.to.node;
         let with =
@@ -243,6 +253,8 @@ impl Edit<'_> {
             return Err(self.refuse_step());
         };
         *active = true;
+        let owner = owner.clone();
+        self.note_store(&owner);
         self.assignment.taken_from = None;
         if let Some(loss) = loss {
             self.assignment.lost = Some(self.state.loss(self.proposal, loss.to_owned()));

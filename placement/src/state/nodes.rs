@@ -62,6 +62,7 @@ impl State {
         }
         self.admit_protocol(node, &record)?;
         self.admit_keys(&record)?;
+        self.admit_classes(node, &record)?;
         self.learn_interfaces(registration)?;
         let same = |known: &&Node| !known.left && known.version == record.version;
         let since = self.nodes.values().filter(same).map(|known| known.version_since).min();
@@ -77,12 +78,28 @@ impl State {
         }
         self.begin_epochs_above(record.epochs_above);
         self.learn_keys(&record);
+        record.is_on_trial = self.needs_trial(node, &record);
         let replaced = self.nodes.insert(node.clone(), record);
         self.note_orphans(&replaced.map(|replaced| replaced.modules).unwrap_or_default(), at);
         self.learn_store(node);
         self.share_programs();
         self.drop_interfaces();
         Ok(EventDraft::new("node-joined", text).on(node))
+    }
+
+    /// Returns whether a node that registers may get a state that another program has written.
+    fn needs_trial(&self, node: &NodeId, record: &Node) -> bool {
+        let mut others = self.nodes.iter().filter(|(other, known)| *other != node && !known.left);
+        let travels = |name: &ModuleName| record.modules.get(name.module()).is_some_and(|it| it.state.travels());
+        !record.is_forced
+            && others.any(|(_, known)| !known.has_program_of(record))
+            && self.assignments.keys().any(travels)
+    }
+
+    pub(super) fn pass_trial(&mut self, incarnation: &Incarnation) -> Result<EventDraft, Rejection> {
+        let node = &incarnation.node;
+        self.record_of(incarnation)?.is_on_trial = false;
+        Ok(EventDraft::new("trial-passed", format!("{node} has tried the state of the other versions")).on(node))
     }
 
     /// Checks that a node can work with each node that may still run. Its own last process counts too, since that has

@@ -1,7 +1,7 @@
 //! Notes the state that a new version of the program no longer uses: its module is gone, renamed, or not durable any more.
 //!
-//! The developer may want that, so the cluster only reports it, and deletes nothing. `versions.rs` refuses a rollout in which
-//! two states would serve at once.
+//! The developer may want that, so the cluster only reports it, and deletes nothing. `versions.rs` and `store.rs` refuse a
+//! rollout in which two states would serve at once.
 
 use outpost_proto::id::{ModuleName, Timestamp};
 use serde::{Deserialize, Serialize};

@@ -1,9 +1,10 @@
-//! Records which store has the cluster's durable state, and which store each node reaches.
+//! Records which store has the cluster's durable state, and which store each node reaches. Refuses a program
+//! that would not look there.
 
-use outpost_proto::id::{Incarnation, NodeId};
+use outpost_proto::id::{Incarnation, ModuleName, NodeId};
 use serde::{Deserialize, Serialize};
 
-use super::{Node, Rejection, State, event_draft::EventDraft};
+use super::{ModuleDeclaration, Node, Rejection, State, event_draft::EventDraft};
 
 /// A store that a node has reached.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -31,6 +32,25 @@ impl State {
                 id = own.id,
             )),
             (Ok(_), _) => None,
+        }
+    }
+
+    /// Checks that no module of a node that registers would lose sight of its state in the store.
+    ///
+    /// A rollout that makes a module durable may be undone while another node has the earlier version. The shards that have
+    /// reached the store then wait for a durable one.
+    pub(super) fn admit_classes(&self, node: &NodeId, record: &Node) -> Result<(), Rejection> {
+        let others = || self.nodes.iter().filter(|(other, known)| *other != node && !known.left);
+        let gives_up = |module: &&ModuleName| {
+            let theirs = || others().filter_map(|(_, known)| known.modules.get(*module));
+            let mut shards = self.assignments.iter().filter(|(shard, _)| shard.module() == module.as_str());
+            let is_stored = shards.any(|(_, shard)| shard.is_in_store) || theirs().any(|declared| declared.uses_store);
+            is_stored && !theirs().any(ModuleDeclaration::ignores_store)
+        };
+        let outside = record.modules.iter().filter(|(_, declared)| declared.ignores_store());
+        match outside.map(|(module, _)| module).find(gives_up) {
+            Some(module) if !record.is_forced => Err(Rejection::NotDurable(module.clone())),
+            _ => Ok(()),
         }
     }
 

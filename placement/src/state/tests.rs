@@ -127,15 +127,20 @@ fn state_is_an_orphan_while_no_program_uses_it() {
     let mut world = World::default();
     let orphans = |world: &World| world.0.orphans.keys().map(ToString::to_string).collect::<Vec<_>>();
     let first = [("cart", StateClass::Ephemeral), ("links", StateClass::Durable), ("site", StateClass::None)];
-    let second = [("links", StateClass::Ephemeral)];
     let with_store = |record: &mut Node| {
         Arc::make_mut(&mut record.modules).get_mut(&module("links")).unwrap().uses_store = true;
     };
-    for name in ["a", "b"] {
-        world.register(name, "", &[], &first, 0).unwrap();
-        world.restart(name, with_store).unwrap();
-    }
-    world.register("a", "", &[], &second, 0).unwrap();
+    let second = |record: &mut Node| {
+        let modules = Arc::make_mut(&mut record.modules);
+        modules.remove(&module("cart"));
+        modules.get_mut(&module("links")).unwrap().uses_store = false;
+        record.is_forced = true;
+    };
+    world.register("a", "", &[], &first, 0).unwrap();
+    world.register("b", "", &[], &first, 0).unwrap();
+    world.restart("a", with_store).unwrap();
+    world.restart("b", with_store).unwrap();
+    world.restart("a", second).unwrap();
     assert_eq!(orphans(&world), [""; 0], "b still has the first program");
     world.apply(Command::Leave(world.0.incarnation(&node("b")).unwrap())).unwrap();
     assert_eq!(orphans(&world), ["cart", "links"]);

@@ -208,14 +208,17 @@ fn module_cannot_cease_to_be_durable_in_a_rollout() {
         record.modules = BTreeMap::from([(named("m"), declared)]).into();
         record
     };
-    let misfit = |others: [bool; 2], own| {
+    let join = |others: [bool; 2], own| {
         let mut state = State::default();
         state.nodes.extend([node("a"), node("b")].into_iter().zip(others.map(program)));
-        Versions::default().misfit(&state, &node("c"), &program(own), &BTreeMap::new())
+        let record = Node { raft_id: 99, ..program(own) };
+        let brings = BTreeMap::new();
+        let registration = Registration { node: node("c"), record, brings, compared: 0, before: Vec::new() };
+        apply(&mut state, Command::Register(registration)).map(drop)
     };
-    assert!(misfit([true, true], false).unwrap().starts_with("m: it is not durable here"));
-    assert_eq!(misfit([false, false], true), None);
-    assert_eq!(misfit([true, false], false), None, "the rollout that makes it durable is not done");
+    assert_eq!(join([true, true], false), Err(Rejection::NotDurable(named("m"))));
+    assert_eq!(join([false, false], true), Ok(()));
+    assert_eq!(join([true, false], false), Ok(()), "the rollout that makes it durable is not done");
 }
 
 #[test]

@@ -118,7 +118,7 @@ impl Placement for Service {
             .map_err(|error| Status::invalid_argument(format!("can't read the proposal: {error}")))?;
         match &proposal.command {
             Command::Register(registration) => security::may_speak_for(peer.as_ref(), registration.node.as_str())?,
-            Command::Leave(leaver) => security::may_speak_for(peer.as_ref(), leaver.node.as_str())?,
+            Command::PassTrial(who) | Command::Leave(who) => security::may_speak_for(peer.as_ref(), who.node.as_str())?,
             _ => {}
         }
         match &proposal.asked {

@@ -264,6 +264,8 @@ impl TestNode {
             keeps_checkpoints: false,
             store: None,
             build: String::new(),
+            is_forced: false,
+            is_on_trial: false,
         }
     }
 }

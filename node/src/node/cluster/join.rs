@@ -306,6 +306,8 @@ impl Applicant<'_> {
             keeps_checkpoints: node.data_dir.is_some() && checkpoints.url.is_empty() && store.url.expose().is_empty(),
             store: self.store.clone(),
             build: disk::program_stamp(),
+            is_forced: cluster.incompatible_versions == IncompatibleVersions::Join,
+            is_on_trial: false,
         };
         let mut before = identity.starts.clone();
         before.pop();
