@@ -13,8 +13,8 @@ mod discovery;
 pub(crate) mod gossip;
 pub(crate) mod identity;
 pub(crate) mod own_address;
-#[cfg(not(outpost_simulation))]
 mod rival;
+#[cfg(not(outpost_simulation))]
 mod transport;
 
 use std::{collections::BTreeMap, net::SocketAddr, sync::Arc};
