@@ -32,9 +32,19 @@ pub struct Assignment {
     /// The address of an external module that returns to nodes. It gets the calls until a node serves the module.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub returning_from: Option<String>,
-    /// Whether the last owner that served has put the state into the cluster's store.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub is_in_store: bool,
+    /// The place in which the last owner that served has kept the state. In a rollout, the next one may keep it elsewhere.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub kept_in: Option<Keeping>,
+}
+
+/// A place in which Outpost keeps the state of a module.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Keeping {
+    Memory,
+    Checkpoints,
+    /// The cluster's store.
+    Store,
 }
 
 /// The owner that had a module's newest state.
@@ -236,7 +246,7 @@ impl Assignment {
             taken_from: None,
             returning_from: None,
             sole_host: None,
-            is_in_store: false,
+            kept_in: None,
         }
     }
 

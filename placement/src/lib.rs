@@ -26,7 +26,7 @@ pub mod spec;
 pub mod state;
 pub mod versions;
 
-pub use assignment::{Assignment, AssignmentChange, Hosting, LastOwner, Move, MoveCause, Version};
+pub use assignment::{Assignment, AssignmentChange, Hosting, Keeping, LastOwner, Move, MoveCause, Version};
 pub use budget::{Budget, RestartLimit};
 pub use document::{Document, Fault, Format};
 pub use interface::Interface;

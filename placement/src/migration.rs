@@ -29,7 +29,7 @@ use std::{
 use outpost_proto::id::{Epoch, Incarnation, ModuleName};
 
 use crate::{
-    assignment::{Assignment, AssignmentChange, Hosting, Version},
+    assignment::{Assignment, AssignmentChange, Hosting, Keeping, Version},
     destination::LocalState,
     peer::{InstanceReport, Stage},
     spec::StateClass,
@@ -530,6 +530,9 @@ impl Core {
         }
         let lease = self.lease;
         let class = self.classes.get(module.module()).copied().unwrap_or_default();
+        // An earlier version of the module may have written them.
+        let has_checkpoints = class == StateClass::Checkpointed
+            || assignment.is_some_and(|assignment| assignment.kept_in == Some(Keeping::Checkpoints));
         let mut propose = |commands: &mut Vec<MoveCommand>, change, why: String| {
             let known = self.asked.insert(module.clone(), version);
             if known != Some(version) {
@@ -614,7 +617,7 @@ impl Core {
                 propose(commands, moved, cut);
             }
             (Phase::Ready, Want::Serve { epoch, exclusive, active, .. }) => {
-                let restore = class == StateClass::Checkpointed && instance.content == Content::Own;
+                let restore = has_checkpoints && instance.content == Content::Own;
                 instance.own = epoch;
                 instance.again |= restore;
                 if instance.hooks || restore {

@@ -45,7 +45,7 @@ use outpost_proto::{
 use serde::{Deserialize, Serialize};
 
 use super::{
-    assignment::{Assignment, AssignmentChange, Loss, Version},
+    assignment::{Assignment, AssignmentChange, Keeping, Loss, Version},
     audit::Audit,
     interface::Interface,
     shards::{Sharding, Shards},
@@ -186,6 +186,16 @@ pub struct ModuleDeclaration {
 }
 
 impl ModuleDeclaration {
+    /// Returns the place of the module's state. Returns `None` if it has none, or has it in a database of its own.
+    pub(crate) fn keeping(&self) -> Option<Keeping> {
+        match self.state {
+            StateClass::Fixed | StateClass::Ephemeral => Some(Keeping::Memory),
+            StateClass::Checkpointed => Some(Keeping::Checkpoints),
+            StateClass::Durable => self.uses_store.then_some(Keeping::Store),
+            StateClass::None => None,
+        }
+    }
+
     /// Returns whether the module has a state, and does not look for it in the cluster's store.
     pub(crate) fn ignores_store(&self) -> bool {
         self.state.is_some() && !self.uses_store

@@ -238,3 +238,37 @@ async fn lone_node_gives_up_a_state_in_the_store_only_if_it_is_forced() {
     let step = Step { key: "ada".to_owned(), ..Step::default() };
     assert_eq!(node.handle::<CounterHandle>().unwrap().add(step).await.unwrap().get_ref().value, 0);
 }
+
+/// Lets a lone node with a checkpointed counter add seven, and start again with another class.
+async fn after_checkpoints(next: fn(Module) -> Module) -> TestCluster {
+    let is_next = AtomicBool::new(false);
+    let app = move || {
+        let counter = keyed::counter(&Arc::default(), Tune::Plain(|it| it)).sharded(Shards::new(2));
+        let every = Duration::from_secs(3600);
+        let counter =
+            if is_next.swap(true, SeqCst) { next(counter) } else { counter.state(StateClass::Checkpointed { every }) };
+        App::new("shop", "1").add(counter)
+    };
+    let mut cluster = nodes(1).start(app).await;
+    add_seven(&cluster, "n1").await.unwrap();
+    cluster.stop("n1").await;
+    cluster.restart("n1").await;
+    cluster
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn durable_version_takes_the_checkpoints_into_the_store_once() {
+    let mut cluster = after_checkpoints(Module::durable).await;
+    assert_eq!(add_seven(&cluster, "n1").await.unwrap(), 7);
+    cluster.stop("n1").await;
+    cluster.restart("n1").await;
+    assert_eq!(add_seven(&cluster, "n1").await.unwrap(), 14, "the checkpoint is out of date now");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn version_that_reads_no_checkpoints_reports_the_loss() {
+    let cluster = after_checkpoints(|counter| counter).await;
+    assert_eq!(add_seven(&cluster, "n1").await.unwrap(), 0);
+    let lost = module(&cluster.view_at("n1").await, "counter").unwrap().lost.clone().unwrap().text;
+    assert!(lost.contains("its version on n1 does not read checkpoints"), "{lost}");
+}

@@ -54,7 +54,8 @@ impl Storage {
         let database =
             location.map(|location| Arc::new(Database::new(location, timeout, Arc::clone(&app.store_faults))));
         let checkpoints = match &database {
-            _ if is_checkpointed && !object_url.is_empty() => Shelf::at(object_url)?,
+            // A durable module reads the checkpoints of its earlier version.
+            _ if (is_checkpointed || durable.is_some()) && !object_url.is_empty() => Shelf::at(object_url)?,
             Some(database) => Shelf::in_store(Arc::clone(database)),
             None => Shelf::in_memory(),
         };

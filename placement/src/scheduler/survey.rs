@@ -12,7 +12,7 @@ use outpost_proto::{
 
 use super::{Facts, NodeFacts, Standing};
 use crate::{
-    assignment::{Assignment, Hosting},
+    assignment::{Assignment, Hosting, Keeping},
     pool::PoolSize,
     spec::{Count, EffectiveRules, Kind, Pin, StateClass, least},
 };
@@ -229,7 +229,7 @@ impl<'a> Survey<'a> {
             .get(module.module())
             .filter(|_| !(present && self.keeps(module, node)))
             .map(|problem| Obstacle::Unfit(problem));
-        let is_in_store = self.assignment(module).is_some_and(|assignment| assignment.is_in_store);
+        let is_in_store = self.assignment(module).is_some_and(|assignment| assignment.kept_in == Some(Keeping::Store));
         let store = facts.misses_store(module, is_in_store).map(Obstacle::Store);
         self.rule_against(module, node, facts).or(facts.standing.obstacle()).or(store).or(failed).or(unfit).or(cordoned)
     }

@@ -5,9 +5,9 @@ use std::time::Duration;
 use bytesize::ByteSize;
 use outpost_proto::id::{Incarnation, ModuleName, NodeId};
 
-use super::{Proposal, Rejection, State, event_draft::EventDraft};
+use super::{ModuleDeclaration, Proposal, Rejection, State, event_draft::EventDraft};
 use crate::{
-    assignment::{Assignment, AssignmentChange, Hosting, Move, MoveCause, Source},
+    assignment::{Assignment, AssignmentChange, Hosting, Keeping, Move, MoveCause, Source},
     spec::StateClass,
 };
 
@@ -78,12 +78,26 @@ impl Edit<'_> {
         self.assignment.lost = Some(self.state.loss(self.proposal, lost));
     }
 
-    /// Records whether an owner that has begun to serve keeps the state in the store.
-    fn note_store(&mut self, owner: &Incarnation) {
-        // A later process of the node may run another program.
-        let record = self.state.nodes.get(&owner.node).filter(|record| record.generation == owner.generation);
-        if let Some(declared) = record.and_then(|record| record.modules.get(self.module.module())) {
-            self.assignment.is_in_store = declared.uses_store;
+    /// Records where an owner that has begun to serve keeps the state.
+    fn note_keeping(&mut self, owner: &Incarnation) {
+        if let Some(declared) = self.declared_by(owner) {
+            self.assignment.kept_in = declared.keeping();
+        }
+    }
+
+    /// Returns the module as a process declares it, unless a later process has replaced that one.
+    fn declared_by(&self, who: &Incarnation) -> Option<&ModuleDeclaration> {
+        let record = self.state.nodes.get(&who.node).filter(|record| record.generation == who.generation)?;
+        record.modules.get(self.module.module())
+    }
+
+    /// Gives up the checkpoints of an earlier version, if a new owner does not read them. A durable one takes them into the store.
+    fn leave_checkpoints(&mut self, to: &Incarnation, text: &mut String) {
+        let next = self.declared_by(to).and_then(ModuleDeclaration::keeping);
+        let reads_them = matches!(next, Some(Keeping::Checkpoints | Keeping::Store));
+        if self.assignment.kept_in == Some(Keeping::Checkpoints) && !reads_them {
+            self.assignment.kept_in = None;
+            self.lose(format!("what it had is lost: its version on {} does not read checkpoints", to.node), text);
         }
     }
 
@@ -109,12 +123,16 @@ impl Edit<'_> {
         };
         let mut text = format!("{module} is for {} to serve", to.node);
         // The new owner of a checkpointed module reports the loss, once it has seen which checkpoint there is.
-        if matches!(class, StateClass::Fixed | StateClass::Ephemeral) {
+        let kept_in = before.kept_in.or_else(|| self.state.declaration(module)?.keeping());
+        if kept_in == Some(Keeping::Memory) {
             if let Some(owner) = served.filter(|_| since == epoch) {
                 self.lose_memory(&owner.node, &mut text);
             } else if let Some(lost) = loss_of_handover(&before, to, class) {
                 self.lose(lost, &mut text);
             }
+        }
+        if since == epoch {
+            self.leave_checkpoints(to, &mut text);
         }
         match &before.hosting {
             // A module that returns replaces no owner. Calls of its last one may still finish.
@@ -134,7 +152,7 @@ impl Edit<'_> {
         self.assignment.chosen |= self.assignment.sole_host.take().as_ref() == Some(&to.node);
         self.assignment.returning_from = before.address().cloned();
         self.assignment.epoch = epoch;
-        self.assignment.taken_from = before.last_owner().filter(|_| class == StateClass::Checkpointed);
+        self.assignment.taken_from = before.last_owner().filter(|_| kept_in == Some(Keeping::Checkpoints));
         self.assignment.hosting = Hosting::assigned(to.clone(), since);
         Ok(EventDraft::new("assigned", text).on(&to.node))
     }
@@ -144,6 +162,7 @@ impl Edit<'_> {
         self.assignment.returning_from = self.assignment.address().cloned();
         self.assignment.epoch = self.state.next_epoch(&self.assignment);
         self.assignment.hosting = hosting;
+        self.assignment.kept_in = None;
         let hosts = self.assignment.hosts();
         if let Some(unknown) = hosts.iter().find(|host| !self.state.nodes.contains_key(**host)) {
             return Err(Rejection::NoNode((*unknown).clone()));
@@ -231,7 +250,7 @@ impl Edit<'_> {
         };
         let Some(from) = from.take() else { return Err(self.refuse_step()) };
         *active = true;
-        self.note_store(&from.by.to);
+        self.note_keeping(&from.by.to);
         self.assignment.chosen = from.by.is_chosen();
         let node = &from.by.to.node;
         let with =
@@ -254,7 +273,7 @@ impl Edit<'_> {
         };
         *active = true;
         let owner = owner.clone();
-        self.note_store(&owner);
+        self.note_keeping(&owner);
         self.assignment.taken_from = None;
         if let Some(loss) = loss {
             self.assignment.lost = Some(self.state.loss(self.proposal, loss.to_owned()));

@@ -5,6 +5,7 @@ use outpost_proto::id::{Incarnation, ModuleName, NodeId};
 use serde::{Deserialize, Serialize};
 
 use super::{ModuleDeclaration, Node, Rejection, State, event_draft::EventDraft};
+use crate::assignment::Keeping;
 
 /// A store that a node has reached.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -44,7 +45,8 @@ impl State {
         let gives_up = |module: &&ModuleName| {
             let theirs = || others().filter_map(|(_, known)| known.modules.get(*module));
             let mut shards = self.assignments.iter().filter(|(shard, _)| shard.module() == module.as_str());
-            let is_stored = shards.any(|(_, shard)| shard.is_in_store) || theirs().any(|declared| declared.uses_store);
+            let is_stored = shards.any(|(_, shard)| shard.kept_in == Some(Keeping::Store))
+                || theirs().any(|declared| declared.uses_store);
             is_stored && !theirs().any(ModuleDeclaration::ignores_store)
         };
         let outside = record.modules.iter().filter(|(_, declared)| declared.ignores_store());
