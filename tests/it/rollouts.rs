@@ -207,6 +207,8 @@ async fn add_seven(cluster: &TestCluster, node: &str) -> Result<i64, Status> {
 #[tokio::test(flavor = "multi_thread")]
 async fn state_that_has_reached_the_store_waits_for_a_durable_version() {
     let setup = nodes(1).set("cluster.max_voters", "1").set_on("n1", "cluster.call_wait", "200ms");
+    // The stop waits half of this time for a node that takes the module.
+    let setup = setup.set_on("durable", "node.stop_timeout", "2s");
     let mut cluster = partly_durable(setup, |node| node == "durable").await;
     add_seven(&cluster, "n1").await.unwrap();
     cluster.add("durable").await;
