@@ -41,7 +41,7 @@ name = "publishers"
 edition = "2024"
 
 [dependencies]
-outpost = { path = "$root/node" }
+outpost-rs = { path = "$root/node" }
 prost = "0.14"
 prost-types = "0.14"
 tonic = "0.14"
