@@ -88,7 +88,6 @@ fn new_node_gets_its_share_with_the_fewest_moves() {
     assert_eq!(["a", "b", "c", "d"].map(|node| on(&world, node)), [64; 4]);
 }
 
-/// INV-11.
 #[test]
 fn new_build_gets_no_shard_before_it_has_passed_its_trial() {
     let mut world = world(&["node-1"], 4, StateClass::Ephemeral);
@@ -99,6 +98,7 @@ fn new_build_gets_no_shard_before_it_has_passed_its_trial() {
     assert_eq!(on(&world, "node-2"), 2);
 }
 
+/// INV-11.
 #[test]
 fn shards_whose_state_cannot_travel_stay() {
     let mut world = world(&["a"], 8, StateClass::Fixed);

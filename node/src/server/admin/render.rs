@@ -99,7 +99,7 @@ fn orphans(state: &State, now: Timestamp) -> impl Iterator<Item = String> {
     let recent = state.orphans.iter().filter(move |(_, orphan)| now.0.saturating_sub(orphan.since.0) < TOLD_MS);
     recent.map(|(module, orphan)| {
         let remedy = match orphan.is_in_store {
-            true => "The store keeps it, in case the module comes back",
+            true => "The store keeps it. If the module is durable again, newer entities overwrite the stored ones",
             false => "Only a checkpoint of it is kept, if it had one",
         };
         format!("no program uses the state of `{module}` any more. {remedy}. This note ends after a day")
