@@ -4,6 +4,9 @@ use std::{fmt, net::IpAddr, str::FromStr};
 
 use http::uri::Authority;
 
+/// The default port of the admin API.
+pub(crate) const ADMIN_PORT: u16 = 7001;
+
 /// The address of a gRPC server, and whether it speaks TLS.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Address {

@@ -30,7 +30,7 @@ use tonic::{
 };
 
 use crate::{
-    address::{Address, node_address},
+    address::{ADMIN_PORT, Address, node_address},
     args::{call::TlsArgs, common::NodeArgs},
     context::{Contexts, Files, Security},
     error::{CliError, unreachable::Unreachable},
@@ -235,9 +235,6 @@ impl Target {
         }
     }
 }
-
-/// The default port of the admin API.
-pub(crate) const ADMIN_PORT: u16 = 7001;
 
 fn credentials(files: &Files) -> Result<Credentials, CliError> {
     let read = |path: &PathBuf| fs::read(path).map_err(|error| CliError::File { path: path.clone(), error });

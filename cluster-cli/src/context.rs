@@ -28,11 +28,11 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 use crate::{
+    address::ADMIN_PORT,
     args::{
         common::DataOutput,
         trust::{ContextSetArgs, ContextVerb},
     },
-    connect::ADMIN_PORT,
     error::{CliError, context::BadContext},
     files,
     output::Output,
