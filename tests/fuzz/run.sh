@@ -15,6 +15,12 @@ trap 'rm "$log"' EXIT
 
 cargo fuzz build "${options[@]}"
 for target in "${targets[@]}"; do
-  cargo fuzz run "${options[@]}" "$target" -- -max_total_time="$seconds" -timeout=10 2>"$log" || { tail -n 60 "$log"; exit 1; }
+  # libFuzzer adds thousands of inputs to its first folder. Each run of the tests reads the second.
+  corpora=("fuzz/target/corpus/$target" "fuzz/corpus/$target")
+  mkdir -p "${corpora[0]}"
+  if ! cargo fuzz run "${options[@]}" "$target" "${corpora[@]}" -- -max_total_time="$seconds" -timeout=10 2>"$log"; then
+    tail -n 60 "$log"
+    exit 1
+  fi
   echo "$target: $(grep '^Done' "$log")"
 done
