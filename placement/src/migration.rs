@@ -15,6 +15,9 @@
 //! owner, over the connection that the state goes by. A source that will not release the module says so to the log, and
 //! serves on at once; after that, it must not release the module. The new owner opens its gate only after the release. A
 //! new owner that can't serve says so to the log, and never serves.
+//!
+//! **The log knows of a state in the store before any call changes it.** So the first owner that keeps a module there opens
+//! its gate only after the log has its report. If it crashes sooner, its heir misses nothing that was acknowledged.
 
 mod messages;
 #[cfg(feature = "testing")]
@@ -510,6 +513,12 @@ impl Core {
         }
     }
 
+    /// Returns whether this node's version of a module keeps its state in the cluster's store.
+    fn uses_store(&self, module: &ModuleName, state: &State) -> bool {
+        let declared = state.nodes.get(&self.me.node).and_then(|own| own.modules.get(module.module()));
+        declared.is_some_and(|declared| declared.uses_store)
+    }
+
     fn look_at(&mut self, now: Tick, module: &ModuleName, state: &State, commands: &mut Vec<MoveCommand>) {
         let assignment = state.assignments.get(module);
         let want = assignment.map_or(Want::Nothing, |assignment| self.want(module, assignment, state));
@@ -530,9 +539,10 @@ impl Core {
         }
         let lease = self.lease;
         let class = self.classes.get(module.module()).copied().unwrap_or_default();
+        let kept_in = assignment.and_then(|assignment| assignment.kept_in);
         // An earlier version of the module may have written them.
-        let has_checkpoints = class == StateClass::Checkpointed
-            || assignment.is_some_and(|assignment| assignment.kept_in == Some(Keeping::Checkpoints));
+        let has_checkpoints = class == StateClass::Checkpointed || kept_in == Some(Keeping::Checkpoints);
+        let enters_store = kept_in != Some(Keeping::Store) && self.uses_store(module, state);
         let mut propose = |commands: &mut Vec<MoveCommand>, change, why: String| {
             let known = self.asked.insert(module.clone(), version);
             if known != Some(version) {
@@ -561,6 +571,7 @@ impl Core {
             commands.push(MoveCommand::Open { module: module.clone(), id, epoch, own, term });
         };
         let unsaid = matches!(want, Want::Serve { active: false, .. });
+        let awaits_log = instance.again || enters_store;
         match (&mut instance.phase, want) {
             (Phase::Failed { again, .. }, Want::Serve { .. } | Want::Hold { .. }) if now >= *again => {
                 instance.id = self.next;
@@ -604,8 +615,10 @@ impl Core {
             }
             (Phase::Held { epoch }, Want::Receive { .. }) if lease.is_some() => {
                 let epoch = *epoch;
-                instance.phase = Phase::Serving { epoch, exclusive: true };
-                open(commands, epoch, instance.own, true);
+                if !enters_store {
+                    instance.phase = Phase::Serving { epoch, exclusive: true };
+                    open(commands, epoch, instance.own, true);
+                }
                 if let Content::Whole { release, at, .. } = &mut instance.content {
                     release.waited += at.take().map_or(Duration::ZERO, |at| now - at);
                 }
@@ -623,7 +636,7 @@ impl Core {
                 if instance.hooks || restore {
                     instance.phase = Phase::Activating { epoch };
                     commands.push(MoveCommand::Activate { module, id, epoch, restore });
-                } else if !active && instance.again {
+                } else if !active && awaits_log {
                     instance.phase = Phase::Held { epoch };
                     propose(commands, AssignmentChange::Activated, String::new());
                 } else {
@@ -639,7 +652,7 @@ impl Core {
                 self.look_at(now, &module, state, commands);
             }
             // The leader may have assigned a failed module to another node.
-            (Phase::Held { epoch: own }, Want::Serve { epoch, active: false, .. }) if instance.again => {
+            (Phase::Held { epoch: own }, Want::Serve { epoch, active: false, .. }) if awaits_log => {
                 *own = epoch;
                 match instance.loss.clone() {
                     Some(loss) => propose(commands, AssignmentChange::ActivatedAfterLoss, loss),

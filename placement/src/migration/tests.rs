@@ -33,6 +33,11 @@ impl World {
     }
 
     fn of(class: StateClass) -> Self {
+        Self::of_versions(class, class)
+    }
+
+    /// Returns a world in which the module has one class on a, and another on b.
+    fn of_versions(on_a: StateClass, on_b: StateClass) -> Self {
         let mut world = Self {
             state: State::default(),
             now: Tick::ZERO,
@@ -41,9 +46,9 @@ impl World {
             hooks: false,
             done: Vec::new(),
         };
-        for name in ["a", "b"] {
+        for (name, class) in [("a", on_a), ("b", on_b)] {
             let declared = ModuleDeclaration {
-                uses_store: false,
+                uses_store: class == StateClass::Durable,
                 kind: Kind::Exclusive,
                 state: class,
                 services: Vec::new(),
@@ -566,6 +571,32 @@ fn checkpoint_is_restored_only_without_handed_over_state() {
     world.change(to_b());
     world.settle();
     assert!(!world.done.iter().any(|done| done.contains("restore")), "{:?}", world.done);
+}
+
+#[test]
+fn only_the_first_owner_in_the_store_waits_for_the_log() {
+    let mut world = World::of(StateClass::Durable);
+    world.change(AssignmentChange::Assign(incarnation("a")));
+    world.settle();
+    assert_eq!(world.done, ["a: start", "a: activated", "a: open 1"]);
+    world.done.clear();
+    world.change(AssignmentChange::Assign(incarnation("b")));
+    world.settle();
+    world.done.retain(|done| done.starts_with('b'));
+    assert_eq!(world.done, ["b: start", "b: open 2", "b: activated"]);
+}
+
+#[test]
+fn state_that_moves_into_the_store_is_served_once_the_log_knows() {
+    for before in [StateClass::Ephemeral, StateClass::Checkpointed] {
+        let mut world = World::of_versions(before, StateClass::Durable);
+        world.change(AssignmentChange::Assign(incarnation("a")));
+        world.settle();
+        world.change(to_b());
+        world.settle();
+        world.done.retain(|done| done.starts_with('b'));
+        assert_eq!(world.done, ["b: start", "b: fill from a", "b: hand over", "b: moved", "b: open 2"]);
+    }
 }
 
 #[test]
