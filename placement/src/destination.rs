@@ -144,9 +144,8 @@ impl<P: Peer> Viewpoint<'_, P> {
             (_, None) if host == self.me => Destination::Starting,
             (_, None) => match self.members.get(node) {
                 Some(member) if member.generation() == host.generation => on_one(epoch, node.clone()),
-                _ if *node == self.me.node => nowhere(format!("node `{node}` served it before its restart")),
-                Some(_) => nowhere(format!("node `{node}`, which serves it, has just restarted")),
-                None => nowhere(format!("node `{node}`, which serves it, is not known here")),
+                None if *node != self.me.node => nowhere(format!("node `{node}`, which serves it, is not known here")),
+                _ => nowhere(format!("node `{node}` served it before its restart")),
             },
         }
     }

@@ -384,7 +384,9 @@ impl NodeFacts {
             return self.store_problem.as_deref();
         }
         let begins_empty = is_in_store && declared.ignores_store() && !self.is_forced;
-        begins_empty.then_some("the module is not durable in its version, and would not see its state in the store")
+        begins_empty.then_some(
+            "the module is not durable in its version, and would not see its state in the store; start a durable version",
+        )
     }
 }
 
