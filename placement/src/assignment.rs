@@ -35,6 +35,9 @@ pub struct Assignment {
     /// The place in which the last owner that served has kept the state. In a rollout, the next one may keep it elsewhere.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub kept_in: Option<Keeping>,
+    /// The last epoch at which an owner began to serve from the store. Checkpoints up to it are out of date for good.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub stored_at: Option<Epoch>,
 }
 
 /// A place in which Outpost keeps the state of a module.
@@ -247,6 +250,7 @@ impl Assignment {
             returning_from: None,
             sole_host: None,
             kept_in: None,
+            stored_at: None,
         }
     }
 

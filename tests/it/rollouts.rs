@@ -195,7 +195,7 @@ async fn partly_durable(setup: Setup, is_durable: impl Fn(&str) -> bool + Send +
         let counter = keyed::counter(&Arc::default(), Tune::Plain(|it| it));
         App::new("shop", "1").add(if is_durable(node) { counter.durable() } else { counter })
     };
-    setup.set("health.listen", "127.0.0.1:0").set("store.url", "sqlite:{folder}/store.db").start_each(app).await
+    setup.set("store.url", "sqlite:{folder}/store.db").start_each(app).await
 }
 
 /// Adds to the counter of Ada, and returns what it had before.
@@ -241,17 +241,17 @@ async fn lone_node_gives_up_a_state_in_the_store_only_if_it_is_forced() {
     assert_eq!(node.handle::<CounterHandle>().unwrap().add(step).await.unwrap().get_ref().value, 0);
 }
 
-/// Lets a lone node with a checkpointed counter add seven, and start again with another class.
-async fn after_checkpoints(next: fn(Module) -> Module) -> TestCluster {
+/// Lets a lone node with a checkpointed counter add seven, and start again with what `next` makes of the counter.
+async fn after_checkpoints(setup: Setup, next: impl Fn(Module) -> Module + Send + Sync + 'static) -> TestCluster {
     let is_next = AtomicBool::new(false);
     let app = move || {
-        let counter = keyed::counter(&Arc::default(), Tune::Plain(|it| it)).sharded(Shards::new(2));
+        let counter = keyed::counter(&Arc::default(), Tune::Plain(|it| it));
         let every = Duration::from_secs(3600);
         let counter =
             if is_next.swap(true, SeqCst) { next(counter) } else { counter.state(StateClass::Checkpointed { every }) };
-        App::new("shop", "1").add(counter)
+        App::new("shop", "1").add(counter.sharded(Shards::new(2)))
     };
-    let mut cluster = nodes(1).start(app).await;
+    let mut cluster = setup.start(app).await;
     add_seven(&cluster, "n1").await.unwrap();
     cluster.stop("n1").await;
     cluster.restart("n1").await;
@@ -260,16 +260,53 @@ async fn after_checkpoints(next: fn(Module) -> Module) -> TestCluster {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn durable_version_takes_the_checkpoints_into_the_store_once() {
-    let mut cluster = after_checkpoints(Module::durable).await;
-    assert_eq!(add_seven(&cluster, "n1").await.unwrap(), 7);
+    for setup in [nodes(1), nodes(1).set("checkpoints.url", "file://{folder}/checkpoints")] {
+        let mut cluster = after_checkpoints(setup, Module::durable).await;
+        assert_eq!(add_seven(&cluster, "n1").await.unwrap(), 7);
+        cluster.stop("n1").await;
+        cluster.restart("n1").await;
+        assert_eq!(add_seven(&cluster, "n1").await.unwrap(), 14, "the checkpoint is out of date now");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn checkpoint_from_before_the_store_is_not_read_after_a_forced_rollback() {
+    let is_durable = AtomicBool::new(false);
+    let every = Duration::from_secs(3600);
+    let in_turns = move |counter: Module| match is_durable.fetch_not(SeqCst) {
+        false => counter.durable(),
+        true => counter.state(StateClass::Checkpointed { every }),
+    };
+    let mut cluster = after_checkpoints(nodes(1).set("cluster.incompatible_versions", "join"), in_turns).await;
+    add_seven(&cluster, "n1").await.unwrap();
+    for (version, value) in [("checkpointed", 0), ("durable", 14)] {
+        cluster.stop("n1").await;
+        cluster.restart("n1").await;
+        let step = Step { key: "ada".to_owned(), ..Step::default() };
+        let count = cluster.handle::<CounterHandle>("n1").get(step).await.unwrap();
+        assert_eq!(count.get_ref().value, value, "the {version} version");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn checkpoint_of_another_shape_waits_for_a_durable_version_that_reads_it() {
+    let is_mended = AtomicBool::new(false);
+    let next = move |same: Module| if is_mended.swap(true, SeqCst) { same } else { counter::<String>() }.durable();
+    let mut cluster = after_checkpoints(nodes(1), next).await;
+    let reason = |view: &Cluster| {
+        let troubles = &module(view, "counter")?.troubles;
+        troubles.iter().any(|it| it.contains(r#"can't read entity "ada""#)).then_some(()).ok_or(format!("{troubles:?}"))
+    };
+    cluster.wait_until_at("n1", "the failure of the shard", reason).await;
+
     cluster.stop("n1").await;
     cluster.restart("n1").await;
-    assert_eq!(add_seven(&cluster, "n1").await.unwrap(), 14, "the checkpoint is out of date now");
+    assert_eq!(add_seven(&cluster, "n1").await.unwrap(), 7);
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn version_that_reads_no_checkpoints_reports_the_loss() {
-    let cluster = after_checkpoints(|counter| counter).await;
+    let cluster = after_checkpoints(nodes(1), |counter| counter).await;
     assert_eq!(add_seven(&cluster, "n1").await.unwrap(), 0);
     let lost = module(&cluster.view_at("n1").await, "counter").unwrap().lost.clone().unwrap().text;
     assert!(lost.contains("its version on n1 does not read checkpoints"), "{lost}");

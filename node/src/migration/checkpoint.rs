@@ -13,6 +13,9 @@
 //! name. A checkpoint is read only if it is whole, with the digest of its content at its end.
 //!
 //! **Invariant:** a checkpoint is written only after the module has read it. So no unreadable one pushes a good one out.
+//!
+//! **Invariant:** no checkpoint is read that is older than the module's state in the store. A durable version would write it
+//! over that state.
 
 mod loss;
 mod shelf;
@@ -106,6 +109,8 @@ pub(crate) struct Recovery {
     pub(crate) is_confirmed: bool,
     /// `None` if nobody has served the module in this cluster.
     pub(crate) last_owner: Option<LastOwner>,
+    /// See [`Assignment::stored_at`](outpost_placement::Assignment::stored_at).
+    pub(crate) stored_at: Option<Epoch>,
     pub(crate) state: ErasedState,
     pub(crate) replies: Arc<Dedupe>,
 }
@@ -160,6 +165,7 @@ impl Checkpoints {
             names = self.list(&parent).await?;
             source = parent;
         }
+        names.retain(|name| recovery.stored_at.is_none_or(|stored_at| name.epoch > stored_at));
         let found = self.restore(&source, &names, recovery).await?;
         if source != recovery.shard {
             recovery.state.hooks.retain(recovery.range)?;

@@ -83,6 +83,9 @@ impl Edit<'_> {
         if let Some(declared) = self.declared_by(owner) {
             self.assignment.kept_in = declared.keeping();
         }
+        if self.assignment.kept_in == Some(Keeping::Store) {
+            self.assignment.stored_at = Some(self.assignment.epoch);
+        }
     }
 
     /// Returns the module as a process declares it, unless a later process has replaced that one.

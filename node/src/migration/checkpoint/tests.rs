@@ -80,6 +80,7 @@ async fn take_over(checkpoints: &Checkpoints, since: u64) -> Result<(String, Opt
         epoch: Epoch(20),
         is_confirmed: false,
         last_owner: Some(LastOwner { who, since: Epoch(since) }),
+        stored_at: None,
         state: StateMaker::of::<Text>().make(),
         replies: replies(),
     };

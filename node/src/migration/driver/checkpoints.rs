@@ -24,6 +24,7 @@ impl Driver {
             is_confirmed: !assignment
                 .is_some_and(|it| it.epoch == epoch && matches!(it.hosting, Hosting::Exclusive { active: false, .. })),
             last_owner: assignment.and_then(Assignment::last_owner),
+            stored_at: assignment.and_then(|assignment| assignment.stored_at),
             state: instance.running.state.clone()?,
             replies: Arc::clone(&instance.kept),
         })
