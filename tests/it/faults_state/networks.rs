@@ -176,9 +176,8 @@ mod long {
     #[ignore = "takes minutes"]
     async fn two_halves_that_share_one_node_have_one_leader() {
         let voters = r#"cluster.initial_voters=["node-1", "node-2", "node-3", "node-4", "node-5"]"#;
-        // One half can't reach the new owner. Its nodes must give a call up before the client does. The first attempt comes
-        // before the wait, and the last one may end after it. By way of the former owner, both take up to eight seconds.
-        let Some((network, scene)) = scene(5, Class::Durable, &[voters, "cluster.call_wait=5s"]).await else { return };
+        // One half can't reach the new owner. Its nodes must give a call up before the client does.
+        let Some((network, scene)) = scene(5, Class::Durable, &[voters, "cluster.call_wait=10s"]).await else { return };
         bridge(&network, &scene, minutes(2)).await;
     }
 
