@@ -271,11 +271,11 @@ async fn durable_version_takes_the_checkpoints_into_the_store_once() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn checkpoint_from_before_the_store_is_not_read_after_a_forced_rollback() {
-    let is_durable = AtomicBool::new(false);
+    let is_durable = AtomicBool::new(true);
     let every = Duration::from_secs(3600);
     let in_turns = move |counter: Module| match is_durable.fetch_not(SeqCst) {
-        false => counter.durable(),
-        true => counter.state(StateClass::Checkpointed { every }),
+        true => counter.durable(),
+        false => counter.state(StateClass::Checkpointed { every }),
     };
     let mut cluster = after_checkpoints(nodes(1).set("cluster.incompatible_versions", "join"), in_turns).await;
     add_seven(&cluster, "n1").await.unwrap();
