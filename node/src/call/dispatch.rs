@@ -17,6 +17,8 @@ pub(crate) mod pooled;
 pub(crate) mod remote_answer;
 pub(crate) mod repeat;
 pub(crate) mod response;
+#[cfg(test)]
+mod tests;
 
 use std::{borrow::Cow, sync::Arc, time::Duration};
 
@@ -49,6 +51,8 @@ pub(crate) struct Dispatch<'a> {
     pub(crate) origin: Origin,
     pub(crate) arrival: Arrival,
     pub(crate) location: &'a CallLocation,
+    /// When the call has begun at this node, or its present try if it is repeated.
+    pub(crate) began: Instant,
     /// The shards that the call is for, if its module has keys.
     pub(crate) address: Option<Address>,
     /// Whether the call waits for its module only for a [`MOMENT`].
@@ -113,7 +117,7 @@ impl<'a> Dispatch<'a> {
     /// Makes attempts until one is answered, for as long as the call may wait.
     async fn find(&self, mut search: Search<'a>) -> Result<Answer, Status> {
         let patience = if self.arrival.hops > 0 { Some(CATCH_UP) } else { self.is_impatient.then_some(MOMENT) };
-        let arrived = Instant::now();
+        let gives_up = patience.map(|patience| Instant::now() + patience);
         loop {
             // Taken before the target is read, so that no change is missed.
             let changed = self.slot.changed();
@@ -122,16 +126,16 @@ impl<'a> Dispatch<'a> {
                 Err(Retry::AtOnce) => continue,
                 Err(retry) => retry,
             };
-            if patience.is_some_and(|patience| arrived.elapsed() >= patience) {
+            if gives_up.is_some_and(|gives_up| gives_up <= Instant::now()) {
                 return Err(self.nowhere(&search).into());
             }
             let Search { request, nodes, why, wait } = &mut search;
             let wait = match wait {
                 Some(wait) => wait,
-                None => wait.insert(ModuleWait::begin(self.slot, self.context)?),
+                None => wait.insert(ModuleWait::begin(self.slot, self.context, self.began)?),
             };
-            let pause = if retry == Retry::AfterPause { Some(RETRY_PAUSE) } else { patience };
-            wait.wait(changed, pause, retry == Retry::AfterStart, request.remember(), || why.to_string()).await?;
+            let wakes = if retry == Retry::AfterPause { Some(Instant::now() + RETRY_PAUSE) } else { gives_up };
+            wait.wait(changed, wakes, retry == Retry::AfterStart, request.remember(), || why.to_string()).await?;
             nodes.clear();
         }
     }

@@ -206,6 +206,7 @@ impl IncomingCall {
                     origin: self.origin,
                     arrival: self.arrival,
                     location: recorder.location(),
+                    began: recorder.began(),
                     address,
                     is_impatient: self.is_impatient,
                 };

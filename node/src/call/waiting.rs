@@ -1,6 +1,6 @@
 //! Lets a call wait for a module that is on no node now, within the limits of the module's queue.
 
-use std::{future::pending, sync::atomic::Ordering, time::Duration};
+use std::{future::pending, sync::atomic::Ordering};
 
 use tokio::{sync::futures::Notified, time::Instant};
 
@@ -23,19 +23,22 @@ pub(crate) struct ModuleWait<'a> {
 }
 
 impl<'a> ModuleWait<'a> {
-    /// Begins the wait of a call for a module that is not there.
+    /// Begins the wait of a call for a module that is not there. The call has looked for the module since `began`.
     ///
     /// # Errors
     /// Too many calls wait. Or a factory makes the call, and factories would wait for each other in a circle.
     #[cold]
-    pub(crate) fn begin(slot: &'a Slot, context: CallContext) -> Result<Self, CallError> {
+    pub(crate) fn begin(slot: &'a Slot, context: CallContext, began: Instant) -> Result<Self, CallError> {
         // A wait within a factory is an edge between two modules. A circle of edges would never end.
         let edge = slot.startup.wait(context.starting, &slot.facts().name)?;
         slot.facts().observer.metrics.waited.fetch_add(1, Ordering::Relaxed);
         // The start of a node has a limit of its own.
         let QueueLimits { wait, most, .. } = slot.facts().queue_limits;
         let is_limited = edge.is_none() && !probes::is_broken(Rule::WaitingEnds);
-        let until = is_limited.then(|| Instant::now() + wait);
+        // The attempts so far count, since one at a node that is cut off takes seconds. But the call may have spent that
+        // time in a queue, and still needs time for a move. So half of the wait is always left.
+        let spent = began.elapsed().min(wait / 2);
+        let until = is_limited.then(|| Instant::now() + wait - spent);
         let most = if probes::is_broken(Rule::WaitingAreFew) { usize::MAX } else { most };
         let (counted, waiting) = slot.facts().waiting.join();
         if edge.is_none() && waiting > most {
@@ -51,7 +54,7 @@ impl<'a> ModuleWait<'a> {
         })
     }
 
-    /// Waits for a change, but no longer than `pause`. Reads the request meanwhile, as far as it can be remembered.
+    /// Waits for a change, but only until `wakes`. Reads the request meanwhile, as far as it can be remembered.
     ///
     /// `starts` says that the module starts on this node. Such a wait has no limit, since the start has one.
     ///
@@ -60,14 +63,13 @@ impl<'a> ModuleWait<'a> {
     pub(crate) async fn wait(
         &mut self,
         changed: Notified<'_>,
-        pause: Option<Duration>,
+        wakes: Option<Instant>,
         starts: bool,
         request: &RememberedRequest,
         why: impl FnOnce() -> String,
     ) -> Result<(), CallError> {
-        let now = Instant::now();
         let until = self.until.filter(|_| !starts);
-        if until.is_some_and(|until| until <= now) {
+        if until.is_some_and(|until| until <= Instant::now()) {
             return Err(CallError::Nowhere {
                 module: self.slot.module().clone(),
                 epoch: self.slot.epoch(),
@@ -78,8 +80,7 @@ impl<'a> ModuleWait<'a> {
         let _noted = self.slot.facts().waits.note(self.since, starts);
         let Self { slot, counted, edge, .. } = self;
         let most = if edge.is_none() { slot.facts().queue_limits.most_bytes } else { usize::MAX };
-        let pause = pause.map(|pause| now + pause);
-        let until = until.into_iter().chain(pause).min();
+        let until = until.into_iter().chain(wakes).min();
         let over = async {
             match until {
                 Some(until) => tokio::time::sleep_until(until).await,

@@ -42,7 +42,9 @@ impl Dispatch<'_> {
                     if lost.is_some() && self.method.delivery == Delivery::Dedupe {
                         headers::write_repeat(request.headers_mut(), first_epoch);
                     }
-                    self.find(Search::new(request)).await
+                    // A try that was lost may have run for long. That time was no wait for the module.
+                    let began = if lost.is_some() { Instant::now() } else { self.began };
+                    Dispatch { began, ..*self }.find(Search::new(request)).await
                 }
             };
             let ended = match found {
