@@ -17,6 +17,8 @@ edition = "2024"
 [dependencies]
 openraft = "=0.10.0-alpha.37"
 openraft-memstore = "=0.10.0-alpha.37"
+openraft-rt = "=0.10.0-alpha.37"
+openraft-rt-tokio = "=0.10.0-alpha.37"
 tokio = { version = "1", features = ["macros", "rt", "time"] }
 
 [profile.dev]

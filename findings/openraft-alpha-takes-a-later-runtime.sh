@@ -1,0 +1,35 @@
+#!/usr/bin/env bash
+# openraft 0.10.0-alpha.37 accepts openraft-rt 0.10.2, and does not compile with it.
+#
+# An exact requirement on openraft does not bind its parts. So a project that built before gets an error with a new lock file.
+# Bind openraft-rt and openraft-rt-tokio too.
+# Seen: error E0308 in openraft's `raft_core.rs`, where `peek` now returns a future. With the parts at alpha.37 it compiles.
+set -euo pipefail
+folder=$(mktemp -d)
+trap 'rm -rf "$folder"' EXIT
+cd "$folder"
+mkdir src
+touch src/lib.rs
+
+check_with() {
+  cat >Cargo.toml <<T
+[package]
+name = "finding"
+edition = "2024"
+
+[dependencies]
+openraft = { version = "=0.10.0-alpha.37", default-features = false, features = ["tokio-rt"] }
+openraft-macros = "=0.10.2"
+openraft-rt = "=$1"
+openraft-rt-tokio = "=$1"
+T
+  cargo check --quiet
+}
+
+if check_with 0.10.2 2>errors; then
+  echo "openraft compiles with openraft-rt 0.10.2"
+  exit 1
+fi
+grep -m 1 -A 4 -F 'error[E0308]' errors | grep -F 'peek()'
+check_with 0.10.0-alpha.37
+echo "with openraft-rt 0.10.0-alpha.37 it compiles"
