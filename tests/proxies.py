@@ -138,8 +138,15 @@ def pages(sites):
 def streams(pb, channels, command):
     watch = loop_of_the_page(time)
     some = next(iter(channels.values()))
-    create = pb.orders.OrdersCreateRequest(idempotency_key=uuid.uuid4().hex, user_id="ada")
-    order = pb.orders_rpc.OrdersStub(some).Create(create, timeout=TIMEOUT_S).order
+    user = uuid.uuid4().hex
+    pb.cart_rpc.CartStub(some).Add(pb.cart.CartAddRequest(user_id=user, product_id="mug", quantity=1), timeout=TIMEOUT_S)
+    place = pb.checkout.PlaceOrderRequest(
+        user_id=user,
+        currency_code="EUR",
+        address=pb.shipping.Address(recipient="Ada", street="Main St 1", city="Berlin", postcode="10115", country_code="DE"),
+        card=pb.payment.Card(number="4111111111111111", expiry_month=12, expiry_year=2099),
+    )
+    order = pb.checkout_rpc.CheckoutStub(some).PlaceOrder(place, timeout=TIMEOUT_S).order
     begun = threading.Barrier(len(channels) * STREAMS + 1, timeout=TIMEOUT_S)
 
     def read(stub):

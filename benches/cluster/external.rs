@@ -27,7 +27,7 @@ pub(crate) fn run(plan: &Plan, report: &mut Report) {
     let (server, addresses) = Process::serving("external server", None);
     let rows = runtime(1).block_on(async {
         let sources = Sources::on_free_ports().set("external.echo.address", &format!("http://{}", addresses[0]));
-        let app = App::new("caller", "1").add(Module::external::<RelayHandle>("echo"));
+        let app = App::new("caller", "1").add(Module::external::<RelayHandle>("echo").public());
         let node = app.start(&sources).await.expect("it starts");
         let handle = node.handle::<RelayHandle>().expect("it is declared");
         let channel = [connect(addresses[0]).await];

@@ -50,7 +50,7 @@ impl Relay for Spinner {
 /// Runs a node. `setup` has words such as `workers=1 threads=2`.
 pub(crate) fn serve(setup: &str) {
     let mut budget = Budget::new();
-    let spinner = Module::new("spinner", || async { Ok::<_, BoxError>(RelayServer::new(Spinner)) });
+    let spinner = Module::new("spinner", || async { Ok::<_, BoxError>(RelayServer::new(Spinner)) }).public();
     let mut sources = Sources::on_free_ports();
     let mut workers = 1;
     for (key, value) in setup.split(' ').filter_map(|word| word.split_once('=')) {
@@ -62,7 +62,8 @@ pub(crate) fn serve(setup: &str) {
         }
     }
     let neighbour = || async { Ok::<_, BoxError>(KindsServer::new(Obedient::default())) };
-    let app = App::new("isolation", "1.0.0").add(spinner.budget(budget)).module("neighbour", neighbour);
+    let app =
+        App::new("isolation", "1.0.0").add(spinner.budget(budget)).add(Module::new("neighbour", neighbour).public());
     runtime(workers).block_on(async { served::announce(app.start(&sources).await.expect("it starts")).await });
 }
 

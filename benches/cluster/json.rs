@@ -2,7 +2,7 @@
 
 use std::{net::SocketAddr, sync::Arc};
 
-use outpost::{App, BoxError, Sources};
+use outpost::{App, BoxError, Module, Sources};
 use outpost_tests::measure::{Process, drive, runtime};
 use serde::{Deserialize, Serialize};
 use tokio::{net::TcpListener, sync::Mutex};
@@ -80,7 +80,10 @@ pub(crate) fn serve(server: &str) {
     runtime(1).block_on(async {
         if server == "outpost" {
             let pricing = async || Ok::<_, BoxError>(basket::baskets_server::BasketsServer::new(Pricing));
-            let node = App::new("baskets", "1").module("baskets", pricing).start(&Sources::on_free_ports()).await;
+            let node = App::new("baskets", "1")
+                .add(Module::new("baskets", pricing).public())
+                .start(&Sources::on_free_ports())
+                .await;
             return served::announce(node.expect("it starts")).await;
         }
         let price = async |axum::Json(basket): axum::Json<Basket>| axum::Json(basket.priced());

@@ -18,7 +18,7 @@ use std::{
 };
 
 use outpost::{
-    App, Config, Context, DurableMap, EntityState, Handle, ModuleName, Node, Sources, State, testing::Nothing,
+    App, Config, Context, DurableMap, EntityState, Handle, Module, ModuleName, Node, Sources, State, testing::Nothing,
 };
 use outpost_proto::admin::v1::{Cluster, ClusterModule, admin_client::AdminClient};
 use outpost_tests::measure::{Loaded, Process, connect, cpu_of, drive_at, runtime};
@@ -129,7 +129,8 @@ async fn durable_map<T: EntityState>() -> (Node, DurableMap<T>) {
         std::future::ready(given)
     };
     let sources = Sources::on_free_ports().set("store.url", IN_MEMORY);
-    let node = App::new("store", "1").module("store", factory).start(&sources).await.expect("it starts");
+    let node =
+        App::new("store", "1").add(Module::new("store", factory).public()).start(&sources).await.expect("it starts");
     all_served(node.admin_address().expect("it is on"), 1).await;
     (node, take.recv().await.expect("the factory has run"))
 }

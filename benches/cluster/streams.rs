@@ -139,7 +139,7 @@ impl Kinds for Echoing {
 
 fn app() -> App {
     let kinds = || async { Ok::<_, BoxError>(KindsServer::new(Echoing)) };
-    App::new("streams", "1").add(Module::new("kinds", kinds).stateless())
+    App::new("streams", "1").add(Module::new("kinds", kinds).public().stateless())
 }
 
 fn sources(name: &str) -> Sources {

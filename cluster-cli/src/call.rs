@@ -55,19 +55,30 @@ pub(crate) async fn run(args: &CallArgs, out: &mut Output) -> Result<(), CliErro
         return list(&mut reflection, &services, args.output, out).await;
     };
     let resolved = resolve(&address.to_string(), text, &services);
-    if let (Err(BadName::UnknownService { .. }), connect::AddressSource::Ingress(_)) = (&resolved, &from) {
-        let _ = writeln!(io::stderr(), "note: --internal also reaches modules that clients can't call");
+    if matches!(resolved, Err(BadName::UnknownService { .. })) {
+        hint_at_private_methods(&from);
     }
     let (service, method) = resolved?;
     let service = reflection.service(&service).await?;
     match method {
         None => explain(&service, args.output, out).await,
         Some(name) => {
-            let method = method_named(&service, &name)?;
+            let method = method_named(&service, &name).inspect_err(|_| hint_at_private_methods(&from))?;
             let input = Input::of(args)?;
             let requests = send(input, &method).await?;
             call(Call { channel, metadata, method, requests, args }, out).await
         }
+    }
+}
+
+/// Explains an unknown name. A node hides its private methods from clients, so they look like typos.
+fn hint_at_private_methods(from: &connect::AddressSource) {
+    if matches!(from, connect::AddressSource::Ingress(_)) {
+        let _ = writeln!(
+            io::stderr(),
+            "note: clients see only public methods; use --internal to call a private one, or register its module with \
+             `.public_methods([..])`"
+        );
     }
 }
 

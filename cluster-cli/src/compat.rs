@@ -1,6 +1,7 @@
 //! Checks whether two versions of a program are compatible: `check-compat`.
 
 use std::{
+    collections::BTreeSet,
     fs,
     io::{self, Write as _},
     path::{Path, PathBuf},
@@ -27,14 +28,13 @@ pub(crate) async fn run(args: &CompatArgs, out: &mut Output) -> Result<(), CliEr
     let new = services(&args.new, &args.tls).await?;
     let found = compat::compare(&old.services, &new.services);
     for (one, other) in [(&old, &new), (&new, &old)] {
-        let listed =
-            |service: &&ServiceDescriptor| one.services.iter().any(|known| known.full_name() == service.full_name());
-        let missing: Vec<_> =
-            other.services.iter().filter(|service| !listed(service)).map(ServiceDescriptor::full_name).collect();
+        let listed = one.methods();
+        let missing: Vec<String> = other.methods().difference(&listed).cloned().collect();
         if one.reflected && !missing.is_empty() {
             let _ = writeln!(
                 io::stderr(),
-                "note: {} does not tell of {}: a node tells clients of no internal services; compare folders or files for those",
+                "note: {} does not list {}; a node shows clients only its public methods, so compare folders or files to \
+                 check the private ones",
                 one.text,
                 missing.join(", ")
             );
@@ -68,6 +68,13 @@ struct Version<'a> {
     services: Vec<ServiceDescriptor>,
     /// Whether the services come from a server, which may not list all of them.
     reflected: bool,
+}
+
+impl Version<'_> {
+    /// Returns the full names of all methods.
+    fn methods(&self) -> BTreeSet<String> {
+        self.services.iter().flat_map(ServiceDescriptor::methods).map(|method| method.full_name().to_owned()).collect()
+    }
 }
 
 /// Reads the services of a version from a folder, a file or a server.

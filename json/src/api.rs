@@ -67,10 +67,6 @@ impl Api {
             streams_requests: described.is_client_streaming(),
             streams_responses: described.is_server_streaming(),
             is_safe: options.is_some_and(|it| it.idempotency_level() == IdempotencyLevel::NoSideEffects),
-            is_internal: described
-                .options()
-                .extensions()
-                .any(|(option, value)| option.full_name() == "outpost.v1.internal" && value.as_bool() == Some(true)),
         });
         let url = |rule: &HttpRule| (rule.verb.clone(), rule.template.segments.clone(), rule.template.verb.clone());
         for (binding, option) in http_rule::options(described).iter().enumerate() {

@@ -15,8 +15,6 @@ pub struct Method {
     pub streams_responses: bool,
     /// Whether the method has `option idempotency_level = NO_SIDE_EFFECTS;`.
     pub is_safe: bool,
-    /// Whether the method has `option (outpost.v1.internal) = true;`.
-    pub(crate) is_internal: bool,
 }
 
 impl Method {

@@ -27,13 +27,13 @@ const RULE_ERROR: &str = "rule.Error";
 /// The most fields in the name of a listed query parameter. Messages may contain themselves.
 const QUERY_DEPTH: usize = 3;
 
-/// Returns the document with each unary method.
-pub fn openapi(api: &Api, comments: &Comments, title: &str, version: &str) -> Value {
+/// Returns the document with each unary method whose path `is_public` accepts.
+pub fn openapi(api: &Api, is_public: impl Fn(&str) -> bool, comments: &Comments, title: &str, version: &str) -> Value {
     let mut document =
         Document { schema: &api.schema, comments, paths: json!({}), components: Map::new(), ids: BTreeSet::new() };
     // Rules come first, and so get the plain names in generated clients.
     let mut shapes = BTreeMap::new();
-    let is_listed = |method: &Method| method.is_unary() && !method.is_internal;
+    let is_listed = |method: &Method| method.is_unary() && is_public(&method.path);
     let is_callable =
         |rule: &&Arc<HttpRule>| is_listed(&rule.method) && !rule.template.segments.contains(&Segment::Many);
     let mut rules: Vec<_> = api.rules.iter().filter(is_callable).collect();

@@ -305,7 +305,7 @@ fn openapi_has_the_comments_and_only_unary_operations() {
     comments.add(
         &compiler.include_source_info(true).open_file("library/v1/library.proto").unwrap().encode_file_descriptor_set(),
     );
-    let document = openapi(&API, &comments, "library", "1");
+    let document = openapi(&API, |_| true, &comments, "library", "1");
     let book = &document["components"]["schemas"]["library.v1.Book"];
     assert_eq!(book["description"], "A message with a field of each type.");
     assert_eq!(document["tags"][0]["description"], "Each method answers with the bytes of its request.");

@@ -110,8 +110,9 @@ impl Rules {
                 ));
             }
             if self.internal.contains(from) && program.open.contains(from) {
-                let remedy =
-                    format!("register it with `.internal()`, or set `clients = []` under [{from}] in callers.policy");
+                let remedy = format!(
+                    "remove `.public()` or `.public_methods(..)` from its registration, or set `clients = []` under [{from}] in callers.policy"
+                );
                 found.push(Finding::new(
                     "internal",
                     from,

@@ -303,8 +303,6 @@ pub(crate) struct IngressSettings {
     pub(crate) grpc_web_origins: Vec<String>,
     /// Whether the node offers server reflection to clients.
     pub(crate) reflection: bool,
-    /// Treatment of client calls to modules that are marked neither public nor internal.
-    pub(crate) unmarked_modules: UnmarkedModules,
 }
 
 /// Values of [`ClusterSettings::incompatible_versions`].
@@ -316,19 +314,6 @@ pub(crate) enum IncompatibleVersions {
     Refuse,
     /// The node joins, and hosts the module only after the last node with the old version has gone.
     Join,
-}
-
-/// Values of [`IngressSettings::unmarked_modules`].
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "lowercase")]
-pub(crate) enum UnmarkedModules {
-    /// Serves the calls.
-    #[default]
-    Serve,
-    /// Serves the calls, and logs what `Refuse` would refuse.
-    Audit,
-    /// Refuses the calls. Clients can call a module only if it is marked public.
-    Refuse,
 }
 
 /// Settings for the identity and the rights of callers.
@@ -620,7 +605,6 @@ impl Default for IngressSettings {
             json_unknown_names: UnknownNames::default(),
             grpc_web_origins: Vec::new(),
             reflection: true,
-            unmarked_modules: UnmarkedModules::Serve,
         }
     }
 }

@@ -17,8 +17,8 @@ pub use crate::observe::figures::sample::sample_as_at_full_speed;
 use crate::{
     Context, Module, Node, ServiceSet,
     call::{module::ModuleFacts, slot::Slot, table::Table},
+    config::CallerSettings,
     config::Settings,
-    config::{CallerSettings, UnmarkedModules},
     context::{
         arrival::Arrival,
         call_path::{CallPath, SealingModules},
@@ -106,7 +106,7 @@ impl PolicyFixture {
         fs::write(&path, rules).expect("a place for a policy");
         let known: BTreeMap<_, _> = (0..10).map(|number| (module(&format!("m{number}")), Vec::new())).collect();
         let settings = CallerSettings { policy: Some(path), ..CallerSettings::default() };
-        let policy = CallPolicy::load(&settings, UnmarkedModules::Serve, known, false)?;
+        let policy = CallPolicy::load(&settings, known, false)?;
         Ok(Self { policy, from: CallingModule::new(module("m0")), to: module("m7") })
     }
 

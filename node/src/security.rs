@@ -29,6 +29,7 @@ mod gossip_keys;
 mod node_tls;
 mod operator_admission;
 pub(crate) mod operators;
+mod public_methods;
 #[cfg(test)]
 pub(crate) mod test_ca;
 #[cfg(test)]
@@ -49,12 +50,4 @@ pub(crate) use gossip_keys::GossipKeys;
 pub(crate) use node_tls::{NodeTls, Peer, may_speak_for, speaks_for};
 pub(crate) use operator_admission::OperatorAdmission;
 pub(crate) use operators::{Operator, OperatorDenial};
-
-/// A module's own word on whether clients may call it.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Exposure {
-    Public,
-    Internal,
-    /// The module says neither.
-    Unmarked,
-}
+pub(crate) use public_methods::PublicMethods;

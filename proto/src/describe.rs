@@ -12,7 +12,7 @@ pub fn table(modules: &[Module], cycles: &[Cycle]) -> String {
     let running = modules.iter().any(|module| module.state != "declared");
     let mut table = Table::new();
     table.load_style(presets::NOTHING);
-    let mut header = vec!["MODULE", "SERVICES", "CALLS"];
+    let mut header = vec!["MODULE", "SERVICES", "PUBLIC", "CALLS"];
     if running {
         header.extend(["STATE", "PANICS"]);
     }
@@ -24,7 +24,7 @@ pub fn table(modules: &[Module], cycles: &[Cycle]) -> String {
         };
         let services =
             if module.mount.is_empty() { module.services.join("\n") } else { format!("HTTP at {}", module.mount) };
-        let mut row = vec![module.name.clone(), services, calls];
+        let mut row = vec![module.name.clone(), services, public(module), calls];
         if running {
             row.extend([module.state.clone(), module.panics.to_string()]);
         }
@@ -36,6 +36,20 @@ pub fn table(modules: &[Module], cycles: &[Cycle]) -> String {
         let _ = writeln!(text, "\nnote: these modules call each other in a circle: {}", cycle.modules.join(" -> "));
     }
     text
+}
+
+/// Lists the methods that clients may call, on the line of their service.
+fn public(module: &Module) -> String {
+    if !module.mount.is_empty() {
+        return "all routes".to_owned();
+    }
+    let mut lines = Vec::new();
+    for service in &module.services {
+        let prefix = format!("/{service}/");
+        let methods: Vec<&str> = module.public_methods.iter().filter_map(|path| path.strip_prefix(&prefix)).collect();
+        lines.push(if methods.is_empty() { "-".to_owned() } else { methods.join(", ") });
+    }
+    if lines.is_empty() { "-".to_owned() } else { lines.join("\n") }
 }
 
 #[cfg(test)]
@@ -54,10 +68,13 @@ mod tests {
 
     #[test]
     fn module_table_has_a_row_per_module_and_notes_cycles() {
-        let modules = [module("cart", &["pricing"]), module("pricing", &["cart"])];
+        let public_methods = vec!["/shop.v1.cart/Add".to_owned(), "/shop.v1.cart/Get".to_owned()];
+        let modules = [Module { public_methods, ..module("cart", &["pricing"]) }, module("pricing", &["cart"])];
         let cycle = Cycle { modules: ["cart", "pricing", "cart"].map(str::to_owned).to_vec() };
         let text = table(&modules, &[cycle]);
-        assert!(text.lines().any(|line| line.split_whitespace().eq(["cart", "shop.v1.cart", "pricing"])), "{text}");
+        let rows: Vec<String> =
+            text.lines().map(|line| line.split_whitespace().collect::<Vec<_>>().join(" ")).collect();
+        assert_eq!(rows[1..3], ["cart shop.v1.cart Add, Get pricing", "pricing shop.v1.pricing - cart"], "{text}");
         assert!(text.contains("in a circle: cart -> pricing -> cart"), "{text}");
     }
 }

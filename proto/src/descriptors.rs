@@ -63,8 +63,7 @@ pub fn merge<'a>(sets: impl IntoIterator<Item = &'a [u8]>) -> Result<Vec<u8>, De
                     *import = Value::String(name.clone());
                 }
             }
-            let name =
-                file.get_field_by_name("name").and_then(|name| name.as_str().map(str::to_owned)).unwrap_or_default();
+            let name = text(file, "name");
             let known = names.entry((name.clone(), file.encode_to_vec()));
             let is_new =
                 matches!(known, Entry::Vacant(_)) && !(taken.contains(&name) && name.starts_with("google/protobuf/"));
@@ -84,6 +83,39 @@ pub fn merge<'a>(sets: impl IntoIterator<Item = &'a [u8]>) -> Result<Vec<u8>, De
     }
     merged.set_field_by_name("file", Value::List(files));
     Ok(merged.encode_to_vec())
+}
+
+/// Removes from an encoded `FileDescriptorSet` each method whose path (`/shop.v1.Cart/Add`) `keep` rejects, and each service
+/// that has no method left. Messages stay.
+///
+/// # Errors
+/// The bytes are not a valid `FileDescriptorSet`.
+pub fn retain_methods(set: &[u8], keep: impl Fn(&str) -> bool) -> Result<Vec<u8>, DecodeError> {
+    let mut set = DynamicMessage::decode(FileDescriptorSet::default().descriptor(), set)?;
+    for file in set.get_field_by_name_mut("file").and_then(Value::as_list_mut).into_iter().flatten() {
+        let Value::Message(file) = file else { continue };
+        // Comments refer to methods by index, and may describe the removed ones.
+        file.clear_field_by_name("source_code_info");
+        let package = text(file, "package");
+        let Some(services) = file.get_field_by_name_mut("service").and_then(Value::as_list_mut) else { continue };
+        services.retain_mut(|service| {
+            let Value::Message(service) = service else { return false };
+            let name = text(service, "name");
+            let name = if package.is_empty() { name } else { format!("{package}.{name}") };
+            let Some(methods) = service.get_field_by_name_mut("method").and_then(Value::as_list_mut) else {
+                return false;
+            };
+            methods
+                .retain(|method| method.as_message().is_some_and(|it| keep(&format!("/{name}/{}", text(it, "name")))));
+            !methods.is_empty()
+        });
+    }
+    Ok(set.encode_to_vec())
+}
+
+/// Returns the value of a string field.
+fn text(message: &DynamicMessage, field: &str) -> String {
+    message.get_field_by_name(field).and_then(|value| value.as_str().map(str::to_owned)).unwrap_or_default()
 }
 
 /// Returns the line and a description of the fault if a `.proto` file is written in an edition of protobuf, which the

@@ -273,9 +273,9 @@ fn by_channel(declares: bool) -> App {
     let relay = |context: Context| async move {
         Ok::<_, BoxError>(RelayServer::new(ByChannel(KindsClient::new(context.channel()))))
     };
-    let relay = Module::new("relay", relay).stateless();
+    let relay = Module::new("relay", relay).public().stateless();
     let relay = if declares { relay.depends_on("kinds") } else { relay };
-    App::new("kinds", "1.0.0").add(Module::new("kinds", kinds).stateless()).add(relay)
+    App::new("kinds", "1.0.0").add(Module::new("kinds", kinds).public().stateless()).add(relay)
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

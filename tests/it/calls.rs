@@ -6,7 +6,7 @@ use std::{
     time::Duration,
 };
 
-use outpost::{App, BoxError, Node, Sources, StartError};
+use outpost::{App, BoxError, Module, Node, Sources, StartError};
 use outpost_tests::v1::{
     Answer, Ask, KindsHandle, RelayHandle,
     kinds_client::KindsClient,
@@ -156,7 +156,7 @@ async fn request_stream_ends_with_call_even_if_module_keeps_it() {
         let ended = ended.clone();
         async move { Ok::<_, BoxError>(KindsServer::new(Forgetful(ended))) }
     };
-    let node = start(App::new("forgetful", "1").module("forgetful", factory)).await;
+    let node = start(App::new("forgetful", "1").add(Module::new("forgetful", factory).public())).await;
     let open = || {
         let (asks, requests) = mpsc::channel(1);
         (asks, ReceiverStream::new(requests))
@@ -217,7 +217,7 @@ async fn dropped_node_drops_its_services() {
         let held = Arc::clone(&held);
         async move { Ok::<_, BoxError>(RelayServer::new(Holder(held, relay))) }
     };
-    let node = start(App::new("held", "1").module("held", factory)).await;
+    let node = start(App::new("held", "1").add(Module::new("held", factory).public())).await;
     let handle: RelayHandle = node.handle().unwrap();
     handle.unary(Ask::default()).await.unwrap();
     assert_eq!(Arc::strong_count(&resource), 3, "the test's, the factory's and the service's");

@@ -246,7 +246,7 @@ async fn take_over_skips_node_whose_factory_fails_and_says_why() {
                 false => Ok(EverywhereServer::new(Obedient::default())),
             })
         };
-        App::new("frail", "1.0.0").add(Module::new("frail", factory).stateless())
+        App::new("frail", "1.0.0").add(Module::new("frail", factory).public().stateless())
     };
     let mut cluster = nodes(3).voters(3).set("cluster.lease", "2s").start_each(app).await;
     let home = cluster.host_of("frail").await;
@@ -311,8 +311,9 @@ impl Relay for Teller {
 #[tokio::test]
 async fn small_remote_call_by_handle_bypasses_http() {
     let teller = || async { Ok::<_, BoxError>(RelayServer::new(Teller)) };
-    let cluster =
-        nodes(2).start(move || App::new("teller", "1.0.0").add(Module::new("relay", teller).stateless())).await;
+    let cluster = nodes(2)
+        .start(move || App::new("teller", "1.0.0").add(Module::new("relay", teller).public().stateless()))
+        .await;
     cluster.move_module("relay", "n2").await;
     let handle = cluster.handle::<RelayHandle>("n1");
     // While the nodes connect, calls take the long way.
@@ -343,7 +344,9 @@ fn strict(_: &str) -> App {
         if ours.is_empty() { Ok(request) } else { Err(Status::internal(format!("the module sees {ours:?}"))) }
     };
     let kinds = move || async move { Ok::<_, BoxError>(KindsServer::with_interceptor(Obedient::default(), none)) };
-    App::new("kinds", "1.0.0").add(Module::new("kinds", kinds).stateless()).add(Module::new("relay", relay).stateless())
+    App::new("kinds", "1.0.0")
+        .add(Module::new("kinds", kinds).public().stateless())
+        .add(Module::new("relay", relay).public().stateless())
 }
 
 #[tokio::test]
@@ -388,7 +391,7 @@ async fn stateful_module_moves_only_with_lose_state() {
     let cluster = nodes(2)
         .start_each(move |node| {
             let kinds = witness::kinds_without_class(node, &book, &Obedient::default()).state(StateClass::Fixed);
-            App::new("kinds", "1.0.0").add(kinds).add(Module::new("relay", relay).stateless())
+            App::new("kinds", "1.0.0").add(kinds).add(Module::new("relay", relay).public().stateless())
         })
         .await;
     assert_eq!(cluster.host_of("kinds").await, "n1");
@@ -414,7 +417,8 @@ async fn stateful_module_moves_only_with_lose_state() {
 #[tokio::test]
 async fn undeclared_state_is_lost_only_at_node_stop_and_reported() {
     let kinds = || async { Ok::<_, BoxError>(KindsServer::new(Obedient::default())) };
-    let mut cluster = nodes(2).start(move || App::new("plain", "1.0.0").module("kinds", kinds)).await;
+    let mut cluster =
+        nodes(2).start(move || App::new("plain", "1.0.0").add(Module::new("kinds", kinds).public())).await;
     assert_eq!(cluster.host_of("kinds").await, "n1");
     let drain = DrainRequest { node: "n1".into(), ..DrainRequest::default() };
     let refusals =
@@ -456,7 +460,7 @@ async fn periodic_task_runs_only_where_its_module_serves() {
             });
             std::future::ready(Ok::<_, BoxError>(KindsServer::new(Obedient::default())))
         };
-        App::new("busy", "1.0.0").add(Module::new("kinds", new).stateless())
+        App::new("busy", "1.0.0").add(Module::new("kinds", new).public().stateless())
     };
     let cluster = nodes(2).start_each(app).await;
     for home in ["n2", "n1"] {

@@ -603,7 +603,7 @@ async fn status_returned_by_a_module_is_never_retried() {
     let program = move |node: &str| {
         App::new("relays", "1")
             .add(deliveries::module(node, &ledger).stateless())
-            .add(Module::new("relay", relay).stateless())
+            .add(Module::new("relay", relay).public().stateless())
     };
     let cluster = nodes(2).start_each(program).await;
     cluster.host_of("relay").await;

@@ -34,8 +34,8 @@ use crate::versions::why;
 
 /// Returns a program that has no code for `kinds`.
 pub(crate) fn without_code() -> App {
-    let app = App::new("kinds", "1.0.0").add(Module::external::<KindsHandle>("kinds"));
-    app.add(Module::new("relay", relay).stateless())
+    let app = App::new("kinds", "1.0.0").add(Module::external::<KindsHandle>("kinds").public());
+    app.add(Module::new("relay", relay).public().stateless())
 }
 
 pub(crate) fn calling(address: &str) -> Setup {
@@ -130,7 +130,7 @@ async fn policy_and_budget_guard_an_external_module() {
 
     let budgeted = || {
         App::new("kinds", "1")
-            .add(Module::external::<KindsHandle>("kinds").budget(Budget::new().concurrency(1).queue(0)))
+            .add(Module::external::<KindsHandle>("kinds").public().budget(Budget::new().concurrency(1).queue(0)))
     };
     let cluster = calling(&outside.url()).start(budgeted).await;
     let kinds: KindsHandle = cluster.handle("n1");
@@ -189,7 +189,7 @@ async fn lost_server_is_reported_or_tried_again_as_the_method_says() {
     let ledger = Arc::new(Ledger::default());
     let address = ports::reserve();
     let outside = Outside::at(address, Server::builder(), &ledger);
-    let program = || App::new("work", "1").add(Module::external::<DeliveriesHandle>("work"));
+    let program = || App::new("work", "1").add(Module::external::<DeliveriesHandle>("work").public());
     let cluster = nodes(1).set("external.work.address", &outside.url()).start(program).await;
     let handle: DeliveriesHandle = cluster.handle("n1");
     let held = |text: &str| Work { text: text.into(), deed: delivery::Deed::Hold.into(), ..Work::default() };
@@ -253,6 +253,7 @@ fn with_changed_field() -> &'static [u8] {
 async fn move_out_is_refused_if_the_server_is_absent_or_differs() {
     let changed = || {
         Module::new("kinds", async || Ok::<_, Status>(KindsServer::new(Obedient::default())))
+            .public()
             .descriptors(with_changed_field())
     };
     let other = nodes(1).start(move || App::new("other", "1").add(changed())).await;

@@ -32,7 +32,7 @@ use outpost_tests::{
     },
     frames::{self, ACK, END_HEADERS, END_STREAM, PREFACE, Raw, frame, grpc_headers, kind},
     proxy::Proxy,
-    relay, scrape,
+    scrape,
     stranger::{GRPC, Stranger, compressed, envelope},
     v1::{
         Answer, Ask, Deed, KindsHandle, kinds_client::KindsClient, kinds_server::KindsServer, relay_client::RelayClient,
@@ -449,7 +449,7 @@ async fn compressed_requests_are_read() {
 async fn servers_own_rules_for_its_answers_hold() {
     async fn start(rule: fn(KindsServer<Obedient>) -> KindsServer<Obedient>) -> Node {
         let server = move || std::future::ready(Ok::<_, BoxError>(rule(KindsServer::new(Obedient::default()))));
-        App::new("kinds", "1").module("kinds", server).start(&sources(&[])).await.unwrap()
+        App::new("kinds", "1").add(Module::new("kinds", server).public()).start(&sources(&[])).await.unwrap()
     }
     let client = |node: &Node| KindsClient::new(channel(node.ingress_address()));
 
@@ -734,59 +734,5 @@ async fn module_sees_the_address_of_an_external_caller() {
         assert_eq!(heard(KindsClient::new(node.channel()).unary(who()).await).await, "none");
         let handle: KindsHandle = node.handle().unwrap();
         assert_eq!(heard(handle.unary(who()).await).await, "none");
-    }
-}
-
-/// `kinds` says what it is by `mark`; `relay` is public, and calls it.
-fn marked(mark: fn(Module) -> Module) -> App {
-    let kinds = Module::new("kinds", || async { Ok::<_, BoxError>(KindsServer::new(Obedient::default())) });
-    App::new("kinds", "1.0.0").add(mark(kinds.stateless())).add(Module::new("relay", relay).stateless().public())
-}
-
-#[tokio::test]
-async fn internal_module_is_not_served_to_clients() {
-    type Mark = fn(Module) -> Module;
-    let unmarked: Mark = |module| module;
-    let internal: Mark = Module::internal;
-    let public: Mark = Module::public;
-    for (mark, setting, served) in [
-        (unmarked, "serve", true),
-        (unmarked, "audit", true),
-        (unmarked, "refuse", false),
-        (internal, "serve", false),
-        (internal, "audit", false),
-        (public, "refuse", true),
-    ] {
-        let node = marked(mark).start(&sources(&[("ingress.unmarked_modules", setting)])).await.unwrap();
-        let at = node.ingress_address();
-        let answer = KindsClient::new(channel(at)).unary(ask(Deed::Unspecified)).await;
-        match answer {
-            Ok(_) => assert!(served, "{setting} serves it"),
-            Err(status) => {
-                assert!(!served && status.code() == Code::PermissionDenied, "{setting}: {status:?}");
-                let reason = status.metadata().get("outpost-reason").unwrap();
-                assert_eq!(reason, "not-for-clients");
-            }
-        }
-        let told: Result<ServiceFiles, Status> = reflect!(reflection, at);
-        assert_eq!(told.unwrap().iter().any(|(name, _)| name == "kinds.v1.Kinds"), served, "{setting}");
-        // Other modules and the program itself may call it.
-        RelayClient::new(channel(at)).unary(ask(Deed::Unspecified)).await.unwrap();
-        let handle: KindsHandle = node.handle().unwrap();
-        handle.unary(ask(Deed::Unspecified)).await.unwrap();
-    }
-}
-
-/// The host of an internal module is another node: the ingress is where clients are refused, not the host.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn internal_module_serves_modules_on_other_nodes() {
-    let cluster = outpost_tests::cluster::nodes(2).start(|| marked(Module::internal)).await;
-    let home = cluster.host_of("kinds").await;
-    let other = cluster.names().into_iter().find(|name| *name != home).unwrap();
-    cluster.move_module("relay", &other).await;
-    for name in cluster.names() {
-        let refused = KindsClient::new(cluster.client(&name)).unary(ask(Deed::Unspecified)).await.unwrap_err();
-        assert_eq!(refused.code(), Code::PermissionDenied, "{refused:?}");
-        RelayClient::new(cluster.client(&name)).unary(ask(Deed::Unspecified)).await.unwrap();
     }
 }

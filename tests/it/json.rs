@@ -113,9 +113,8 @@ async fn a_wrong_request_learns_the_remedy() {
 }
 
 #[tokio::test]
-async fn an_internal_module_refuses_json_before_it_is_read() {
-    let node =
-        App::new("library", "1").add(library::module().internal()).start(&Sources::on_free_ports()).await.unwrap();
+async fn a_private_module_refuses_json_before_it_is_read() {
+    let node = App::new("library", "1").add(library::private_module()).start(&Sources::on_free_ports()).await.unwrap();
     for line in ["POST /library.v1.Library/Get", "POST /v1/books/a:publish"] {
         let refused = send(node.ingress_address(), line, &[JSON], "no JSON").await;
         assert_eq!(refused.headers()["trailer-outpost-reason"], "not-for-clients");

@@ -22,6 +22,7 @@ mod metrics;
 mod outliers;
 mod parity;
 mod pools;
+mod private;
 mod process;
 mod releases;
 mod resources;

@@ -73,9 +73,9 @@ async fn exposed_metrics_match_their_documentation() {
         App::new("store", "1.0.0")
             .add(store::store::<Whole>(node).state(StateClass::Checkpointed { every: Duration::from_secs(60) }))
             .add(keyed::counter(&Arc::default(), Tune::Plain(|it| it)).durable())
-            .add(Module::new("kinds", stalls).stateless())
-            .add(Module::new("relay", relay).stateless())
-            .add(Module::external::<outpost_tests::v1::EverywhereHandle>("outside"))
+            .add(Module::new("kinds", stalls).public().stateless())
+            .add(Module::new("relay", relay).public().stateless())
+            .add(Module::external::<outpost_tests::v1::EverywhereHandle>("outside").public())
             .add(post::lone_source())
             .add(post::journal(&Arc::default()))
     };
@@ -266,7 +266,7 @@ async fn calls_are_counted_by_origin_and_errors_by_code() {
 #[tokio::test]
 async fn intercepted_calls_are_counted_once() {
     let kinds = || async { Ok::<_, BoxError>(KindsServer::with_interceptor(Obedient::default(), Ok)) };
-    let node = App::new("kinds", "1").module("kinds", kinds).start(&sources()).await.unwrap();
+    let node = App::new("kinds", "1").add(Module::new("kinds", kinds).public()).start(&sources()).await.unwrap();
     let handle: KindsHandle = node.handle().unwrap();
     handle.unary(ask(Deed::Unspecified)).await.unwrap();
     handle.unary(ask(Deed::Fail)).await.unwrap_err();

@@ -279,12 +279,14 @@ fn intercepted(kinds: Obedient) -> App {
         let kinds = kinds.clone();
         async move { Ok::<_, BoxError>(KindsServer::with_interceptor(kinds, Ok)) }
     };
-    App::new("kinds", "1.0.0").add(Module::new("kinds", kinds).stateless()).add(Module::new("relay", relay).stateless())
+    App::new("kinds", "1.0.0")
+        .add(Module::new("kinds", kinds).public().stateless())
+        .add(Module::new("relay", relay).public().stateless())
 }
 
 fn on_own_threads(kinds: Obedient) -> App {
     let kinds = move || std::future::ready(Ok::<_, BoxError>(KindsServer::new(kinds.clone())));
-    let modules = [Module::new("kinds", kinds), Module::new("relay", relay)];
+    let modules = [Module::new("kinds", kinds).public(), Module::new("relay", relay).public()];
     modules.into_iter().fold(App::new("kinds", "1.0.0"), |app, it| {
         app.add(it.stateless().budget(Budget::new().threads(1).concurrency(64)))
     })
@@ -655,7 +657,11 @@ async fn an_interceptor_sees_every_call() {
             Ok::<_, BoxError>(KindsServer::with_interceptor(Obedient::default(), count))
         }
     };
-    let node = App::new("kinds", "1").module("kinds", factory).start(&Sources::on_free_ports()).await.unwrap();
+    let node = App::new("kinds", "1")
+        .add(Module::new("kinds", factory).public())
+        .start(&Sources::on_free_ports())
+        .await
+        .unwrap();
     let handle: KindsHandle = node.handle().unwrap();
     handle.unary(ask(Deed::Unspecified)).await.unwrap();
     KindsClient::new(node.channel()).unary(ask(Deed::Unspecified)).await.unwrap();

@@ -241,9 +241,9 @@ async fn modules_command_lists_services_and_dependencies() {
     assert_eq!(output.status.code(), Some(0), "{}", err(&output));
     let text = out(&output);
     let rows: Vec<Vec<&str>> = text.lines().map(|line| line.split_whitespace().collect()).collect();
-    assert_eq!(rows[0], ["MODULE", "SERVICES", "CALLS"]);
-    assert!(rows.contains(&vec!["kinds", "kinds.v1.Kinds", "-"]), "{text}");
-    assert!(rows.contains(&vec!["relay", "kinds.v1.Relay", "kinds"]), "{text}");
+    assert_eq!(rows[0], ["MODULE", "SERVICES", "PUBLIC", "CALLS"]);
+    assert_eq!(rows[1].join(" "), "kinds kinds.v1.Kinds Bidi, ClientStream, ServerStream, Unary -");
+    assert_eq!(rows[2].join(" "), "relay kinds.v1.Relay Unary kinds");
 
     let text = out(&run(&["modules", "-o", "json"]).await);
     let json: serde_json::Value = serde_json::from_str(&text).unwrap();

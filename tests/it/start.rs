@@ -393,7 +393,7 @@ async fn third_party_service_runs_as_a_module_unchanged() {
         reporter.set_service_status("of the module", tonic_health::ServingStatus::NotServing).await;
         Ok(server)
     }
-    let module = Module::new("health", own_health).descriptors(tonic_health::pb::FILE_DESCRIPTOR_SET);
+    let module = Module::new("health", own_health).public().descriptors(tonic_health::pb::FILE_DESCRIPTOR_SET);
     let node = start(program().add(module).module("kinds", kinds)).await;
     let channel = Endpoint::try_from(format!("http://{}", node.ingress_address())).unwrap().connect_lazy();
     let about = HealthCheckRequest { service: "of the module".to_owned() };
@@ -417,7 +417,8 @@ async fn a_layer_around_a_server_sees_every_call() {
             Ok::<_, BoxError>(layer.named_layer(KindsServer::new(Teller::default())))
         }
     };
-    let node = start(program().module("kinds", factory).module("relay", relay)).await;
+    let node =
+        start(program().add(Module::new("kinds", factory).public()).add(Module::new("relay", relay).public())).await;
     assert_eq!(node.describe().modules[0].services, ["kinds.v1.Kinds"]);
     let handle: KindsHandle = node.handle().unwrap();
     handle.unary(Ask::default()).await.unwrap();
@@ -600,7 +601,7 @@ fn with_task(task: Task, ended: &Arc<AtomicUsize>) -> App {
             kinds().await
         }
     };
-    program().module("kinds", factory)
+    program().add(Module::new("kinds", factory).public())
 }
 
 #[tokio::test]
@@ -667,7 +668,8 @@ async fn a_task_that_panics_ends_nothing_else() {
             kinds().await
         }
     };
-    let node = start(program().module("kinds", factory).module("relay", relay)).await;
+    let node =
+        start(program().add(Module::new("kinds", factory).public()).add(Module::new("relay", relay).public())).await;
     until("the panic", async || match panicked.load(Ordering::SeqCst) {
         1 => Ok(()),
         count => Err(format!("{count} panicked")),

@@ -174,11 +174,15 @@ impl Ward {
                 async { Ok::<_, BoxError>(RelayServer::new(patient)) }
             };
             let patient = match sum {
-                Sum::Parameter => Module::new("patient", patient),
-                Sum::Own => Module::new("patient", move |ctx: Context| patient(ctx, State::new(SerdeState::default()))),
+                Sum::Parameter => Module::new("patient", patient).public(),
+                Sum::Own => {
+                    Module::new("patient", move |ctx: Context| patient(ctx, State::new(SerdeState::default()))).public()
+                }
             };
             let neighbour = || async { Ok::<_, BoxError>(KindsServer::new(Obedient::default())) };
-            App::new("ward", "1.0.0").add(register(patient)).add(Module::new("neighbour", neighbour).stateless())
+            App::new("ward", "1.0.0")
+                .add(register(patient))
+                .add(Module::new("neighbour", neighbour).public().stateless())
         };
         Self { cluster: setup.set("health.listen", "127.0.0.1:0").start_each(app).await, script }
     }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use outpost::{App, BoxError, Handle as _, Sources, Trace};
+use outpost::{App, BoxError, Handle as _, Module, Sources, Trace};
 use outpost_tests::{
     Obedient, app,
     authority::Authority,
@@ -151,7 +151,8 @@ async fn trace_leaves_the_program_as_the_edge_has_decided() {
         let kinds = KindsHandle::over(outside.client("n1"));
         let factory = move || relay(kinds.clone());
         let setup = exporting(1, &collector, sampler).set(variable.0, variable.1);
-        let cluster = setup.start(move || App::new("front", "1").module("relay", factory.clone())).await;
+        let cluster =
+            setup.start(move || App::new("front", "1").add(Module::new("relay", factory.clone()).public())).await;
         let answer = RelayClient::new(cluster.client("n1")).unary(traced(Ask::default(), sent)).await.unwrap();
         stop(cluster).await;
         assert_eq!(collector.tree(PARENT, &["kind", "outpost.route"]), spans, "{variable:?}");

@@ -53,11 +53,11 @@ async fn upgraded(setup: Setup) -> (TestCluster, Arc<AtomicBool>) {
     let app = move |node: &str| {
         let kinds = witness::kinds(node, &book, &Obedient::default());
         match switch.load(Ordering::Relaxed) {
-            false => App::new("kinds", "1.0.0").add(kinds).add(Module::new("relay", relay).stateless()),
+            false => App::new("kinds", "1.0.0").add(kinds).add(Module::new("relay", relay).public().stateless()),
             // Reflection is another story: this descriptor has no other than this service.
-            true => {
-                App::new("kinds", "2.0.0").add(kinds.descriptors(*CHANGED)).add(Module::new("relay", relay).stateless())
-            }
+            true => App::new("kinds", "2.0.0")
+                .add(kinds.descriptors(*CHANGED))
+                .add(Module::new("relay", relay).public().stateless()),
         }
     };
     (setup.start_each(app).await, changed)

@@ -169,7 +169,7 @@ impl Deliveries for Worker {
 pub fn module(node: &str, ledger: &Arc<Ledger>) -> Module {
     let node = node.to_owned();
     let ledger = Arc::clone(ledger);
-    Module::new("deliveries", move || std::future::ready(Ok::<_, BoxError>(server(&node, &ledger))))
+    Module::new("deliveries", move || std::future::ready(Ok::<_, BoxError>(server(&node, &ledger)))).public()
 }
 
 /// Returns the service for one node.

@@ -232,10 +232,12 @@ pub fn counter(rig: &Arc<Rig>, tune: Tune) -> Module {
     match tune {
         Tune::Plain(tune) => {
             Module::new("counter", move |ctx: Context, entities, others| serve(&rig, &ctx, tune(entities), others))
+                .public_methods(["Add", "AddOnce", "Get"])
         }
         Tune::Own(tune) => Module::new("counter", move |ctx: Context, entities, others| {
             serve(&rig, &ctx, tune(entities, Rows(Arc::clone(&rig), ctx.clone())), others)
-        }),
+        })
+        .public_methods(["Add", "AddOnce", "Get"]),
     }
 }
 
@@ -305,6 +307,7 @@ pub fn visits() -> Module {
         book.on_split(|book, range| book.retain(|owner, _| range.contains(owner)));
         Ok::<_, BoxError>(VisitsServer::new(Book { ctx, book }))
     })
+    .public()
 }
 
 struct Book {

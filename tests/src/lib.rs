@@ -355,7 +355,7 @@ impl Everywhere for Obedient {
 pub fn fleet() -> App {
     let everywhere = || async { Ok::<_, BoxError>(EverywhereServer::new(Obedient::default())) };
     // Raise the version when the services change. Else `tests/upgrade.sh` can't roll back to the last release.
-    app_of_version("1.1.0", Obedient::default()).add(Module::new("everywhere", everywhere).on_every_node())
+    app_of_version("1.1.0", Obedient::default()).add(Module::new("everywhere", everywhere).public().on_every_node())
 }
 
 /// Returns an application with the modules `kinds` and `relay`.
@@ -369,5 +369,7 @@ fn app_of_version(version: &'static str, kinds: Obedient) -> App {
         let kinds = kinds.clone();
         async move { Ok::<_, BoxError>(KindsServer::new(kinds)) }
     };
-    App::new("kinds", version).add(Module::new("kinds", kinds).stateless()).add(Module::new("relay", relay).stateless())
+    App::new("kinds", version)
+        .add(Module::new("kinds", kinds).public().stateless())
+        .add(Module::new("relay", relay).public().stateless())
 }

@@ -47,6 +47,12 @@ impl tower::Service<Request<Body>> for Library {
 /// Returns the module `library`.
 #[must_use]
 pub fn module() -> Module {
+    private_module().public()
+}
+
+/// Returns the module `library`, closed to clients.
+#[must_use]
+pub fn private_module() -> Module {
     Module::new("library", async || Ok::<_, Infallible>(Library))
         .descriptors(include_bytes!(concat!(env!("OUT_DIR"), "/library.v1.descriptors.bin")))
         .stateless()

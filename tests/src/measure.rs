@@ -70,7 +70,7 @@ pub fn echo_app(echo: Echo) -> App {
         let delay = Duration::from_millis(config.delay_ms);
         Ok::<_, BoxError>(RelayServer::new(Echo { delay, ..echo }))
     };
-    App::new("echo", "1").add(Module::new("echo", new).stateless())
+    App::new("echo", "1").add(Module::new("echo", new).public().stateless())
 }
 
 /// Returns a request with a payload of `bytes` bytes.

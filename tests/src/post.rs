@@ -86,7 +86,7 @@ pub fn source() -> Module {
     let new = async |numbers: Entities<i64>, notes: Topic<Note>, outbox: Outbox, _: SinkHandle| {
         Ok::<_, BoxError>(SourceServer::new(numbers.serve(Source { notes, outbox })))
     };
-    Module::new("source", new).durable().sharded(Shards::new(4))
+    Module::new("source", new).public_methods(["Get", "Publish"]).durable().sharded(Shards::new(4))
 }
 
 /// Returns a module `source` that makes no one-way calls.
@@ -95,7 +95,7 @@ pub fn lone_source() -> Module {
     let new = async |numbers: Entities<i64>, notes: Topic<Note>, outbox: Outbox| {
         Ok::<_, BoxError>(SourceServer::new(numbers.serve(Source { notes, outbox })))
     };
-    Module::new("source", new).durable().sharded(Shards::new(4))
+    Module::new("source", new).public_methods(["Get", "Publish"]).durable().sharded(Shards::new(4))
 }
 
 struct Source {
@@ -141,7 +141,7 @@ pub fn sink(desk: &Arc<Desk>) -> Module {
     let new = move |numbers: Entities<i64>| {
         std::future::ready(Ok::<_, BoxError>(SinkServer::new(numbers.serve(Sink(Arc::clone(&desk))))))
     };
-    Module::new("sink", new).durable().sharded(Shards::new(3))
+    Module::new("sink", new).public_methods(["Get", "Take"]).durable().sharded(Shards::new(3))
 }
 
 /// Returns module `sink`, in the rig's store.
@@ -151,7 +151,7 @@ pub fn sink_with_own_store(rig: &Arc<Rig>) -> Module {
         let numbers = numbers.with(Rows(Arc::clone(&rig), ctx));
         std::future::ready(Ok::<_, BoxError>(SinkServer::new(numbers.serve(Sink(Arc::default())))))
     };
-    Module::new("sink", new).state(StateClass::Durable)
+    Module::new("sink", new).public_methods(["Get", "Take"]).state(StateClass::Durable)
 }
 
 struct Sink(Arc<Desk>);
@@ -177,7 +177,9 @@ impl KeyedSink for Sink {
 /// Returns module `journal`.
 pub fn journal(desk: &Arc<Desk>) -> Module {
     let desk = Arc::clone(desk);
-    Module::new("journal", move || std::future::ready(Ok::<_, BoxError>(journal_server(&desk)))).stateless()
+    Module::new("journal", move || std::future::ready(Ok::<_, BoxError>(journal_server(&desk))))
+        .public_methods(["Hold"])
+        .stateless()
 }
 
 /// Returns the journal as a stock tonic server.

@@ -380,6 +380,7 @@ pub fn store<T: Keeps>(node: &str) -> Module {
             Ok::<_, BoxError>(StoreServer::new(service))
         }
     })
+    .public()
 }
 
 /// Returns the module `store`, which can be activated only while `there` returns true.
@@ -399,6 +400,7 @@ pub fn needy<T: Keeps>(node: &str, there: impl Fn() -> bool + Send + Sync + 'sta
             Ok::<_, BoxError>(StoreServer::new(service))
         }
     })
+    .public()
 }
 
 /// Returns the module `store` with a database. A crash loses nothing that is in the database.
@@ -424,7 +426,7 @@ pub fn durable(node: &str, database: &Endpoint) -> Module {
             Ok::<_, BoxError>(StoreServer::new(service))
         }
     };
-    Module::new("store", factory).state(StateClass::Durable)
+    Module::new("store", factory).public().state(StateClass::Durable)
 }
 
 /// Returns an application with the module `store`.

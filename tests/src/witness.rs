@@ -152,10 +152,13 @@ pub fn kinds_without_class(node: &str, book: &Arc<Book>, obedient: &Obedient) ->
         };
         async move { Ok::<_, BoxError>(KindsServer::with_interceptor(witness, admit)) }
     })
+    .public()
 }
 
 /// Returns an application with `kinds`, whose calls are recorded, and `relay`.
 #[must_use]
 pub fn app(node: &str, book: &Arc<Book>) -> App {
-    App::new("kinds", "1.0.0").add(kinds(node, book, &Obedient::default())).add(Module::new("relay", relay).stateless())
+    App::new("kinds", "1.0.0")
+        .add(kinds(node, book, &Obedient::default()))
+        .add(Module::new("relay", relay).public().stateless())
 }

@@ -58,12 +58,14 @@ pub(super) fn app(load: Option<Duration>, shards: u16) -> App {
     let serve =
         |scores: Entities<Score>| ready(Ok::<_, BoxError>(ScoreServer::new(scores.memory(4 << 30).serve(Scores))));
     let score = match load {
-        Some(load) => Module::new("score", move |scores: OwnStore<Score>| serve(scores.with(Delay(load)))).durable(),
-        None => Module::new("score", serve),
+        Some(load) => Module::new("score", move |scores: OwnStore<Score>| serve(scores.with(Delay(load))))
+            .public_methods(["Add", "Get"])
+            .durable(),
+        None => Module::new("score", serve).public_methods(["Add", "Get"]),
     };
     App::new("scores", "1")
         .add(score.sharded(Shards::new(shards)))
-        .add(Module::new("plain", async || Ok::<_, BoxError>(PlainServer::new(Map::default()))).stateless())
+        .add(Module::new("plain", async || Ok::<_, BoxError>(PlainServer::new(Map::default()))).public().stateless())
 }
 
 struct Scores;

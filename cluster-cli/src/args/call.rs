@@ -16,7 +16,7 @@ Examples:
   outpost call Reviews/Upload -d @reviews.json         a stream of messages: one after the other
   outpost call Support/Chat -d -                       sends each message as it is typed; Ctrl-D ends
   outpost call Checkout/PlaceOrder -d @order.json -H 'authorization: Bearer TOKEN'
-  outpost call --internal Ledger/Audit                 a module that clients can't call
+  outpost call --internal Payment/Refund               a private method
   outpost call --address https://grpc.example.com:443  any other server, by TLS";
 
 #[derive(Debug, Args)]
@@ -32,7 +32,7 @@ pub(crate) struct CallArgs {
     pub(crate) data: Option<String>,
     #[command(flatten)]
     pub(crate) node: NodeArgs,
-    /// Calls by way of the node's admin API, which also reaches internal modules. Needs the scope `admin`.
+    /// Calls by way of the node's admin API, which also reaches private methods. Needs the scope `admin`.
     #[arg(long, conflicts_with = "address")]
     pub(crate) internal: bool,
     /// Calls this server, and asks no node.

@@ -13,6 +13,7 @@ mod v1 {
 }
 
 fn app() -> App {
+    // Only other modules can call the counter. To let clients call it, add `.public_methods(["Get"])`.
     let counter = Module::new("counter", counter::new);
     App::new(env!("CARGO_PKG_NAME"), env!("CARGO_PKG_VERSION"))
         .add(counter.sharded(Shards::new(4)).durable())

@@ -102,7 +102,7 @@ async fn unary_call_prints_its_response() {
 async fn server_stream_prints_one_message_per_line() {
     let shop = Shop::start().await;
     let order = r#"{"idempotency_key": "k", "user_id": "ada", "charge_id": "c", "tracking_id": "t"}"#;
-    let created = shop.run(&["call", "Orders/Create", order, "-o", "json"]).await.ok();
+    let created = shop.run(&["call", "--internal", "Orders/Create", order, "-o", "json"]).await.ok();
     let id = created.split('"').find(|part| part.starts_with("ORDER-")).unwrap();
     let watched = shop.run(&["call", "Orders/Watch", &format!(r#"{{"order_id": "{id}"}}"#), "-o", "json"]).await.ok();
     assert!(watched.lines().all(|line| line.contains(id)), "{watched}");
@@ -164,7 +164,7 @@ async fn errors_name_the_fault_and_have_their_exit_codes() {
         (&["call", "Catalog/Get", r#"{"product_id": "nope"}"#][..], 1, "error: NOT_FOUND: "),
         (&["call", "Health/Watch", "--timeout", "1ms"], 1, "DEADLINE_EXCEEDED"),
         (&["status", "--node", &ingress], 1, "has no admin API"),
-        (&["call", "Admin/Describe"], 2, "--internal also reaches modules that clients can't call"),
+        (&["call", "Admin/Describe"], 2, "use --internal to call a private one"),
         (&["call", "Catlog/Get"], 2, "did you mean `shop.v1.Catalog`?"),
         (&["call", "Catalog/Gte"], 2, "did you mean `Get`?"),
         (&["call", "Catalog/Get", r#"{"id": 1}"#], 2, "fields of `shop.v1.CatalogGetRequest` are product_id"),
@@ -273,8 +273,9 @@ async fn check_compat_reports_wire_incompatibility() {
     let shop = Shop::start().await;
     let sources = concat!(env!("CARGO_MANIFEST_DIR"), "/../examples/shop/proto");
     let ingress = shop.node.ingress_address().to_string();
-    let same = shop.run(&["check-compat", &ingress, sources]).await.ok();
-    assert!(same.starts_with("compatible: "), "{same}");
+    let same = shop.run(&["check-compat", &ingress, sources]).await;
+    assert!(same.code == Some(0) && same.out.starts_with("compatible: "), "{same:?}");
+    assert!(same.err.contains("does not list shop.v1.Orders.Create, "), "{same:?}");
 
     let changed = tempfile::tempdir().unwrap();
     let copied = Command::new("cp").args(["-r", sources]).arg(changed.path()).status().await.unwrap();
@@ -288,7 +289,7 @@ async fn check_compat_reports_wire_incompatibility() {
     for old in [&*ingress, sources] {
         let apart = shop.run(&["check-compat", old, &changed]).await;
         assert!(apart.out.contains("user_id") && apart.out.contains("field-type"), "{apart:?}");
-        assert_eq!(apart.failed(1), "error: one difference keeps the two versions apart\n");
+        assert!(apart.failed(1).ends_with("error: one difference keeps the two versions apart\n"));
     }
     let json = shop.run(&["check-compat", sources, &changed, "-o", "json"]).await;
     assert!(json.out.contains("\"compatible\": false") && json.out.contains("\"rule\": \"field-type\""), "{json:?}");

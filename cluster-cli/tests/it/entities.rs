@@ -9,7 +9,7 @@ const CHARGE: &str = r#"{"idempotencyKey": "KEY", "amount": {"currencyCode": "EU
 async fn export_leads_to_another_store_and_a_bad_line_imports_nothing() {
     let (source, target) = tokio::join!(Shop::start(), Shop::start());
     for key in ["a", "b", "c"] {
-        source.run(&["call", "Payment/Charge", &CHARGE.replace("KEY", key)]).await.ok();
+        source.run(&["call", "--internal", "Payment/Charge", &CHARGE.replace("KEY", key)]).await.ok();
     }
     let listed = source.run(&["entities", "list", "payment", "--limit", "2"]).await.ok();
     assert!(listed.contains("2 of 3; the next ones: --after"), "{listed}");
@@ -28,13 +28,13 @@ async fn export_leads_to_another_store_and_a_bad_line_imports_nothing() {
     assert_eq!(target.run(&["entities", "import", "payment", file]).await.ok(), "imported 3 entities into payment\n");
     let key = exported.split('"').nth(3).unwrap();
     let refund = format!(r#"{{"chargeId": "{key}"}}"#);
-    target.run(&["call", "Payment/Refund", &refund]).await.ok();
+    target.run(&["call", "--internal", "Payment/Refund", &refund]).await.ok();
     assert!(target.run(&["entities", "import", "payment", file]).await.ok().contains("3 existed"));
     assert!(target.run(&["entities", "get", "payment", key]).await.ok().contains(r#""refunded":true"#));
 
     target.run(&["entities", "delete", "payment", key]).await.ok();
     assert_eq!(target.run(&["entities", "get", "payment", key]).await.code, Some(1));
-    let gone = target.run(&["call", "Payment/Refund", &refund]).await;
+    let gone = target.run(&["call", "--internal", "Payment/Refund", &refund]).await;
     assert!(gone.err.contains("there is no charge"), "the owner's memory follows: {gone:?}");
     assert!(target.run(&["entities", "list", "cart"]).await.err.contains("has no entities in the store"));
 }

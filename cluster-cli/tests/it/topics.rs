@@ -19,8 +19,8 @@ async fn job_runs_at_once_and_a_parked_event_is_shown_and_skipped() {
     tool.until(&["entities", "list", "auctions"], "special-").await;
     tool.until(&["tree"], "last run: ").await;
 
-    tool.run(&["call", "Auction/Open", r#"{"id": "mug", "title": "A mug", "seconds": 2}"#]).await.ok();
-    tool.run(&["call", "Auction/Bid", r#"{"id": "mug", "bidder": "ada", "cents": 5}"#]).await.ok();
+    tool.run(&["call", "--internal", "Auction/Open", r#"{"id": "mug", "title": "A mug", "seconds": 2}"#]).await.ok();
+    tool.run(&["call", "--internal", "Auction/Bid", r#"{"id": "mug", "bidder": "ada", "cents": 5}"#]).await.ok();
     let topics = tool.until(&["topics", "mail"], "a parked call waits").await;
     let row = topics.lines().find(|line| line.contains("Mail/OnSold")).unwrap();
     let cells: Vec<&str> = row.split_whitespace().take(7).collect();

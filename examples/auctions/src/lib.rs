@@ -32,7 +32,7 @@ pub mod v1 {
 pub fn app() -> App {
     App::new("auctions", env!("CARGO_PKG_VERSION"))
         .provide("mailer", mail::Mailer::connect)
-        .add(Module::new("auctions", auction::new).sharded(Shards::new(16)).durable())
+        .add(Module::new("auctions", auction::new).sharded(Shards::new(16)).durable().public_methods(["Get"]))
         .add(Module::new("billing", billing::new).sharded(Shards::new(16)).durable())
         .add(Module::new("mail", mail::new).stateless())
         .add(Module::worker("specials", specials::new))

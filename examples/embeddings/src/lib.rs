@@ -26,5 +26,5 @@ pub mod v1 {
 pub fn app() -> App {
     shop::app()
         .add(Module::new("embeddings", model::new).stateless().budget(Budget::new().threads(1)))
-        .add(Module::new("search", search::new).stateless())
+        .add(Module::new("search", search::new).stateless().public())
 }

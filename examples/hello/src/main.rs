@@ -23,6 +23,6 @@ async fn greeter() -> Result<GreeterServer<MyGreeter>, outpost::BoxError> {
 
 fn main() -> std::process::ExitCode {
     // It keeps nothing in memory, so the cluster may move it at any time.
-    let greeter = outpost::Module::new("greeter", greeter).stateless();
+    let greeter = outpost::Module::new("greeter", greeter).stateless().public();
     outpost::App::new("hello", "1.0.0").add(greeter).main()
 }

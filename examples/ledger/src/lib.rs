@@ -41,7 +41,7 @@ const MAX_ID_BYTES: usize = 128;
 /// Returns the application.
 #[must_use]
 pub fn app() -> App {
-    App::new("ledger", env!("CARGO_PKG_VERSION")).add(Module::new("ledger", new).state(StateClass::Durable))
+    App::new("ledger", env!("CARGO_PKG_VERSION")).add(Module::new("ledger", new).state(StateClass::Durable).public())
 }
 
 /// The configuration of the ledger, under `[modules.ledger]`.

@@ -45,23 +45,31 @@ pub mod v1;
 ///
 /// A crash empties the carts of its shards, which buyers fill again. Parcels and reviews lose the updates since their last
 /// checkpoint. Orders and charges lose nothing.
+///
+/// Clients can browse, fill a cart, check out and follow their orders. Payment, shipping and `Orders/Create` are private, so
+/// the checkout is the only way to reach them.
 #[must_use]
 pub fn app() -> App {
     App::new("shop", env!("CARGO_PKG_VERSION"))
-        .add(Module::new("catalog", catalog::new).on_every_node())
-        .add(Module::new("pricing", pricing::new).on_every_node())
-        .add(Module::new("cart", cart::new).state(StateClass::Ephemeral).sharded(Shards::new(12)))
+        .add(Module::new("catalog", catalog::new).on_every_node().public())
+        .add(Module::new("pricing", pricing::new).on_every_node().public())
+        .add(Module::new("cart", cart::new).state(StateClass::Ephemeral).sharded(Shards::new(12)).public())
         .add(Module::new("payment", payment::new).durable())
         .add(Module::new("shipping", shipping::new).state(StateClass::Checkpointed { every: Duration::from_secs(5) }))
-        .add(Module::new("orders", orders::new).durable())
-        .add(Module::new("checkout", checkout::new).stateless())
+        .add(Module::new("orders", orders::new).durable().public_methods(["Get", "List", "Watch"]))
+        .add(Module::new("checkout", checkout::new).stateless().public())
         // Ranking computes, and no buyer should wait for it at the checkout.
         .add(
             Module::new("recommendations", recommendations::new)
                 .replicated(2)
-                .budget(Budget::new().threads(1).concurrency(32).queue(256)),
+                .budget(Budget::new().threads(1).concurrency(32).queue(256))
+                .public(),
         )
-        .add(Module::new("reviews", reviews::new).state(StateClass::Checkpointed { every: Duration::from_secs(30) }))
-        .add(Module::new("support", support::new).stateless())
+        .add(
+            Module::new("reviews", reviews::new)
+                .state(StateClass::Checkpointed { every: Duration::from_secs(30) })
+                .public(),
+        )
+        .add(Module::new("support", support::new).stateless().public_methods(["Chat"]))
         .add(Module::web("storefront", storefront::new))
 }

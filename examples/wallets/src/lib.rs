@@ -34,7 +34,9 @@ const MAX_HOLDS: usize = 100;
 /// Returns the application.
 #[must_use]
 pub fn app() -> App {
-    App::new("wallets", env!("CARGO_PKG_VERSION")).add(Module::new("wallets", new).sharded(Shards::default()).durable())
+    let wallets = Module::new("wallets", new).sharded(Shards::default()).durable();
+    let wallets = wallets.public_methods(["Get", "Deposit", "Transfer", "Hold", "Capture"]);
+    App::new("wallets", env!("CARGO_PKG_VERSION")).add(wallets)
 }
 
 type Server = WalletServer<KeyedService<Wallets, Money>>;

@@ -22,7 +22,7 @@ use crate::{
     },
     machine::Lag,
     observe::{interceptor::Interceptors, module::ModuleObserver},
-    security::{CallPolicy, Exposure},
+    security::{CallPolicy, PublicMethods},
 };
 
 /// The facts that the calls of a module need before they have found an instance.
@@ -33,8 +33,8 @@ pub(crate) struct ModuleFacts {
     pub(crate) host: Arc<HostedModule>,
     /// Whether the answers that an instance keeps move with the module.
     pub(super) answers_travel: bool,
-    /// Whether clients may call the module.
-    pub(crate) exposed: Exposure,
+    /// The methods that clients may call.
+    pub(crate) public: PublicMethods,
     pub(super) callers: CallPolicy,
     /// The module as one shard, from which all others are split.
     pub(crate) whole: Arc<Shard>,
@@ -55,7 +55,7 @@ pub(crate) struct ModuleFacts {
 /// The values that the program and the node's settings give to a module.
 pub(crate) struct ModuleTerms {
     pub(crate) answers_travel: bool,
-    pub(crate) exposed: Exposure,
+    pub(crate) public: PublicMethods,
     pub(crate) callers: CallPolicy,
     pub(crate) queue_limits: QueueLimits,
     /// Notified when another node reports where the module is.
@@ -76,7 +76,7 @@ impl ModuleFacts {
     pub(crate) fn plain(name: ModuleName) -> Arc<Self> {
         let terms = ModuleTerms {
             answers_travel: false,
-            exposed: Exposure::Public,
+            public: PublicMethods::default(),
             callers: CallPolicy::default(),
             queue_limits: QueueLimits::default(),
             hinted: Arc::default(),
@@ -88,7 +88,7 @@ impl ModuleFacts {
     }
 
     fn at(site: Site, name: ModuleName, terms: ModuleTerms) -> Arc<Self> {
-        let ModuleTerms { answers_travel, exposed, callers, queue_limits, hinted, lag, quick, layers } = terms;
+        let ModuleTerms { answers_travel, public, callers, queue_limits, hinted, lag, quick, layers } = terms;
         let observer = ModuleObserver::new(name.clone(), layers);
         let host = HostedModule::new(Arc::clone(&observer), site, lag);
         Arc::new(Self {
@@ -97,7 +97,7 @@ impl ModuleFacts {
             observer,
             host,
             answers_travel,
-            exposed,
+            public,
             callers,
             router: OnceLock::new(),
             hot_keys: HotKeys::default(),

@@ -1,6 +1,7 @@
 //! Runs `APP check`: reads the files, and prints what [`architecture`](crate::architecture) finds.
 
 use std::{
+    collections::BTreeMap,
     path::{Path, PathBuf},
     process::ExitCode,
     time::{Duration, UNIX_EPOCH},
@@ -12,11 +13,11 @@ use outpost_proto::{admin::v1::Subscriber, id::ModuleName};
 use super::{exit, json, print};
 use crate::{
     architecture::{Day, Finding, Rules, Structure, excuses},
-    config::{CallersMode, Settings, UnmarkedModules},
+    config::{CallersMode, Settings},
     machine::clock,
     module::program::Program,
     node::{app::App, subscribers},
-    security::{Exposure, caller_policy::Policy, callers::fits},
+    security::{caller_policy::Policy, callers::fits},
 };
 
 pub(super) const EXAMPLES: &str = "\
@@ -111,21 +112,39 @@ fn read<T>(path: &Path, parse: impl FnOnce(&str) -> Result<T, String>) -> Result
     parse(&text).map_err(|error| format!("{}: {error}", path.display()))
 }
 
-pub(super) fn structure(app: &App, program: &Program, settings: &Settings) -> Result<Structure, String> {
-    // CI has neither the keys of tokens nor certificates, so only the policy's names are checked.
-    let parse = |text: &str| {
-        Policy::parse(text)
-            .and_then(|it| fits(&it, &crate::node::modules::services(app, program), true, true).map(|()| it))
-    };
-    let policy = settings.callers.policy.as_deref().map(|path| read(path, parse)).transpose()?.unwrap_or_default();
+fn policy(app: &App, program: &Program, settings: &Settings) -> Result<Policy, String> {
+    let Some(path) = &settings.callers.policy else { return Ok(Policy::default()) };
+    read(path, |text| {
+        let policy = Policy::parse(text)?;
+        // CI has neither the keys of tokens nor certificates, so only the policy's names are checked.
+        fits(&policy, &crate::node::modules::services(app, program), true, true)?;
+        Ok(policy)
+    })
+}
+
+/// Returns the paths of the methods that some client may call, for each module that has any.
+pub(super) fn client_methods(
+    app: &App,
+    program: &Program,
+    settings: &Settings,
+) -> Result<BTreeMap<ModuleName, Vec<String>>, String> {
+    let policy = policy(app, program, settings)?;
+    let mut methods = BTreeMap::new();
+    for (module, name) in app.modules.iter().zip(&program.names) {
+        let mut paths = module.exposed().paths();
+        if settings.callers.mode == CallersMode::Enforce {
+            paths.retain(|path| !policy.is_closed(name, path));
+        }
+        if !paths.is_empty() {
+            methods.insert(name.clone(), paths);
+        }
+    }
+    Ok(methods)
+}
+
+fn structure(app: &App, program: &Program, settings: &Settings) -> Result<Structure, String> {
+    let policy = policy(app, program, settings)?;
     let edges = program.calls.iter().flat_map(|(from, callees)| callees.iter().map(|to| (from.clone(), to.clone())));
-    let open = app.modules.iter().zip(&program.names).filter(|(module, name)| {
-        let by_default =
-            module.exposed == Exposure::Public || settings.ingress.unmarked_modules != UnmarkedModules::Refuse;
-        let is_audited = settings.callers.mode == CallersMode::Audit;
-        module.exposed != Exposure::Internal
-            && (policy.admits_some_client(name, by_default) || is_audited && by_default)
-    });
     let mut refused_events = Vec::new();
     for (module, from) in app.modules.iter().zip(&program.names) {
         for Subscriber { module: to, method, .. } in subscribers::of(module, app) {
@@ -137,6 +156,6 @@ pub(super) fn structure(app: &App, program: &Program, settings: &Settings) -> Re
         refused_events,
         calls: program.calls.clone(),
         refused: edges.filter(|(from, to)| !policy.admits_to_some(from, to)).collect(),
-        open: open.map(|(_, name)| name.clone()).collect(),
+        open: client_methods(app, program, settings)?.into_keys().collect(),
     })
 }

@@ -1,26 +1,27 @@
 //! `APP openapi`: prints the JSON API, without running a module.
 
-use std::{collections::BTreeMap, process::ExitCode};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    process::ExitCode,
+};
 
 use outpost_json::{Api, Comments, openapi};
 
 use super::{check, json, print};
-use crate::{
-    config::Settings, context::descriptors, module::program::Program, node::app::App, server::reflection::given_for,
-};
+use crate::{config::Settings, context::descriptors, module::program::Program, node::app::App};
 
 pub(super) fn run(app: &App, program: &Program, settings: &Settings) -> Result<ExitCode, String> {
     let warn = |problem: &str| eprintln!("{}: warning: {problem}", app.name);
-    let open = check::structure(app, program, settings)?.open;
+    let open = check::client_methods(app, program, settings)?;
     let given: Vec<_> = app.modules.iter().flat_map(|module| module.descriptors.iter().copied()).collect();
     let mut known = BTreeMap::new();
     for service in app
         .modules
         .iter()
-        .filter(|module| module.mount.is_none() && open.contains(module.name.as_str()))
+        .filter(|module| module.mount.is_none() && open.contains_key(module.name.as_str()))
         .flat_map(|module| &module.services)
     {
-        match given_for(service, &given).or_else(|| descriptors::of(service)) {
+        match descriptors::given_for(service, &given).or_else(|| descriptors::of(service)) {
             Some(set) => drop(known.insert(service.clone(), set)),
             None => warn(&format!("`{service}` is left out; give its module `.descriptors(..)`")),
         }
@@ -33,5 +34,9 @@ pub(super) fn run(app: &App, program: &Program, settings: &Settings) -> Result<E
     for (service, set) in &known {
         comments.add(descriptors::comments(service).unwrap_or(set));
     }
-    Ok(print(&json(&openapi(&api, &comments, &app.name, &app.version))))
+    if open.is_empty() {
+        warn("no method is public; register a module with `.public()` or `.public_methods([..])`");
+    }
+    let paths: BTreeSet<String> = open.into_values().flatten().collect();
+    Ok(print(&json(&openapi(&api, |path| paths.contains(path), &comments, &app.name, &app.version))))
 }

@@ -57,7 +57,7 @@ impl Caller {
     ///
     /// `None` has two causes: the client has shown neither a certificate nor a token that the node asks for, or a
     /// module began the call by itself. So `None` does not prove that the call comes from within. To keep clients out,
-    /// make the module [`internal`](crate::Module::internal).
+    /// leave the method out of [`public_methods`](crate::Module::public_methods).
     #[must_use]
     pub fn client(&self) -> Option<&Client> {
         self.client.as_deref()

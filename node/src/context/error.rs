@@ -106,7 +106,7 @@ pub(crate) enum CallError {
     NotOneMessage(&'static str),
     #[error("a message has the flag of compression, but the request names no encoding")]
     NoEncoding,
-    #[error("module `{module}` is outside the program, and its `.proto` file has no method `{path:.200}`")]
+    #[error("module `{module}` has no method `{path:.200}` in the `.proto` file that this node was built with")]
     UnknownMethod { module: ModuleName, path: String },
     #[error(
         "module `{module}` already runs {most} calls of methods with `DEDUPE`, the limit (`cluster.dedupe_entries`)"
@@ -223,7 +223,9 @@ impl CallError {
             Self::Denied(CallDenial::Token(_)) => (Code::Unauthenticated, NO, "bad-token"),
             Self::Denied(CallDenial::Expired) => (Code::Unauthenticated, NO, "expired-certificate"),
             Self::Denied(CallDenial::Nameless(_)) => (Code::Unauthenticated, NO, "unauthenticated"),
-            Self::Denied(CallDenial::Client { .. }) => (Code::PermissionDenied, NO, "not-for-clients"),
+            Self::Denied(CallDenial::Private { .. } | CallDenial::Client { .. }) => {
+                (Code::PermissionDenied, NO, "not-for-clients")
+            }
             Self::Denied(CallDenial::Module { .. }) => (Code::PermissionDenied, NO, "not-for-module"),
             // The module may run on another node, or here again soon.
             Self::Stopped { .. } => (Code::Unavailable, NO, "stopped"),

@@ -2,11 +2,10 @@
 
 use outpost_placement::{Count, Kind};
 
-use super::{BuiltService, Factory, Module, StateClass, answer::Question};
+use super::{BuiltService, Factory, Module, StateClass, answer::Question, public::Exposure};
 use crate::{
     context::web::{self, mount::Mount},
     host::web::{WebService, local},
-    security::Exposure,
 };
 
 impl Module {
@@ -33,7 +32,7 @@ impl Module {
         Self {
             kind: if module.state.is_some() { Kind::Exclusive } else { Kind::Replicated(Count::Every) },
             state: module.state.or(Some(StateClass::None)),
-            exposed: Exposure::Public,
+            exposure: Exposure::Public,
             mount: Some(Mount::default()),
             ..module
         }

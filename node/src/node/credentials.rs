@@ -40,7 +40,7 @@ impl Credentials {
         let for_gossip = GossipKeys::load(&settings.trust)?;
         let operators = OperatorAdmission::load(&settings.admin, &for_nodes)?;
         let has_certificates = ingress.tls.as_ref().is_some_and(|tls| tls.client_authorities.is_some());
-        let callers = CallPolicy::load(&settings.callers, ingress.unmarked_modules, services, has_certificates)?;
+        let callers = CallPolicy::load(&settings.callers, services, has_certificates)?;
 
         let mut followed: Vec<_> = for_nodes.follows().into_iter().collect();
         followed.extend(for_clients.as_ref().and_then(Acceptor::follows));

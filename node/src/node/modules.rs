@@ -294,7 +294,7 @@ fn facts(
         let lag = settings.supervision.shed.then(|| Arc::clone(lag));
         let terms = ModuleTerms {
             answers_travel: class.travels(),
-            exposed: module.exposed,
+            public: module.exposed(),
             callers: callers.clone(),
             queue_limits,
             hinted: Arc::clone(wake),

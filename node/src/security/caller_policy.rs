@@ -92,7 +92,7 @@ impl ClientPattern {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Callers {
-    /// The clients that may call; `None` if the module itself decides.
+    /// The clients that may call; `None` is every client. Either way, the method must be public.
     clients: Option<Vec<ClientPattern>>,
     /// The modules that may call; `None` is all that depend on this one.
     modules: Option<BTreeSet<ModuleName>>,
@@ -152,8 +152,6 @@ pub(crate) enum Verdict {
     /// The client has shown nothing, but the policy asks for something.
     Nameless,
     Refused,
-    /// The policy has no rule, so the module decides.
-    Unsaid,
 }
 
 impl Policy {
@@ -206,12 +204,9 @@ impl Policy {
         methods.filter_map(|path| path.strip_prefix('/')?.rsplit_once('/')).map(|(service, _)| service)
     }
 
-    /// Returns whether the policy lets some client call some method of a module. Returns `None` if the policy has no rule
-    /// for clients.
-    pub(crate) fn exposes(&self, module: &ModuleName) -> Option<bool> {
-        let rule = self.modules.get(module)?;
-        let said = rule.methods.values().chain([&rule.all]).filter_map(|callers| callers.clients.as_ref());
-        said.map(|clients| !clients.is_empty()).reduce(|some, more| some || more)
+    /// Returns whether the policy refuses every client's call of a method.
+    pub(crate) fn is_closed(&self, module: &ModuleName, path: &str) -> bool {
+        self.of(module, path).and_then(|callers| callers.clients.as_ref()).is_some_and(Vec::is_empty)
     }
 
     fn of(&self, module: &ModuleName, path: &str) -> Option<&Callers> {
@@ -222,7 +217,7 @@ impl Policy {
     /// Decides whether a client may call a method.
     pub(crate) fn client(&self, module: &ModuleName, path: &str, client: Option<&Client>) -> Verdict {
         match self.of(module, path).and_then(|callers| callers.clients.as_ref()) {
-            None => Verdict::Unsaid,
+            None => Verdict::Admitted,
             Some(clients) if clients.iter().any(|who| who.includes(client)) => Verdict::Admitted,
             Some(clients) if client.is_none() && !clients.is_empty() => Verdict::Nameless,
             Some(_) => Verdict::Refused,
@@ -232,11 +227,6 @@ impl Policy {
     /// Returns whether a module may call at least one method of another one.
     pub(crate) fn admits_to_some(&self, from: &ModuleName, module: &ModuleName) -> bool {
         self.any(module, |callers| callers.admits(from))
-    }
-
-    /// Returns whether some client may call some method of a module. `by_default` holds where the policy is silent.
-    pub(crate) fn admits_some_client(&self, module: &ModuleName, by_default: bool) -> bool {
-        self.any(module, |callers| callers.clients.as_ref().map_or(by_default, |clients| !clients.is_empty()))
     }
 
     fn any(&self, module: &ModuleName, holds: impl Fn(&Callers) -> bool) -> bool {
@@ -295,7 +285,7 @@ mod tests {
 
     #[test]
     fn clients_are_admitted_by_token_scope_or_certificate() {
-        use Verdict::{Admitted, Nameless, Refused, Unsaid};
+        use Verdict::{Admitted, Nameless, Refused};
         let policy = Policy::parse(FILE).unwrap();
         let alice = || token("alice", &["orders"]);
         for (path, client, expected) in [
@@ -314,8 +304,8 @@ mod tests {
         }
         assert_eq!(policy.client(&module("catalog"), "/shop.v1.Catalog/List", None), Admitted);
         // The policy names only modules here, or nothing.
-        assert_eq!(policy.client(&module("payment"), "/shop.v1.Payment/Pay", alice().as_ref()), Unsaid);
-        assert_eq!(policy.client(&module("cart"), "/shop.v1.Cart/Add", None), Unsaid);
+        assert_eq!(policy.client(&module("payment"), "/shop.v1.Payment/Pay", alice().as_ref()), Admitted);
+        assert_eq!(policy.client(&module("cart"), "/shop.v1.Cart/Add", None), Admitted);
     }
 
     #[test]

@@ -20,14 +20,14 @@ use http::{HeaderMap, header};
 use outpost_proto::{id::ModuleName, text::names};
 
 use super::{
-    Exposure, TrustError,
+    TrustError,
     caller_policy::{Policy, Verdict},
     client::Client,
     files::{File, FileFollower, FileValue},
     tokens::{BadToken, Tokens},
 };
 use crate::{
-    config::{CallerSettings, CallersMode, UnmarkedModules},
+    config::{CallerSettings, CallersMode},
     machine::clock,
 };
 
@@ -49,6 +49,11 @@ pub(crate) enum CallDenial {
     Expired,
     #[error("module `{0}` requires authentication; send a token or a client certificate")]
     Nameless(ModuleName),
+    #[error(
+        "method `{method}` of module `{module}` is private; if anyone on the network should be able to call it, register the module with \
+         `.public_methods([\"{method}\"])`"
+    )]
+    Private { module: ModuleName, method: String },
     #[error("clients may not call module `{module}`: {why}")]
     Client { module: ModuleName, why: &'static str },
     #[error("module `{from}` may not call module `{module}`: {why}")]
@@ -64,7 +69,7 @@ impl CallDenial {
             Self::Token(_) => 0,
             Self::Expired => 1,
             Self::Nameless(_) => 2,
-            Self::Client { .. } => 3,
+            Self::Private { .. } | Self::Client { .. } => 3,
             Self::Module { .. } => 4,
         }
     }
@@ -88,8 +93,8 @@ impl CallingModule {
     }
 }
 
-/// The rules for calls: which clients and modules may call what. Cheap to clone. The default lets everybody call each
-/// module that is not internal.
+/// The rules for calls: which clients and modules may call what. Cheap to clone. The default lets every client call
+/// every public method.
 #[derive(Clone, Default)]
 pub(crate) struct CallPolicy(Arc<Inner>);
 
@@ -98,7 +103,6 @@ struct Inner {
     policy: Option<Arc<FileValue<Policy>>>,
     tokens: Option<Arc<FileValue<Tokens>>>,
     mode: CallersMode,
-    unmarked: UnmarkedModules,
     /// The warnings that were logged already. They consist of the program's own names, so their number has a bound.
     told: ArcSwap<HashSet<String>>,
     /// The number of refused calls, by reason. `audited` counts the calls that were served only because of an audit mode.
@@ -116,7 +120,6 @@ impl CallPolicy {
     /// An unusable file, or a policy that names something that does not exist.
     pub(crate) fn load(
         settings: &CallerSettings,
-        unmarked: UnmarkedModules,
         known: BTreeMap<ModuleName, Vec<String>>,
         certificates: bool,
     ) -> Result<Self, TrustError> {
@@ -135,7 +138,7 @@ impl CallPolicy {
         });
         let policy = policy.transpose()?.map(Arc::new);
         let tokens = tokens.transpose()?.map(Arc::new);
-        Ok(Self(Arc::new(Inner { policy, tokens, mode: settings.mode, unmarked, ..Inner::default() })))
+        Ok(Self(Arc::new(Inner { policy, tokens, mode: settings.mode, ..Inner::default() })))
     }
 
     /// Returns the files, to be followed.
@@ -144,28 +147,27 @@ impl CallPolicy {
         policy.into_iter().chain(self.0.tokens.clone().map(|tokens| tokens as Arc<dyn FileFollower>))
     }
 
-    /// Returns the client who makes a call, if the client is known. Checks that the client may make the call.
+    /// Returns the client who makes a call, if the client is known. Checks that the client may call this public method.
     ///
     /// # Errors
     /// An invalid token or certificate, or a client that may not make the call.
     pub(crate) fn admit(
         &self,
         module: &ModuleName,
-        exposed: Exposure,
         path: &str,
         headers: &HeaderMap,
         certified: Option<&ClientCertificate>,
     ) -> Result<Option<Arc<Client>>, CallDenial> {
-        // No client may call an internal module, so the token need not be checked.
-        let admitted = if exposed == Exposure::Internal {
-            Err(CallDenial::Client { module: module.clone(), why: "it is internal" })
-        } else {
-            self.client(headers, certified).and_then(|client| {
-                self.admits(module, exposed, path, client.as_deref())?;
-                Ok(client)
-            })
-        };
-        admitted.inspect_err(|refused| count(&self.0.refused, refused))
+        let admitted = self.client(headers, certified).and_then(|client| {
+            self.admits(module, path, client.as_deref())?;
+            Ok(client)
+        });
+        admitted.inspect_err(|refused| self.count_refusal(refused))
+    }
+
+    /// Counts a refused call in the metrics.
+    pub(crate) fn count_refusal(&self, refused: &CallDenial) {
+        count(&self.0.refused, refused);
     }
 
     /// Returns the number of calls that were refused, and that would have been, for each of [`CallDenial::REASONS`].
@@ -209,65 +211,25 @@ impl CallPolicy {
         })
     }
 
-    /// Checks that a client may call a method of a module that is not internal.
-    fn admits(
-        &self,
-        module: &ModuleName,
-        exposed: Exposure,
-        path: &str,
-        client: Option<&Client>,
-    ) -> Result<(), CallDenial> {
-        let verdict = match &self.0.policy {
-            None => Verdict::Unsaid,
-            Some(policy) => policy.now().client(module, path, client),
-        };
-        let without = || if exposed == Exposure::Public { Ok(()) } else { self.unmarked(module) };
-        let said = match verdict {
-            Verdict::Admitted => Ok(()),
-            Verdict::Nameless => Err(CallDenial::Nameless(module.clone())),
+    /// Checks that a client may call a public method.
+    fn admits(&self, module: &ModuleName, path: &str, client: Option<&Client>) -> Result<(), CallDenial> {
+        let Some(policy) = &self.0.policy else { return Ok(()) };
+        let verdict = policy.now().client(module, path, client);
+        let denial = match verdict {
+            Verdict::Admitted => return Ok(()),
+            Verdict::Nameless => CallDenial::Nameless(module.clone()),
             Verdict::Refused => {
                 let why = "the policy (`callers.policy`) does not name this client";
-                Err(CallDenial::Client { module: module.clone(), why })
+                CallDenial::Client { module: module.clone(), why }
             }
-            Verdict::Unsaid => return without(),
         };
-        // In audit mode the policy does not decide yet, so the module does.
-        match self.unless_audited(said, path, |_| format!("{module} {verdict:?}"))? {
-            Some(()) => Ok(()),
-            None => without(),
-        }
+        self.unless_audited::<()>(Err(denial), path, |_| format!("{module} {verdict:?}")).map(drop)
     }
 
-    /// Checks that clients may call a module that does not say so, and on which the policy is silent.
-    fn unmarked(&self, module: &ModuleName) -> Result<(), CallDenial> {
-        match self.0.unmarked {
-            UnmarkedModules::Serve => {}
-            UnmarkedModules::Audit => {
-                let why = "it is not marked public";
-                count(&self.0.audited, &CallDenial::Client { module: module.clone(), why });
-                if self.is_first(&format!("{module} unmarked")) {
-                    tracing::warn!(
-                        %module,
-                        "clients call a module that does not say that it is public; `ingress.unmarked_modules = \"refuse\"` \
-                         would refuse them"
-                    );
-                }
-            }
-            UnmarkedModules::Refuse => {
-                return Err(CallDenial::Client { module: module.clone(), why: "it is not marked public" });
-            }
-        }
-        Ok(())
-    }
-
-    /// Returns whether clients can see a module at all.
-    pub(crate) fn exposes(&self, module: &ModuleName, exposed: Exposure) -> bool {
-        let said = || self.0.policy.as_ref().and_then(|policy| policy.current().exposes(module));
-        match exposed {
-            Exposure::Internal => false,
-            Exposure::Public => said().unwrap_or(true),
-            Exposure::Unmarked => said().unwrap_or(self.0.unmarked != UnmarkedModules::Refuse),
-        }
+    /// Returns whether the policy refuses every client's call of a method.
+    pub(crate) fn is_closed(&self, module: &ModuleName, path: &str) -> bool {
+        let Some(policy) = &self.0.policy else { return false };
+        self.0.mode == CallersMode::Enforce && policy.current().is_closed(module, path)
     }
 
     /// Checks a call as [`CallPolicy::admits_module`] does, by the answer that `from` remembers.

@@ -1,8 +1,9 @@
 //! Offers server reflection on all modules, wherever they are: every node has the whole program.
 
-use std::{collections::BTreeMap, sync::Arc};
-
-use outpost_proto::options::deliveries;
+use std::{
+    collections::{BTreeMap, HashSet},
+    sync::Arc,
+};
 
 use crate::{call::slot::Slot, context::descriptors, host::local::Tonic, security::CallPolicy};
 
@@ -23,18 +24,13 @@ pub(crate) struct Reflection {
     known: BTreeMap<String, &'static [u8]>,
 }
 
-/// Finds a service among descriptors that were registered by hand.
-pub(crate) fn given_for(service: &str, given: &[&'static [u8]]) -> Option<&'static [u8]> {
-    given.iter().copied().find(|set| deliveries(set, service).is_ok_and(|methods| !methods.is_empty()))
-}
-
 impl Reflection {
     /// Offers these services. `given` has the encoded descriptors that were registered by hand.
     pub(crate) fn new(services: Vec<Arc<Slot>>, callers: CallPolicy, given: Vec<&'static [u8]>) -> Self {
         let mut known = BTreeMap::new();
         for slot in &services {
             let service = slot.service();
-            if let Some(set) = given_for(service, &given) {
+            if let Some(set) = descriptors::given_for(service, &given) {
                 slot.service.deliveries.learn(service, set);
                 known.insert(service.to_owned(), set);
             } else if let Some(set) = descriptors::of(service) {
@@ -59,7 +55,20 @@ impl Reflection {
     /// # Errors
     /// Descriptors that contradict each other.
     pub(crate) fn for_clients(&self) -> Result<[Arc<Slot>; 2], tonic_reflection::server::Error> {
-        self.slots(|slot| self.callers.exposes(slot.module(), slot.facts().exposed))
+        let mut services = Vec::new();
+        let mut methods = HashSet::new();
+        for slot in &self.services {
+            let prefix = format!("/{}/", slot.service());
+            let mut paths =
+                if slot.is_built_in() { slot.service.deliveries.paths() } else { slot.facts().public.paths() };
+            paths.retain(|path| path.starts_with(&prefix) && !self.callers.is_closed(slot.module(), path));
+            if !paths.is_empty() {
+                services.push(slot.service());
+            }
+            methods.extend(paths);
+        }
+        let files = outpost_proto::descriptors::retain_methods(&self.files()?, |path| methods.contains(path))?;
+        slots(&files, &services)
     }
 
     /// Returns the slots of the two reflection services for operators. They show every service.
@@ -67,22 +76,29 @@ impl Reflection {
     /// # Errors
     /// Descriptors that contradict each other.
     pub(crate) fn for_operators(&self) -> Result<[Arc<Slot>; 2], tonic_reflection::server::Error> {
-        self.slots(|_| true)
+        let services: Vec<&str> = self.services.iter().map(|slot| slot.service()).collect();
+        slots(&self.files()?, &services)
     }
 
-    fn slots(&self, shows: impl Fn(&Slot) -> bool) -> Result<[Arc<Slot>; 2], tonic_reflection::server::Error> {
-        let files = outpost_proto::descriptors::merge(self.given.iter().chain(self.known.values()).copied())?;
-        let builder = || {
-            let builder = tonic_reflection::server::Builder::configure();
-            let builder = builder.register_encoded_file_descriptor_set(&files);
-            let told = self.services.iter().filter(|slot| shows(slot));
-            told.fold(builder, |builder, slot| builder.with_service_name(slot.service()))
-        };
-        let v1 = builder().with_service_name(SERVICES[0]).build_v1()?;
-        let v1alpha = builder().with_service_name(SERVICES[1]).build_v1alpha()?;
-        Ok([
-            Arc::new(Slot::built_in(SERVICES[0], Box::new(Tonic(v1)))),
-            Arc::new(Slot::built_in(SERVICES[1], Box::new(Tonic(v1alpha)))),
-        ])
+    fn files(&self) -> Result<Vec<u8>, prost::DecodeError> {
+        outpost_proto::descriptors::merge(self.given.iter().chain(self.known.values()).copied())
     }
+}
+
+/// Returns the slots of reflection services that list `services`, and describe what is in `files`.
+fn slots(files: &[u8], services: &[&str]) -> Result<[Arc<Slot>; 2], tonic_reflection::server::Error> {
+    let v1 = builder(files, services).with_service_name(SERVICES[0]).build_v1()?;
+    let v1alpha = builder(files, services).with_service_name(SERVICES[1]).build_v1alpha()?;
+    Ok([
+        Arc::new(Slot::built_in(SERVICES[0], Box::new(Tonic(v1)))),
+        Arc::new(Slot::built_in(SERVICES[1], Box::new(Tonic(v1alpha)))),
+    ])
+}
+
+fn builder<'a>(files: &'a [u8], services: &[&str]) -> tonic_reflection::server::Builder<'a> {
+    let mut builder = tonic_reflection::server::Builder::configure().register_encoded_file_descriptor_set(files);
+    for service in services {
+        builder = builder.with_service_name(*service);
+    }
+    builder
 }

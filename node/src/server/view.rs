@@ -207,6 +207,7 @@ impl Facts {
                 dependencies: module.calls.clone(),
                 subscribers: module.subscribers.clone(),
                 courier: module.courier.clone().unwrap_or_default(),
+                public_methods: module.supervisor.facts.public.paths(),
                 panics: module.supervisor.facts.observer.metrics.panics.load(Ordering::Relaxed),
             })
             .collect();

@@ -14,9 +14,9 @@ fn starts_on_n1(book: &Arc<Book>, error: Option<&'static str>) -> impl Fn(&str) 
     move |node| {
         let kinds = match node {
             "n1" => witness::kinds(node, &book, &Obedient::default()),
-            _ => Module::new("kinds", factory).stateless(),
+            _ => Module::new("kinds", factory).public().stateless(),
         };
-        App::new("kinds", "1.0.0").add(kinds).add(Module::new("relay", relay).stateless())
+        App::new("kinds", "1.0.0").add(kinds).add(Module::new("relay", relay).public().stateless())
     }
 }
 

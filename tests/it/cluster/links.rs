@@ -38,8 +38,8 @@ async fn very_long_error_message_arrives_and_ends_no_other_call() {
     let kinds = || async { Ok::<_, BoxError>(KindsServer::new(Obedient::default())) };
     let app = move |_: &str| {
         App::new("many", "1.0.0")
-            .add(Module::new("relay", wordy).stateless())
-            .add(Module::new("kinds", kinds).stateless())
+            .add(Module::new("relay", wordy).public().stateless())
+            .add(Module::new("kinds", kinds).public().stateless())
     };
     let cluster = nodes(2).start_each(app).await;
     cluster.move_module("relay", "n2").await;

@@ -104,7 +104,7 @@ async fn response_that_an_external_server_resets_is_broken() {
             connections.spawn(serve_halves(socket));
         }
     });
-    let program = || App::new("kinds", "1.0.0").add(Module::external::<KindsHandle>("kinds"));
+    let program = || App::new("kinds", "1.0.0").add(Module::external::<KindsHandle>("kinds").public());
     let cluster = nodes(1).set("external.kinds.address", &address).start(program).await;
     let kinds: KindsHandle = cluster.handle("n1");
     let mut answers = kinds.server_stream(Ask::default()).await.unwrap().into_inner();

@@ -12,7 +12,7 @@ async fn budgeted(budget: Budget, settings: &[(&str, &str)]) -> (TestCluster, Ob
     let program = move || {
         let service = service.clone();
         let new = move || std::future::ready(Ok::<_, BoxError>(KindsServer::new(service.clone())));
-        App::new("kinds", "1").add(Module::new("kinds", new).stateless().budget(budget.clone()))
+        App::new("kinds", "1").add(Module::new("kinds", new).public().stateless().budget(budget.clone()))
     };
     let setup = nodes(2).set("metrics.listen", "127.0.0.1:0");
     let cluster = settings.iter().fold(setup, |setup, (key, value)| setup.set(key, value)).start(program).await;

@@ -191,7 +191,7 @@ async fn dropping_a_node_ends_its_calls() {
 #[tokio::test]
 async fn stop_waits_for_calls_of_a_module_named_outpost() {
     let node = App::new("kinds", "1")
-        .module("outpost", || async { Ok::<_, BoxError>(KindsServer::new(Obedient::default())) })
+        .add(Module::new("outpost", || async { Ok::<_, BoxError>(KindsServer::new(Obedient::default())) }).public())
         .start(&sources(&[("node.stop_timeout", "300ms")]))
         .await
         .unwrap();

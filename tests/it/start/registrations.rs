@@ -43,7 +43,7 @@ async fn contradiction_fails_the_start_and_names_what_to_remove() {
             plain().budget(Budget::new().threads(1)).budget(Budget::new().concurrency(8)),
             "both `.budget(threads = 1)` and `.budget(concurrency = 8)`",
         ),
-        (plain().public().internal(), "both `.public()` and `.internal()`"),
+        (plain().public().public_methods(["Unary"]), r#"both `.public()` and `.public_methods(["Unary"])`"#),
         (plain().replicated(2).on_every_node(), "both `.replicated(2)` and `.on_every_node()`"),
         (plain().replicated(0), "it asks for 0 hosts"),
         (Module::external::<RelayHandle>("outside").replicated(2), "both `Module::external` and `.replicated(2)`"),

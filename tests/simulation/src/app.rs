@@ -137,15 +137,17 @@ pub fn app(data_dir: &Path) -> App {
         async move { state::ledger(admit?, ctx).await }
     };
     let modules = [
-        Module::new(REGISTER, register),
-        Module::new(DESK, desk).stateless(),
-        Module::new(PAD, pad),
-        Module::new(SHELF, shelf).state(StateClass::Checkpointed { every: CHECKPOINTED_EVERY }),
+        Module::new(REGISTER, register).public(),
+        Module::new(DESK, desk).public().stateless(),
+        Module::new(PAD, pad).public(),
+        Module::new(SHELF, shelf).public().state(StateClass::Checkpointed { every: CHECKPOINTED_EVERY }),
     ];
     let budget = Budget::new().restart_limit(2, Duration::from_millis(500));
     let limited = |module: Module| module.budget(budget.clone());
-    let ledger =
-        Module::new(LEDGER, ledger).state(StateClass::Durable).budget(budget.clone().threads(1).concurrency(64));
+    let ledger = Module::new(LEDGER, ledger)
+        .public()
+        .state(StateClass::Durable)
+        .budget(budget.clone().threads(1).concurrency(64));
     let all = modules.map(limited).into_iter().chain([ledger]).chain(shards::modules().map(limited));
     all.chain(replicas::modules()).fold(App::new("register", "1.0.0"), App::add)
 }

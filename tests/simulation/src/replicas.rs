@@ -40,7 +40,7 @@ pub const CLIENTS: usize = 3;
 pub fn modules() -> [Module; 2] {
     let mirror = async || Ok::<_, BoxError>(MirrorServer::new(Replica));
     let crew = async || Ok::<_, BoxError>(CrewServer::new(Worker { seats: Semaphore::new(SEATS) }));
-    [Module::new(MIRROR, mirror).replicated(2), Module::new(CREW, crew).replicated(1)]
+    [Module::new(MIRROR, mirror).public().replicated(2), Module::new(CREW, crew).public().replicated(1)]
 }
 
 /// Returns the placement document that makes `crew` a pool.

@@ -65,7 +65,10 @@ pub fn modules() -> [Module; 2] {
         let lists = lists.idle(Duration::from_millis(80));
         Ok::<_, BoxError>(VaultServer::new(lists.serve(Vault { shard: Shard(ctx), pushed })))
     };
-    [Module::new(TALLY, tally).sharded(Shards::new(1)), Module::new(VAULT, vault).durable().sharded(Shards::new(2))]
+    [
+        Module::new(TALLY, tally).public_methods(["Append"]).sharded(Shards::new(1)),
+        Module::new(VAULT, vault).public_methods(["Append"]).durable().sharded(Shards::new(2)),
+    ]
 }
 
 /// Returns whether a name is one of the two modules, or a shard.

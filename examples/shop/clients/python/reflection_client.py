@@ -78,7 +78,7 @@ def run(channel):
     step("what is there")
     services = [name for name in shop.services() if name.startswith("shop.v1.")]
     print("   " + ", ".join(services))
-    check(len(services) == 10, "the shop has ten services")
+    check(len(services) == 8 and "shop.v1.Payment" not in services, "the shop has eight public services")
 
     step("place an order")
     found = shop.call("shop.v1.Catalog/Search", {"query": "lighthouse"})["products"]

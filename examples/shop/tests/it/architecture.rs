@@ -28,7 +28,7 @@ fn planted_violation_fails_with_its_remedy() {
             1,
             "remove the handle of payment from the factory of checkout, or add \"checkout\" to `modules`",
         ),
-        ("clients = []", "clients = [\"token\"]", 1, "register it with `.internal()`"),
+        ("internal = [", "internal = [\"catalog\", ", 1, "remove `.public()` or `.public_methods(..)`"),
         ("max_fan_out = 6", "max_fan_out = 5", 1, "remove a dependency, or split the module"),
         ("\"cart\"", "\"kart\"", 2, "architecture.toml: there is no module `kart`"),
     ] {

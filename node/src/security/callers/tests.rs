@@ -24,7 +24,7 @@ fn load(folder: &Path, policy: &str, mode: CallersMode) -> (CallPolicy, Issuer) 
     fs::write(folder.join("policy.toml"), policy).unwrap();
     let tokens = crate::config::TokenSettings { keys: folder.join("keys.json"), ..settings() };
     let callers = CallerSettings { policy: Some(folder.join("policy.toml")), mode, tokens: Some(tokens) };
-    (CallPolicy::load(&callers, UnmarkedModules::Refuse, known(), true).unwrap(), issuer)
+    (CallPolicy::load(&callers, known(), true).unwrap(), issuer)
 }
 
 fn headers(authorization: &[&str]) -> HeaderMap {
@@ -66,38 +66,29 @@ fn client_is_identified_by_token_and_certificate() {
 }
 
 #[test]
-fn module_exposure_decides_where_the_policy_is_silent() {
+fn policy_restricts_only_the_modules_that_it_names() {
     let folder = tempfile::tempdir().unwrap();
-    let text = "[orders]\nclients = [\"token\"]\n[cart]\nmodules = [\"orders\"]\n[payment]\nclients = [\"anyone\"]";
+    let text = "[orders]\nclients = [\"token\"]\n[cart]\nmodules = [\"orders\"]\n[payment]\nclients = []";
     let (policy, issuer) = load(folder.path(), text, CallersMode::Enforce);
     let alice = policy.client(&headers(&[&format!("Bearer {}", good(&issuer))]), None).unwrap();
-    let admits = |name: &str, exposed, client: Option<&Arc<Client>>| {
-        policy.admits(&module(name), exposed, "/shop.v1.X/Y", client.map(|client| &**client))
-    };
-    assert_eq!(admits("orders", Exposure::Public, None), Err(CallDenial::Nameless(module("orders"))));
-    assert_eq!(admits("orders", Exposure::Unmarked, alice.as_ref()), Ok(()), "the policy says that it may be called");
-    assert_eq!(admits("cart", Exposure::Public, None), Ok(()));
-    assert!(admits("cart", Exposure::Unmarked, alice.as_ref()).is_err(), "as `ingress.unmarked_modules` has it");
-    let internal = policy.admit(&module("payment"), Exposure::Internal, "/shop.v1.X/Y", &HeaderMap::new(), None);
-    assert!(matches!(internal, Err(CallDenial::Client { .. })), "no policy opens what is internal: {internal:?}");
-    let exposes = |name, exposed| policy.exposes(&module(name), exposed);
-    assert!(exposes("orders", Exposure::Unmarked) && exposes("cart", Exposure::Public));
-    assert!(!exposes("cart", Exposure::Unmarked) && !exposes("payment", Exposure::Internal));
+    let path = "/shop.v1.X/Y";
+    assert_eq!(policy.admits(&module("orders"), path, None), Err(CallDenial::Nameless(module("orders"))));
+    assert_eq!(policy.admits(&module("orders"), path, alice.as_deref()), Ok(()));
+    assert_eq!(policy.admits(&module("cart"), path, None), Ok(()));
+    assert!(policy.admits(&module("payment"), path, alice.as_deref()).is_err());
+    assert_eq!(["orders", "cart", "payment"].map(|name| policy.is_closed(&module(name), path)), [false, false, true]);
 }
 
 #[test]
-fn audit_mode_refuses_only_what_modules_refuse_anyway() {
+fn audit_mode_refuses_nothing() {
     let folder = tempfile::tempdir().unwrap();
     let text = "[orders]\nclients = []\nmodules = []";
     let (policy, _) = load(folder.path(), text, CallersMode::Audit);
     assert_eq!(policy.client(&headers(&["Bearer nonsense"]), None), Ok(None));
-    assert_eq!(policy.admits(&module("orders"), Exposure::Public, "/shop.v1.Orders/Get", None), Ok(()));
+    assert_eq!(policy.admits(&module("orders"), "/shop.v1.Orders/Get", None), Ok(()));
     assert_eq!(policy.admits_module(&module("cart"), &module("orders"), "/shop.v1.Orders/Get"), Ok(()));
     assert_eq!(policy.undeclared(&module("cart"), &module("orders"), "/shop.v1.Orders/Get"), Ok(()));
-    // Without a policy, the module itself would refuse these calls.
-    assert!(policy.admits(&module("orders"), Exposure::Unmarked, "/shop.v1.Orders/Get", None).is_err());
-    let internal = policy.admit(&module("orders"), Exposure::Internal, "/shop.v1.Orders/Get", &HeaderMap::new(), None);
-    assert!(internal.is_err());
+    assert!(!policy.is_closed(&module("orders"), "/shop.v1.Orders/Get"));
     assert!(policy.is_first("something else") && !policy.is_first("something else"));
 }
 
@@ -134,7 +125,7 @@ fn policy_with_unknown_names_is_refused() {
     let load = |text: &str| {
         fs::write(&path, text).unwrap();
         let callers = CallerSettings { policy: Some(path.clone()), ..CallerSettings::default() };
-        CallPolicy::load(&callers, UnmarkedModules::Serve, known(), false)
+        CallPolicy::load(&callers, known(), false)
     };
     let fault = |text| load(text).unwrap_err().to_string();
     let unknown = fault("[order]\nclients = []");

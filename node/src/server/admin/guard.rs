@@ -68,7 +68,7 @@ struct GuardedService {
 }
 
 /// A service of the program, wherever its module is. A call counts as one of this node's main program, so it reaches
-/// internal modules. A stop waits for the call as for those of clients.
+/// private methods. A stop waits for the call as for those of clients.
 struct Program {
     slot: Arc<Slot>,
     in_flight: TaskTracker,

@@ -148,15 +148,35 @@ impl Calls {
         if slot.is_built_in() {
             return Ok(None);
         }
-        if method.internal {
-            return Err(CallDenial::Client { module: slot.module().clone(), why: "this method is internal" }.into());
+        let path = request.uri().path();
+        // A web module is always public.
+        if !slot.service.is_web && (method.internal || !slot.facts().public.contains(path)) {
+            return Err(self.refuse_private(slot, method, path));
         }
-        self.ask_policy(slot, request.uri().path(), request)
+        self.ask_policy(slot, path, request)
+    }
+
+    /// Returns the error for a client's call of a method that is not public (INV-16).
+    #[cold]
+    fn refuse_private(&self, slot: &Slot, method: MethodDelivery, path: &str) -> CallError {
+        let module = slot.module().clone();
+        let has_descriptors = !slot.service.deliveries.paths().is_empty();
+        if has_descriptors && !slot.service.deliveries.knows(path) {
+            return CallError::UnknownMethod { module, path: path.to_owned() };
+        }
+        let denial = if method.internal {
+            CallDenial::Client { module, why: "this method is internal" }
+        } else {
+            let method = path.rsplit('/').next().unwrap_or_default();
+            CallDenial::Private { module, method: format!("{method:.200}") }
+        };
+        self.policy.count_refusal(&denial);
+        denial.into()
     }
 
     fn ask_policy(&self, slot: &Slot, path: &str, request: &Request<Body>) -> Result<Option<Arc<Client>>, CallError> {
         let certificate = request.extensions().get::<ClientCertificate>();
-        Ok(self.policy.admit(slot.module(), slot.facts().exposed, path, request.headers(), certificate)?)
+        Ok(self.policy.admit(slot.module(), path, request.headers(), certificate)?)
     }
 
     /// Admits a request without a body to the fast path of pages. `path` is the method that it has as a call. Returns `None`
