@@ -8,11 +8,15 @@
 //! The subscriber's node owns a subscription, and tells each other node anew whenever it connects.
 //!
 //! **Invariant (INV-15):** a subscriber gets each message that is sent after its subscription, or a gap after the one that
-//! it has missed. Each queue on the way has a bound.
+//! it has missed. The unread messages of all subscribers on a node share one limit.
 
 mod backlog;
 pub(crate) mod feed;
 pub(crate) mod follower;
 pub(crate) mod hub;
 pub(crate) mod inbox;
+mod shared_read;
+mod source;
 pub(crate) mod topic;
+mod unread;
+pub(crate) mod watcher;

@@ -1,14 +1,17 @@
 //! Live topics, and the watchers of entities. Each test here stands for INV-15.
 
-use futures_util::{Stream, StreamExt as _, future::join_all};
+use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
+
+use futures_util::{FutureExt as _, Stream, StreamExt as _, future::join_all};
 use outpost::{Broadcast, Subscription};
+use outpost_proto::admin::v1::{PutEntitiesRequest, StoredEntity};
 use outpost_testkit::{until, within};
 use outpost_tests::{
     cluster::{TestCluster, nodes},
     scrape::scrape,
 };
-use tokio::sync::watch;
-use tonic::Status;
+use tokio::{sync::watch, time::Instant};
+use tonic::{Code, Response, Status};
 use wallets::v1::{Balance, DepositRequest, GetRequest, WalletHandle};
 
 fn balance(free: u64) -> Balance {
@@ -80,6 +83,136 @@ async fn message_of_a_durable_change_waits_for_its_commit_and_is_a_gap_without_o
     cluster.store().fail();
     wallets.deposit(deposit(1)).await.unwrap_err();
     subscription.recv().await.unwrap_err();
+}
+
+#[tokio::test]
+async fn slow_subscribers_share_one_memory_limit_and_a_fast_one_misses_nothing() {
+    let cluster = start(1).await;
+    let topic: Broadcast<String> = cluster.node("n1").broadcast();
+    let mut slow = join_all((0..20).map(async |key| topic.subscribe(&key).await)).await;
+    let mut fast = topic.subscribe("fast").await;
+    for round in 0..10 {
+        for key in 0..20 {
+            topic.send(&key, "x".repeat(1_000_000)).unwrap();
+        }
+        topic.send("fast", round.to_string()).unwrap();
+        assert_eq!(*fast.recv().await.unwrap(), round.to_string());
+    }
+    let mut unread = 0;
+    for subscription in &mut slow {
+        subscription.recv().await.unwrap_err();
+        while let Some(message) = subscription.recv().now_or_never() {
+            unread += message.unwrap().len();
+        }
+    }
+    assert!(unread <= 64 << 20, "{unread} bytes were unread");
+    assert_eq!(scrape(cluster.node("n1")).await.sum("outpost_live_unread_bytes", &[]), 0.0);
+}
+
+#[tokio::test]
+async fn slow_watcher_skips_to_the_latest_state() {
+    let topic = Broadcast::<Balance>::detached();
+    let mut states = topic.watch("ada", async || Ok(Response::new(balance(0))));
+    assert_eq!(states.next().await.unwrap().unwrap().free, 0);
+    for free in 1..=100 {
+        topic.send("ada", balance(free)).unwrap();
+    }
+    assert_eq!(states.next().await.unwrap().unwrap().free, 100);
+}
+
+/// Replaces Ada's wallet as an operator does, without a method. `None` deletes it.
+async fn import(cluster: &TestCluster, free: Option<u64>) {
+    let state = free.map(|free| format!(r#"{{"free": {free}}}"#));
+    let entities = vec![StoredEntity { key: b"ada".to_vec(), version: 1, state, ..StoredEntity::default() }];
+    let request = PutEntitiesRequest { module: "wallets".to_owned(), entities, overwrite: true, ..Default::default() };
+    // An import fails while the wallet's shard is still starting.
+    until("the import", async || cluster.any_admin().put_entities(request.clone()).await.map_err(|it| it.to_string()))
+        .await;
+}
+
+/// Reads states until one is `expected`.
+async fn wait_for(mut states: impl Stream<Item = Result<std::sync::Arc<Balance>, Status>> + Unpin, expected: u64) {
+    within("a state", async { while states.next().await.unwrap().unwrap().free != expected {} }).await;
+}
+
+#[tokio::test]
+async fn watchers_on_every_node_see_an_import_and_a_deletion() {
+    let cluster = start(2).await;
+    // The gaps of the start must be over, or they would cause the read.
+    working(&cluster, "n1", "n2").await;
+    working(&cluster, "n2", "n1").await;
+    let wallets: WalletHandle = cluster.handle("n1");
+    wallets.deposit(deposit(5)).await.unwrap();
+    let mut watchers = ["n1", "n2"].map(|node| {
+        cluster.node(node).broadcast::<Balance>().watch("ada", || wallets.get(GetRequest { owner: "ada".to_owned() }))
+    });
+    join_all(watchers.iter_mut().map(|states| wait_for(states, 5))).await;
+    import(&cluster, Some(70)).await;
+    join_all(watchers.iter_mut().map(|states| wait_for(states, 70))).await;
+    import(&cluster, None).await;
+    join_all(watchers.iter_mut().map(|states| wait_for(states, 0))).await;
+}
+
+/// A state that watchers read. It counts the reads.
+#[derive(Default)]
+struct Counted {
+    free: AtomicU64,
+    reads: AtomicU64,
+}
+
+impl Counted {
+    async fn read(&self) -> Result<Response<Balance>, Status> {
+        self.reads.fetch_add(1, SeqCst);
+        Ok(Response::new(balance(self.free.load(SeqCst))))
+    }
+}
+
+#[tokio::test]
+async fn watchers_of_a_key_share_the_read_after_a_gap_and_keys_take_turns() {
+    const KEYS: u64 = 200;
+    let cluster = start(1).await;
+    let topic: Broadcast<Balance> = cluster.node("n1").broadcast();
+    let state = Counted::default();
+    let mut watchers: Vec<_> = (0..5 * KEYS).map(|number| topic.watch(&(number % KEYS), || state.read())).collect();
+    join_all(watchers.iter_mut().map(|states| wait_for(states, 0))).await;
+    assert_eq!(state.reads.swap(0, SeqCst), 5 * KEYS, "each first read is the watcher's own");
+
+    state.free.store(1, SeqCst);
+    let began = Instant::now();
+    tokio::join!(join_all(watchers.iter_mut().map(|states| wait_for(states, 1))), import(&cluster, Some(1)));
+    assert_eq!(state.reads.load(SeqCst), KEYS);
+    assert!(began.elapsed().as_micros() >= u128::from(KEYS) * 500, "the reads were not spread out");
+}
+
+#[tokio::test]
+async fn watcher_is_not_admitted_ended_or_blocked_by_another_one() {
+    let cluster = start(1).await;
+    let topic: Broadcast<Balance> = cluster.node("n1").broadcast();
+    let state = Counted::default();
+    let mut healthy = topic.watch("ada", || state.read());
+    let mut stalled = topic.watch("ada", || state.read());
+    let mut logged_out = topic.watch("ada", || async {
+        if state.free.load(SeqCst) > 0 { Err(Status::unauthenticated("logged out")) } else { state.read().await }
+    });
+    tokio::join!(wait_for(&mut healthy, 0), wait_for(&mut stalled, 0), wait_for(&mut logged_out, 0));
+    let mut gaps = topic.subscribe("ada").await;
+
+    // The first watcher to see a gap is the reader, and its read fails.
+    state.free.store(1, SeqCst);
+    import(&cluster, Some(1)).await;
+    gaps.recv().await.unwrap_err();
+    assert!(logged_out.next().now_or_never().is_none());
+    let (ended, (), ()) = tokio::join!(logged_out.next(), wait_for(&mut healthy, 1), wait_for(&mut stalled, 1));
+    assert_eq!(ended.unwrap().unwrap_err().code(), Code::Unauthenticated);
+
+    // This reader is never polled again.
+    state.free.store(2, SeqCst);
+    import(&cluster, Some(2)).await;
+    gaps.recv().await.unwrap_err();
+    assert!(stalled.next().now_or_never().is_none());
+    let mut stranger = topic.watch("ada", async || Err(Status::not_found("not yours")));
+    let (refused, ()) = tokio::join!(stranger.next(), wait_for(&mut healthy, 2));
+    assert_eq!(refused.unwrap().unwrap_err().code(), Code::NotFound);
 }
 
 /// Reads states until one has `last`. None may be older than the one before.

@@ -6,7 +6,6 @@ use std::{
     pin::Pin,
     sync::Arc,
     task::{Context as TaskContext, Poll},
-    time::Duration,
 };
 
 use futures_util::{FutureExt as _, Stream, stream};
@@ -15,17 +14,17 @@ use outpost_proto::{
     shard::{AsKey, Key},
 };
 use prost::Name;
-use tokio::time::sleep;
 use tonic::{Response, Status};
 use twox_hash::XxHash3_64;
 
 use super::Context;
 use crate::{
-    context::{chain, error::may_pass},
+    context::chain,
     topics::{
         hub::{Hub, Subscriber},
-        inbox::Gap,
+        inbox::{Gap, Keep},
         topic::Topic,
+        watcher::{Watcher, typed},
     },
 };
 
@@ -33,9 +32,6 @@ use crate::{
 const MAX_MESSAGE: usize = 1 << 20;
 /// A longer key is replaced by its digest, since a client may have chosen it.
 const MAX_KEY: usize = 256;
-/// The first and the longest pause before a watcher reads again.
-const FIRST_PAUSE: Duration = Duration::from_millis(50);
-const MAX_PAUSE: Duration = Duration::from_secs(2);
 
 /// A live topic: messages for those who listen now, on any node. A parameter of a module's factory. Cheap to clone.
 ///
@@ -117,10 +113,12 @@ impl<M: Name + Default + 'static> Broadcast<M> {
         let key = key_of(key);
         let sender = self.owner.as_ref().map(sender);
         if chain::is_in_entity() {
-            let mut held = HeldMessage { topic: Arc::clone(&self.topic), key, sender, message: Some(message) };
+            let hub = Arc::clone(&self.hub);
+            let mut held = HeldMessage { hub, topic: Arc::clone(&self.topic), key, sender, message: Some(message) };
             chain::after_turn(Box::new(move || held.send()));
         } else {
             self.topic.send(&key, message, sender);
+            self.hub.enforce_limit();
         }
         Ok(())
     }
@@ -129,16 +127,20 @@ impl<M: Name + Default + 'static> Broadcast<M> {
     ///
     /// This takes a round trip to the other nodes, and two seconds at most. Cancel safe.
     pub async fn subscribe(&self, key: &(impl AsKey + ?Sized)) -> Subscription<M> {
-        let subscriber = self.hub.subscribe(&self.topic, key_of(key));
+        let subscriber = self.hub.subscribe(&self.topic, key_of(key), Keep::All);
         self.hub.sync().boxed().await;
         Subscription { subscriber, _messages: PhantomData }
     }
 
-    /// Returns the present state of a key, and then each later one. No state comes after a newer one, but one may come twice.
+    /// Returns the current state of a key, and then the latest state after each change. A slow consumer skips states. No state
+    /// comes after a newer one, but one may come twice.
     ///
-    /// Each message of the key must be its whole state, and `read` must return the same. The stream calls `read` at first,
-    /// and after each gap. It waits through UNAVAILABLE, DEADLINE_EXCEEDED, RESOURCE_EXHAUSTED and ABORTED, so it outlasts
-    /// moves and crashes. Any other error of `read` is its last item.
+    /// Each message of the key must be its whole state, and `read` must return the same. The stream retries `read` after
+    /// UNAVAILABLE, DEADLINE_EXCEEDED, RESOURCE_EXHAUSTED and ABORTED, so it outlasts moves and crashes. Any other error of
+    /// `read` is its last item.
+    ///
+    /// The first state always follows this stream's own `read`, so `read` can check that the visitor may see the key. After a
+    /// gap, the watchers of a key on one node share a single read. So `read` must not tailor the state to one visitor.
     ///
     /// ```
     /// use futures_util::StreamExt as _;
@@ -163,8 +165,7 @@ impl<M: Name + Default + 'static> Broadcast<M> {
         R: FnMut() -> F,
         F: Future<Output = Result<Response<M>, Status>>,
     {
-        let subscriber = self.hub.subscribe(&self.topic, key_of(key));
-        let watcher = Watcher { changes: Subscription { subscriber, _messages: PhantomData }, read, is_current: false };
+        let watcher = Watcher::new(self.hub.subscribe(&self.topic, key_of(key), Keep::Latest), read);
         Box::pin(stream::try_unfold(watcher, |mut watcher| async move { Ok(Some((watcher.next().await?, watcher))) }))
     }
 }
@@ -180,6 +181,7 @@ fn sender(owner: &Context) -> TopicSender {
 
 /// A message that waits for a commit. If it is dropped, the change may be stored all the same, so that is a gap.
 struct HeldMessage<M> {
+    hub: Arc<Hub>,
     topic: Arc<Topic>,
     key: Key,
     sender: Option<TopicSender>,
@@ -190,6 +192,7 @@ impl<M: Name + 'static> HeldMessage<M> {
     fn send(&mut self) {
         if let Some(message) = self.message.take() {
             self.topic.send(&self.key, message, self.sender);
+            self.hub.enforce_limit();
         }
     }
 }
@@ -212,8 +215,7 @@ impl<M: Send + Sync + 'static> Subscription<M> {
     }
 
     fn poll_recv(&self, cx: &TaskContext<'_>) -> Poll<Result<Arc<M>, Gap>> {
-        // The cast fails only if the program has two types of one name.
-        self.subscriber.inbox.poll(cx).map(|message| message?.downcast().map_err(|_| Gap))
+        self.subscriber.inbox.poll(cx).map(|message| typed(message?))
     }
 }
 
@@ -222,54 +224,6 @@ impl<M: Send + Sync + 'static> Stream for Subscription<M> {
 
     fn poll_next(self: Pin<&mut Self>, cx: &mut TaskContext<'_>) -> Poll<Option<Self::Item>> {
         self.poll_recv(cx).map(Some)
-    }
-}
-
-struct Watcher<M, R> {
-    changes: Subscription<M>,
-    read: R,
-    /// Whether the next message follows the last state without a gap.
-    is_current: bool,
-}
-
-impl<M: Send + Sync + 'static, R: FnMut() -> F, F: Future<Output = Result<Response<M>, Status>>> Watcher<M, R> {
-    async fn next(&mut self) -> Result<Arc<M>, Status> {
-        loop {
-            if !self.is_current {
-                // The read is boxed, so that an idle watcher does not carry its size.
-                let state = Box::pin(self.catch_up()).await?;
-                self.is_current = true;
-                // Otherwise the state is one of the messages, or older than all of them.
-                if self.changes.subscriber.inbox.is_empty() {
-                    return Ok(Arc::new(state));
-                }
-            }
-            match self.changes.recv().await {
-                Ok(state) => return Ok(state),
-                Err(Gap) => self.is_current = false,
-            }
-        }
-    }
-
-    /// Reads the state. Afterwards, the inbox has the message of each change that the read has overtaken.
-    async fn catch_up(&mut self) -> Result<M, Status> {
-        let subscriber = &self.changes.subscriber;
-        let mut pause = FIRST_PAUSE;
-        loop {
-            subscriber.hub().sync().await;
-            subscriber.inbox.clear();
-            match (self.read)().await {
-                Err(status) if may_pass(&status) => {}
-                read => {
-                    let state = read?.into_inner();
-                    subscriber.hub().sync().await;
-                    return Ok(state);
-                }
-            }
-            // All watchers of a node meet a gap at once, and must not ask again at once.
-            sleep(pause.mul_f64(0.5 + rand::random::<f64>())).await;
-            pause = MAX_PAUSE.min(pause * 2);
-        }
     }
 }
 

@@ -48,7 +48,7 @@ use tokio::sync::{Mutex, Semaphore};
 use super::{
     Context, ErasedState, Needs, Parameter, Restart, State, StateMaker, StateParameter, Supply, courier::Courier,
 };
-use crate::machine::ClusterClock;
+use crate::{machine::ClusterClock, topics::hub::Hub};
 use alarm::Pace;
 pub(crate) use catalog::StoreCatalog;
 use doubt::{Doubts, Gaps};
@@ -90,6 +90,7 @@ pub struct Entities<T> {
     store: Option<Backing<T>>,
     /// The courier of the entities' calls, if the module sends some.
     courier: Option<Arc<Courier>>,
+    topics: Arc<Hub>,
     store_timeout: Duration,
     health: StoreHealth,
     doubts: Doubts,
@@ -150,6 +151,7 @@ impl<T: EntityState> Parameter for Entities<T> {
             idle: store.is_some().then_some(IDLE),
             store,
             courier,
+            topics: Arc::clone(&supply.topics),
             store_timeout: Duration::from_secs(10),
             health: StoreHealth::new(supply.context.clone()),
             doubts: Doubts::default(),

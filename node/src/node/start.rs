@@ -373,7 +373,7 @@ impl<'a> Startup<'a> {
             topics: Arc::clone(&self.topics),
             sockets: Arc::clone(&self.sockets),
         });
-        let following = topics::follow_all(Arc::clone(&self.topics), cluster.view.clone(), driver.links());
+        let following = topics::run(Arc::clone(&self.topics), cluster.view.clone(), driver.links());
         self.tasks.spawn_on(following.boxed(), workers.handle());
         if cluster.is_alone() {
             // A lone node has no other place for a module that does not start, so the node does not start either.

@@ -2,6 +2,7 @@
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
+use outpost_placement::State;
 use outpost_proto::id::NodeId;
 use tokio::time::sleep;
 use tokio_util::task::JoinMap;
@@ -15,12 +16,18 @@ use crate::{
 /// The pause before a node is asked again.
 const RETRY_AFTER: Duration = Duration::from_millis(250);
 
+/// Exchanges messages and gaps with the other nodes. Never returns.
+pub(super) async fn run(hub: Arc<Hub>, view: View, links: Arc<Links>) {
+    tokio::join!(hub.announce_invalidations(), follow_all(Arc::clone(&hub), view, links));
+}
+
 /// Keeps a follower for each node that has not left. The log names a node before it can host a sender. Never returns.
-pub(super) async fn follow_all(hub: Arc<Hub>, view: View, links: Arc<Links>) {
+async fn follow_all(hub: Arc<Hub>, view: View, links: Arc<Links>) {
     hub.used.cancelled().await;
     let mut states = view.log.state();
     let mut followers = JoinMap::new();
     let mut followed = BTreeSet::new();
+    let mut known_loss = last_loss(&states.borrow());
     loop {
         let state = Arc::clone(&states.borrow_and_update());
         let others = state.nodes.iter().filter(|(node, record)| **node != view.me && !record.left);
@@ -34,12 +41,23 @@ pub(super) async fn follow_all(hub: Arc<Hub>, view: View, links: Arc<Links>) {
             hub.tell_gap();
         }
         followed = others;
+        // A module can lose its state while its node stays connected, for example when that node's lease runs out.
+        let loss = last_loss(&state);
+        if loss > known_loss {
+            known_loss = loss;
+            hub.tell_gap();
+        }
         tokio::select! {
             Ok(()) = states.changed() => {}
             Some(_) = followers.join_next() => {}
             else => return,
         }
     }
+}
+
+/// Returns the index of the latest log entry that reports a loss of state.
+fn last_loss(state: &State) -> Option<u64> {
+    state.assignments.values().filter_map(|assignment| Some(assignment.lost.as_ref()?.index)).max()
 }
 
 /// Follows one node, again and again. Never returns.

@@ -12,6 +12,7 @@ use outpost_proto::{
     },
     shard::Key,
 };
+use tokio::sync::watch;
 use tonic::{Request, Response, Status, Streaming};
 
 use super::{backlog::Backlog, hub::Hub, topic::Feed};
@@ -31,7 +32,13 @@ impl Topics for Feeds {
             return Err(Status::unavailable("the node stops"));
         }
         let feed = Arc::new(Backlog::new(self.0.closed.child_token()));
-        let open = OpenFeed { hub: Arc::clone(&self.0), requests: request.into_inner(), feed, keys: BTreeSet::new() };
+        let open = OpenFeed {
+            hub: Arc::clone(&self.0),
+            requests: request.into_inner(),
+            invalidations: self.0.invalidations.subscribe(),
+            feed,
+            keys: BTreeSet::new(),
+        };
         let responses = stream::unfold(open, async |mut open| Some((Ok(open.next().await?), open)));
         Ok(Response::new(responses.boxed()))
     }
@@ -41,6 +48,7 @@ impl Topics for Feeds {
 struct OpenFeed {
     hub: Arc<Hub>,
     requests: Streaming<FollowRequest>,
+    invalidations: watch::Receiver<()>,
     feed: Feed,
     keys: BTreeSet<(String, Key)>,
 }
@@ -50,6 +58,7 @@ impl OpenFeed {
         loop {
             tokio::select! {
                 items = self.feed.next() => return Some(FollowResponse { items: items? }),
+                Ok(()) = self.invalidations.changed() => self.feed.push(FeedItem { item: Some(Item::GapInAllKeys(true)) }),
                 request = self.requests.message() => {
                     for interest in request.ok()??.interests {
                         self.apply(interest.step?);

@@ -10,7 +10,7 @@ use outpost_proto::{
 };
 use tonic::Status;
 
-use super::hub::{Hub, Source};
+use super::{hub::Hub, source::Source};
 use crate::{
     context::{arrival::Arrival, message::prepared},
     link::Link,
@@ -43,14 +43,16 @@ pub(crate) async fn follow(hub: &Hub, link: Arc<Link>) -> Result<(), Status> {
                 Item::Message(TopicMessage { to, message, sender }) => {
                     let TopicKey { topic, key } = to.unwrap_or_default();
                     hub.topic(&topic).receive(&Key::new(&key), Some(message), sender);
+                    hub.enforce_limit();
                 }
                 Item::Gap(TopicKey { topic, key }) => hub.topic(&topic).receive(&Key::new(&key), None, None),
+                Item::GapInAllKeys(_) => hub.tell_gap(),
                 Item::Synced(number) => {
                     // Only now does that node know all keys. What it has sent before is lost.
                     if first.take_if(|first| number >= *first).is_some() {
                         hub.tell_gap();
                     }
-                    source.synced.send_replace(number);
+                    source.confirm(number);
                 }
             }
         }

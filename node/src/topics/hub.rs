@@ -2,61 +2,43 @@
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use outpost_proto::{
-    cluster::v1::{Interest, interest::Step},
-    shard::Key,
-};
+use outpost_proto::{cluster::v1::interest::Step, shard::Key};
 use parking_lot::Mutex;
 use tokio::{
-    sync::watch,
-    time::{Instant, timeout_at},
+    sync::{Notify, watch},
+    time::{Instant, sleep, timeout_at},
 };
 use tokio_util::sync::CancellationToken;
 
 use super::{
-    backlog::Backlog,
-    inbox::{AnyMessage, Inbox},
+    inbox::{Inbox, Keep},
+    shared_read::{ReadPacer, ReadRole},
+    source::Source,
     topic::Topic,
+    unread::{AnyMessage, MAX_UNREAD_BYTES, Unread},
 };
 
 /// The longest wait for another node's `synced`. Then its stream is given up.
 const SYNC_LIMIT: Duration = Duration::from_secs(2);
+/// The least time between two announcements of changes without a message. An import makes many such changes in a row.
+const INVALIDATION_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The live topics of a node. A topic's lock comes before that of `sources`.
 #[derive(Debug, Default)]
 pub(crate) struct Hub {
     topics: Mutex<BTreeMap<String, Arc<Topic>>>,
     sources: Mutex<Vec<Arc<Source>>>,
+    pub(crate) unread: Arc<Unread>,
+    /// Held while slow subscribers are evicted.
+    evicting: Mutex<()>,
+    read_pacer: ReadPacer,
+    invalidated: Notify,
+    /// Changes whenever each node that follows this one must get a gap for all keys.
+    pub(super) invalidations: watch::Sender<()>,
     /// Cancelled once a module here takes a topic. Until then, the node follows nobody.
     pub(crate) used: CancellationToken,
     /// Cancelled when the node stops. That ends its feeds.
     pub(crate) closed: CancellationToken,
-}
-
-/// Another node, while this one follows it.
-#[derive(Debug)]
-pub(super) struct Source {
-    pub(super) interests: Backlog<Interest>,
-    asked: Mutex<u64>,
-    pub(super) synced: watch::Sender<u64>,
-}
-
-impl Source {
-    pub(super) fn new() -> Self {
-        Self { interests: Backlog::new(CancellationToken::new()), asked: Mutex::new(0), synced: watch::Sender::new(0) }
-    }
-
-    fn tell(&self, step: Step) {
-        self.interests.push(Interest { step: Some(step) });
-    }
-
-    /// Asks for a `synced`, and returns its number.
-    pub(super) fn ask(&self) -> u64 {
-        let mut asked = self.asked.lock();
-        *asked += 1;
-        self.tell(Step::Sync(*asked));
-        *asked
-    }
 }
 
 /// A subscription. Dropping it ends it.
@@ -82,7 +64,9 @@ impl Hub {
         let mut topics = self.topics.lock();
         match topics.get(name) {
             Some(topic) => Arc::clone(topic),
-            None => Arc::clone(topics.entry(name.to_owned()).or_insert_with(|| Arc::new(Topic::new(name)))),
+            None => {
+                Arc::clone(topics.entry(name.to_owned()).or_insert_with(|| Arc::new(Topic::new(name, &self.unread))))
+            }
         }
     }
 
@@ -91,8 +75,8 @@ impl Hub {
     }
 
     /// Adds a subscriber. Other nodes know of it after the next [`Hub::sync`].
-    pub(crate) fn subscribe(self: &Arc<Self>, topic: &Arc<Topic>, key: Key) -> Subscriber {
-        let inbox = Arc::default();
+    pub(crate) fn subscribe(self: &Arc<Self>, topic: &Arc<Topic>, key: Key, keep: Keep) -> Subscriber {
+        let inbox = Arc::new(Inbox::new(keep));
         let number = topic.add_inbox(&key, Arc::clone(&inbox), |key| self.tell(&Step::Add(key)));
         Subscriber { hub: Arc::clone(self), topic: Arc::clone(topic), key, number, inbox }
     }
@@ -123,6 +107,52 @@ impl Hub {
         }
     }
 
+    /// Reports that state on this node has changed without a message. Soon every subscriber in the cluster gets a gap, since
+    /// only the application knows which keys of which topics show that state.
+    pub(crate) fn invalidate(&self) {
+        self.invalidated.notify_one();
+    }
+
+    /// Sends the gaps of [`Hub::invalidate`]. Never returns.
+    pub(crate) async fn announce_invalidations(&self) {
+        loop {
+            self.invalidated.notified().await;
+            self.invalidations.send_replace(());
+            self.tell_gap();
+            sleep(INVALIDATION_INTERVAL).await;
+        }
+    }
+
+    /// Keeps the unread messages within their limit: the subscribers that are furthest behind get a gap instead. The caller
+    /// must hold no topic's lock.
+    pub(crate) fn enforce_limit(&self) {
+        if self.unread.bytes() <= MAX_UNREAD_BYTES {
+            return;
+        }
+        let _evicting = self.evicting.lock();
+        // Another sender may have made room meanwhile.
+        if self.unread.bytes() <= MAX_UNREAD_BYTES {
+            return;
+        }
+        let topics = self.topics();
+        let mut behind = Vec::new();
+        for topic in &topics {
+            for inbox in topic.inboxes() {
+                if let Some(position) = inbox.oldest_message() {
+                    behind.push((position, topic, inbox));
+                }
+            }
+        }
+        behind.sort_by_key(|(position, ..)| *position);
+        for (_, topic, inbox) in behind {
+            // Freeing a quarter keeps this scan rare.
+            if self.unread.bytes() <= MAX_UNREAD_BYTES / 4 * 3 {
+                return;
+            }
+            topic.evict(&inbox);
+        }
+    }
+
     /// Tells a node all keys that have subscribers here, and each change from now on.
     pub(super) fn add_source(&self, source: &Arc<Source>) {
         self.sources.lock().push(Arc::clone(source));
@@ -140,8 +170,13 @@ impl Hub {
 }
 
 impl Subscriber {
-    pub(crate) fn hub(&self) -> &Hub {
+    pub(super) fn hub(&self) -> &Hub {
         &self.hub
+    }
+
+    /// Joins the shared read of this subscriber's key.
+    pub(super) fn join_read(&self) -> ReadRole {
+        self.topic.join_read(&self.key, &self.hub.read_pacer)
     }
 }
 

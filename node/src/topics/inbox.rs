@@ -1,7 +1,6 @@
 //! Holds the messages that one subscriber has yet to read.
 
 use std::{
-    any::Any,
     collections::VecDeque,
     sync::Arc,
     task::{Context, Poll, Waker},
@@ -9,98 +8,159 @@ use std::{
 
 use parking_lot::Mutex;
 
-/// The most unread messages. They are shared, so each costs a subscriber three words.
+use super::unread::{AnyMessage, UnreadMessage};
+
+/// The most unread messages. They are shared, so each costs a subscriber two words.
 const MAX_UNREAD: usize = 1024;
-/// The most bytes of their encodings.
-const MAX_UNREAD_BYTES: usize = 64 << 20;
 /// An empty inbox keeps room for this many.
 const KEPT_ROOM: usize = 16;
 
-/// A message without its type.
-pub(crate) type AnyMessage = Arc<dyn Any + Send + Sync>;
-
-/// The sign that a subscriber may have missed messages. Read the present state anew, and go on.
+/// A notice that a subscriber may have missed messages. Read the current state again, and continue.
 ///
-/// The subscriber was too slow, a connection between nodes has broken or begun, or a sender's commit has had no sure end.
+/// The subscriber was too slow, a connection between nodes was closed or opened, a sender's commit had an unknown outcome, or
+/// state changed without a message, as in an import or a restore.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("messages may have been missed")]
 #[non_exhaustive]
 pub struct Gap;
 
-#[derive(Debug, Default)]
-pub(crate) struct Inbox(Mutex<Unread>);
+/// The unread messages that an inbox keeps.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Keep {
+    All,
+    /// Only the latest one, since each message is a whole state.
+    Latest,
+}
+
+/// A message or a gap.
+#[derive(Debug, Clone)]
+pub(super) struct Delivery {
+    /// The place among all deliveries on this node.
+    pub(super) position: u64,
+    pub(super) item: Result<Arc<UnreadMessage>, Gap>,
+}
+
+#[derive(Debug)]
+pub(crate) struct Inbox {
+    keep: Keep,
+    queue: Mutex<Queue>,
+}
 
 #[derive(Debug, Default)]
-struct Unread {
-    /// Each item, with its bytes.
-    items: VecDeque<(Result<AnyMessage, Gap>, usize)>,
-    bytes: usize,
+struct Queue {
+    deliveries: VecDeque<Delivery>,
+    /// The position of the last delivery that the subscriber has read.
+    read_up_to: u64,
     reader: Option<Waker>,
 }
 
+impl Queue {
+    fn ends_with_gap(&self) -> bool {
+        self.deliveries.back().is_some_and(|last| last.item.is_err())
+    }
+
+    /// Replaces all deliveries with one gap, at the position of the last.
+    fn collapse(&mut self) {
+        if let Some(Delivery { position, .. }) = self.deliveries.pop_back() {
+            self.deliveries = VecDeque::from([Delivery { position, item: Err(Gap) }]);
+        }
+    }
+}
+
 impl Inbox {
-    /// Adds an item of this many bytes. A full inbox gives up all that it has for a gap. Returns whether the subscriber has got a new gap.
-    pub(super) fn push(&self, item: Result<AnyMessage, Gap>, bytes: usize) -> bool {
-        let mut unread = self.0.lock();
-        if item.is_err() && matches!(unread.items.back(), Some((Err(Gap), _))) {
-            return false;
+    pub(super) fn new(keep: Keep) -> Self {
+        Self { keep, queue: Mutex::default() }
+    }
+
+    /// Adds a delivery. A full inbox first replaces its content with a gap. Returns whether the subscriber has a new gap.
+    pub(super) fn push(&self, delivery: Delivery) -> bool {
+        let mut queue = self.queue.lock();
+        let mut is_new_gap = false;
+        if delivery.item.is_ok() && self.keep == Keep::Latest {
+            // A gap stays: the message that it stands for may be newer than this one, if another node sent it.
+            queue.deliveries.pop_back_if(|last| last.item.is_ok());
+        } else if self.keep == Keep::Latest || queue.deliveries.len() >= MAX_UNREAD {
+            is_new_gap = !queue.deliveries.iter().any(|it| it.item.is_err());
+            queue.collapse();
         }
-        let is_full = unread.items.len() >= MAX_UNREAD || unread.bytes + bytes > MAX_UNREAD_BYTES;
-        if is_full {
-            unread.items.clear();
-            unread.bytes = 0;
-            unread.items.extend(item.is_ok().then_some((Err(Gap), 0)));
+        if delivery.item.is_err() {
+            // Adjacent gaps merge into the later one.
+            is_new_gap |= !queue.ends_with_gap();
+            queue.deliveries.pop_back_if(|last| last.item.is_err());
         }
-        let is_gap = is_full || item.is_err();
-        unread.bytes += bytes;
-        unread.items.push_back((item, bytes));
-        let reader = unread.reader.take();
-        drop(unread);
+        queue.deliveries.push_back(delivery);
+        let reader = queue.reader.take();
+        drop(queue);
         if let Some(reader) = reader {
             reader.wake();
         }
-        is_gap
+        is_new_gap
     }
 
     pub(crate) fn poll(&self, cx: &Context<'_>) -> Poll<Result<AnyMessage, Gap>> {
-        let mut unread = self.0.lock();
-        if let Some((item, bytes)) = unread.items.pop_front() {
-            unread.bytes -= bytes;
-            return Poll::Ready(item);
+        let mut queue = self.queue.lock();
+        if let Some(delivery) = queue.deliveries.pop_front() {
+            queue.read_up_to = delivery.position;
+            return Poll::Ready(delivery.item.map(|unread| Arc::clone(&unread.message)));
         }
-        unread.items.shrink_to(KEPT_ROOM);
-        unread.reader = Some(cx.waker().clone());
+        queue.deliveries.shrink_to(KEPT_ROOM);
+        queue.reader = Some(cx.waker().clone());
         Poll::Pending
     }
 
-    pub(crate) fn is_empty(&self) -> bool {
-        self.0.lock().items.is_empty()
+    /// Returns the position of the last delivery that the subscriber has read.
+    pub(super) fn read_up_to(&self) -> u64 {
+        self.queue.lock().read_up_to
     }
 
-    pub(crate) fn clear(&self) {
-        let mut unread = self.0.lock();
-        unread.items.clear();
-        unread.bytes = 0;
+    /// Discards the deliveries up to a position. Returns whether the next delivery is a message.
+    pub(super) fn skip_to(&self, position: u64) -> bool {
+        let mut queue = self.queue.lock();
+        queue.deliveries.retain(|delivery| delivery.position > position);
+        queue.deliveries.front().is_some_and(|next| next.item.is_ok())
+    }
+
+    /// Returns the position of the oldest unread message.
+    pub(super) fn oldest_message(&self) -> Option<u64> {
+        self.queue.lock().deliveries.iter().find(|delivery| delivery.item.is_ok()).map(|oldest| oldest.position)
+    }
+
+    /// Replaces the unread messages with a gap, to free their memory.
+    pub(super) fn evict(&self) {
+        self.queue.lock().collapse();
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::*;
+    use super::{super::unread::Unread, *};
+
+    /// Delivers each item to a new inbox, and returns what its reader then gets.
+    fn read(keep: Keep, items: impl IntoIterator<Item = Result<usize, Gap>>) -> Vec<Result<usize, Gap>> {
+        let unread = Arc::<Unread>::default();
+        let inbox = Inbox::new(keep);
+        for item in items {
+            let item = item.map(|number| unread.track(Arc::new(number), 8));
+            inbox.push(Delivery { position: unread.advance(), item });
+        }
+        let mut read = Vec::new();
+        while let Poll::Ready(item) = inbox.poll(&Context::from_waker(Waker::noop())) {
+            read.push(item.map(|message| *message.downcast_ref::<usize>().unwrap()));
+        }
+        assert_eq!(unread.bytes(), 0);
+        read
+    }
 
     #[test]
     fn slow_reader_gets_one_gap_and_then_the_newest_messages() {
-        let inbox = Inbox::default();
-        for number in 0..MAX_UNREAD + 2 {
-            inbox.push(Ok(Arc::new(number)), 8);
-        }
-        assert_eq!([inbox.push(Err(Gap), 0), inbox.push(Err(Gap), 0)], [true, false]);
-        let next = || match inbox.poll(&Context::from_waker(Waker::noop())) {
-            Poll::Ready(item) => Some(item.map(|message| *message.downcast_ref::<usize>().unwrap())),
-            Poll::Pending => None,
-        };
-        let read: Vec<_> = std::iter::from_fn(next).collect();
-        assert_eq!(read, [Err(Gap), Ok(MAX_UNREAD), Ok(MAX_UNREAD + 1), Err(Gap)]);
-        assert_eq!([(); 3].map(|()| inbox.push(Ok(Arc::new(())), MAX_UNREAD_BYTES / 2)), [false, false, true]);
+        let items = (0..MAX_UNREAD + 2).map(Ok).chain([Err(Gap), Err(Gap)]);
+        assert_eq!(read(Keep::All, items), [Err(Gap), Ok(MAX_UNREAD), Ok(MAX_UNREAD + 1), Err(Gap)]);
+    }
+
+    #[test]
+    fn watcher_keeps_only_the_latest_message_and_never_loses_a_gap() {
+        assert_eq!(read(Keep::Latest, [Ok(1), Ok(2), Ok(3)]), [Ok(3)]);
+        assert_eq!(read(Keep::Latest, [Ok(1), Err(Gap), Ok(2), Ok(3)]), [Err(Gap), Ok(3)]);
+        assert_eq!(read(Keep::Latest, [Err(Gap), Ok(1), Err(Gap)]), [Err(Gap)]);
     }
 }

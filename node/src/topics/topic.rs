@@ -18,7 +18,9 @@ use slab::Slab;
 
 use super::{
     backlog::Backlog,
-    inbox::{AnyMessage, Gap, Inbox},
+    inbox::{Delivery, Gap, Inbox},
+    shared_read::{ReadPacer, ReadRole, SharedRead},
+    unread::{AnyMessage, Unread},
 };
 
 /// The way to another node that follows this one.
@@ -30,6 +32,7 @@ pub(crate) struct Topic {
     /// Reads a message from another node. Set once a module here takes the topic.
     pub(super) decode: OnceLock<fn(Bytes) -> Option<AnyMessage>>,
     keys: Mutex<HashMap<Key, Listeners>>,
+    unread: Arc<Unread>,
     pub(crate) figures: TopicFigures,
 }
 
@@ -48,6 +51,7 @@ struct Listeners {
     feeds: Vec<Feed>,
     /// The sender of the last message that the inboxes have got.
     last: Option<TopicSender>,
+    read: SharedRead,
 }
 
 /// Returns whether `sender` is a former owner of what `last` has now. Their messages come by different streams.
@@ -57,11 +61,12 @@ fn is_replaced(sender: &TopicSender, last: &TopicSender) -> bool {
 }
 
 impl Topic {
-    pub(super) fn new(name: &str) -> Self {
+    pub(super) fn new(name: &str, unread: &Arc<Unread>) -> Self {
         Self {
             name: name.to_owned(),
             decode: OnceLock::new(),
             keys: Mutex::default(),
+            unread: Arc::clone(unread),
             figures: TopicFigures::default(),
         }
     }
@@ -120,7 +125,12 @@ impl Topic {
         if item.is_ok() {
             listeners.last = sender;
         }
-        let gaps = listeners.inboxes.iter().filter(|(_, inbox)| inbox.push(item.clone(), bytes)).count();
+        if listeners.inboxes.is_empty() {
+            return;
+        }
+        let item = item.map(|message| self.unread.track(message, bytes));
+        let delivery = Delivery { position: self.unread.advance(), item };
+        let gaps = listeners.inboxes.iter().filter(|(_, inbox)| inbox.push(delivery.clone())).count();
         if gaps > 0 {
             self.figures.gaps.fetch_add(gaps as u64, Relaxed);
         }
@@ -146,6 +156,26 @@ impl Topic {
                 last(self.address(key));
             }
         });
+    }
+
+    /// Returns the inboxes of all keys.
+    pub(super) fn inboxes(&self) -> Vec<Arc<Inbox>> {
+        let mut inboxes = Vec::new();
+        for listeners in self.keys.lock().values() {
+            inboxes.extend(listeners.inboxes.iter().map(|(_, inbox)| Arc::clone(inbox)));
+        }
+        inboxes
+    }
+
+    /// Replaces the unread messages of one of this topic's inboxes with a gap.
+    pub(super) fn evict(&self, inbox: &Inbox) {
+        inbox.evict();
+        self.figures.gaps.fetch_add(1, Relaxed);
+    }
+
+    /// Joins the shared read of a key that has a subscriber.
+    pub(super) fn join_read(&self, key: &Key, pacer: &ReadPacer) -> ReadRole {
+        self.keys.lock().entry(key.clone()).or_default().read.join(pacer)
     }
 
     /// Names each key that has a subscriber here, in order with the changes of those.
@@ -186,14 +216,14 @@ impl Listeners {
 mod tests {
     use std::task::{Context, Poll, Waker};
 
-    use super::*;
+    use super::{super::inbox::Keep, *};
 
     /// INV-15.
     #[test]
     fn message_of_a_former_owner_that_comes_late_is_a_gap() {
-        let topic = Topic::new("t");
+        let topic = Topic::new("t", &Arc::default());
         let key = Key::new("ada");
-        let inbox = Arc::<Inbox>::default();
+        let inbox = Arc::new(Inbox::new(Keep::All));
         topic.add_inbox(&key, Arc::clone(&inbox), drop);
         let passes = |module, first, last, epoch| {
             topic.send(&key, (), Some(TopicSender { module, first, last, epoch }));

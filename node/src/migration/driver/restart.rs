@@ -82,6 +82,7 @@ impl Driver {
     fn step(&mut self, module: &ModuleName, id: InstanceId) {
         let (Some(instance), Some(runnable)) = (self.instances.get_mut(&id), self.modules.get(module)) else { return };
         let supervisor = Arc::clone(&runnable.supervisor);
+        let has_state = runnable.class.is_some();
         let Some(opened) = instance.opened.filter(|_| !self.deps.offers.now().contains_key(module)) else {
             if let Some(down) = &mut instance.down {
                 down.job = None;
@@ -129,6 +130,10 @@ impl Driver {
                 });
                 self.routes.forget(module);
                 self.open(module, id, opened);
+                // The new instance may have loaded another state, and has not notified its watchers.
+                if has_state {
+                    self.deps.topics.invalidate();
+                }
                 return supervisor.module_restarted(module);
             }
         }

@@ -69,7 +69,10 @@ impl<T: EntityState> Entities<T> {
         let is_written = overwrite || !entity.exists;
         if is_written {
             *entity = new;
-            self.write_through(&cell, &mut entity).await.map_err(|error| failed(&error))?;
+            let written = self.write_through(&cell, &mut entity).await;
+            // No method has run, so nobody has notified the watchers. A write that failed may still have been committed.
+            self.topics.invalidate();
+            written.map_err(|error| failed(&error))?;
         }
         // An import must not fill the memory.
         self.put_to_sleep(&cell, &entity);
