@@ -19,6 +19,7 @@ mod units;
 use std::{any::Any, collections::BTreeMap, fmt, path::PathBuf};
 
 use outpost_json::UnknownNames;
+use outpost_placement::Override;
 use outpost_proto::id::NodeId;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use toml::{Table, Value};
@@ -150,8 +151,9 @@ pub(crate) struct ClusterSettings {
     /// The label that names a node's zone. Calls of a replicated module prefer hosts in the caller's zone. Empty: no
     /// preference.
     pub(crate) zone_label: String,
-    /// Decides whether a node joins if its version of a module is incompatible with the running nodes.
-    pub(crate) incompatible_versions: IncompatibleVersions,
+    /// The checks that a rollout may skip. A refusal prints the value, which covers one check of one module in that
+    /// rollout only.
+    pub(crate) allow_incompatible: Vec<Override>,
     /// The cluster begins no move for balance while this many moves are under way, or while nodes run different
     /// versions of the program.
     pub(crate) max_rebalancing: usize,
@@ -303,17 +305,6 @@ pub(crate) struct IngressSettings {
     pub(crate) grpc_web_origins: Vec<String>,
     /// Whether the node offers server reflection to clients.
     pub(crate) reflection: bool,
-}
-
-/// Values of [`ClusterSettings::incompatible_versions`].
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "lowercase")]
-pub(crate) enum IncompatibleVersions {
-    /// The node does not join, and reports the differences. This stops a rollout.
-    #[default]
-    Refuse,
-    /// The node joins, and hosts the module only after the last node with the old version has gone.
-    Join,
 }
 
 /// Settings for the identity and the rights of callers.
@@ -567,7 +558,7 @@ impl Default for ClusterSettings {
             max_waiting_bytes: Size::mebibytes(64),
             prefer_local: true,
             zone_label: "zone".to_owned(),
-            incompatible_versions: IncompatibleVersions::Refuse,
+            allow_incompatible: Vec::new(),
             max_rebalancing: 2,
             max_moves: 32,
             epochs_above: 0,

@@ -18,6 +18,7 @@ pub mod destination;
 pub mod document;
 pub mod interface;
 pub mod migration;
+pub mod overrides;
 pub mod peer;
 mod pool;
 pub mod scheduler;
@@ -30,6 +31,7 @@ pub use assignment::{Assignment, AssignmentChange, Hosting, Keeping, LastOwner, 
 pub use budget::{Budget, RestartLimit};
 pub use document::{Document, Fault, Format};
 pub use interface::Interface;
+pub use overrides::{Incompatibility, Override};
 pub use pool::{Autoscaler, PoolSize};
 pub use scheduler::{Explanation, Facts, Limits, NodeReport, Plan, ShardLoad, Shortfall, Standing};
 pub use shards::{KeyField, Keys, Sharding};

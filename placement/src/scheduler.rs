@@ -139,8 +139,8 @@ pub struct NodeFacts {
     pub avoids: BTreeMap<ModuleName, String>,
     /// Modules whose version on the node does not fit earlier ones, with the reason. The node keeps those that it hosts.
     pub unfit: BTreeMap<ModuleName, String>,
-    /// Whether the node may begin a module anew whose state is in the store.
-    pub is_forced: bool,
+    /// The modules that may begin empty on the node, although the store has their state.
+    pub leaving_store: BTreeSet<ModuleName>,
     /// Whether the node has yet to try the states of other programs. They belong elsewhere, if they can go.
     pub is_on_trial: bool,
     /// Whether the node runs the version of the program that came last. While some node does not, no module moves for
@@ -272,7 +272,7 @@ impl<'a> Facts<'a> {
                 failed: seen.map(|seen| seen.failed.clone()).unwrap_or_default(),
                 avoids: seen.map(|seen| seen.avoids.clone()).unwrap_or_default(),
                 unfit: seen.map(|seen| seen.unfit.clone()).unwrap_or_default(),
-                is_forced: record.is_forced,
+                leaving_store: state.leaving_store.clone(),
                 is_on_trial: record.is_on_trial,
                 newest: true,
                 checkpoints_since: (record.keeps_checkpoints && !record.lets_go).then_some(record.marker_since),

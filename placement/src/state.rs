@@ -48,6 +48,7 @@ use super::{
     assignment::{Assignment, AssignmentChange, Keeping, Loss, Version},
     audit::Audit,
     interface::Interface,
+    overrides::Override,
     shards::{Sharding, Shards},
     spec::{Kind, Spec, StateClass},
 };
@@ -96,6 +97,10 @@ pub struct State {
     pub losses: BTreeMap<ModuleName, Loss>,
     /// The states that no program uses any more, by their modules.
     pub orphans: BTreeMap<ModuleName, Orphan>,
+    /// The modules that an override lets begin empty, although the store has their state. A durable version ends that.
+    pub leaving_store: BTreeSet<ModuleName>,
+    /// The number of times that a module has returned to the store. Each return voids the overrides that let modules leave.
+    pub returns_to_store: u64,
     /// The jobs on a schedule, by their module and their name.
     pub jobs: CopyOnWrite<BTreeMap<String, BTreeMap<String, Job>>>,
     /// Members that must never come back, since a log may name them.
@@ -154,8 +159,9 @@ pub struct Node {
     pub store: Option<StoreReach>,
     /// Tells apart two programs of one version, by their files. Empty if that is not possible.
     pub build: String,
-    /// Whether the node joins even if its version is incompatible. It skips its trial, and may give up a state in the store.
-    pub is_forced: bool,
+    /// The node's `cluster.allow_incompatible`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub overrides: Vec<Override>,
     /// Whether the node has yet to show that it can read the states of other programs. These stay away from it until then.
     pub is_on_trial: bool,
 }
@@ -365,10 +371,10 @@ pub enum Rejection {
     )]
     Copied { node: NodeId, of: NodeId },
     #[error(
-        "module `{0}` has its state in the store, and would not see it in this version; register it `.durable()`. To let it \
-         begin empty, stop all nodes, and start them once with `cluster.incompatible_versions = \"join\"`"
+        "module `{module}` has its state in the store, and would not see it in this version; register it `.durable()`. To \
+         let it begin empty, stop all nodes, and add to their settings: `cluster.allow_incompatible = [{allowed_by}]`"
     )]
-    NotDurable(ModuleName),
+    NotDurable { module: ModuleName, allowed_by: Override },
     #[error("nodes with another version have joined since node `{node}` compared itself with them, by entry {index}")]
     Uncompared { node: NodeId, index: u64 },
     #[error("node `{0}` still hosts modules; stop it, and wait until other nodes host them")]

@@ -16,6 +16,7 @@ use outpost_proto::{
 
 use super::{
     interface::{DescriptorError, Interface},
+    overrides::{Incompatibility, Override, RolloutCheck},
     state::{KnownInterface, Node, State},
 };
 
@@ -27,53 +28,37 @@ pub type Misfits = BTreeMap<NodeId, BTreeMap<ModuleName, String>>;
 #[derive(Debug, Default)]
 pub struct Versions(Mutex<HashMap<(String, String), Option<String>>>);
 
+/// A node's interface of a module that does not fit with an earlier one.
+struct Conflict<'a> {
+    node: &'a NodeId,
+    module: &'a ModuleName,
+    problem: String,
+    /// The digests of the node's interface and of the earlier one.
+    digests: [&'a str; 2],
+}
+
 impl Versions {
     /// Returns the modules that each node must not get, as they do not fit earlier ones on nodes that `calls` accepts.
     pub fn unfit(&self, state: &State, calls: impl Fn(&NodeId) -> bool) -> Misfits {
         let mut unfit = Misfits::new();
-        let known = |interface: &str| state.interfaces.contains_key(interface);
-        self.verdicts().retain(|(old, new), _| known(old) && known(new));
-        if state.programs().nth(1).is_none() {
-            return unfit;
-        }
-        for (module, nodes) in by_module(state) {
-            if nodes.iter().all(|(_, interface)| *interface == nodes[0].1) {
-                continue;
-            }
-            for (node, interface) in &nodes {
-                let Some(own) = state.interfaces.get(*interface) else { continue };
-                let problem = nodes.iter().find_map(|(other, theirs)| {
-                    let before = state.interfaces.get(*theirs).filter(|theirs| theirs.since < own.since)?;
-                    if !calls(other) {
-                        return None;
-                    }
-                    let this = &state.nodes[*node].version;
-                    let that = &state.nodes[*other].version;
-                    let problem = match is_older(this, that) {
-                        true => self.verdict(interface, own, theirs, before),
-                        false => self.verdict(theirs, before, interface, own),
-                    }?;
-                    Some(format!("its version {this} does not fit with version {that} on {other}: {problem}"))
-                });
-                if let Some(problem) = problem {
-                    unfit.entry((*node).clone()).or_default().insert(module.clone(), problem);
-                }
-            }
+        for Conflict { node, module, problem, .. } in self.conflicts(state, calls) {
+            unfit.entry(node.clone()).or_default().entry(module.clone()).or_insert(problem);
         }
         unfit
     }
 
-    /// Returns why a node that is about to register does not fit with the other nodes, including silent ones.
-    pub fn misfit(
+    /// Returns all reasons why a node that is about to register does not fit with the other nodes, including silent ones.
+    /// No two have the same override.
+    pub fn incompatibilities(
         &self,
         state: &State,
         node: &NodeId,
         record: &Node,
         brings: &BTreeMap<String, Interface>,
-    ) -> Option<String> {
-        let mut others = state.nodes.iter().filter(|(other, theirs)| *other != node && !theirs.left);
-        if let Some(problem) = others.find_map(|(other, theirs)| second_state(record, other, theirs)) {
-            return Some(problem);
+    ) -> Vec<Incompatibility> {
+        let mut found = Vec::new();
+        for (other, theirs) in state.nodes.iter().filter(|(other, theirs)| *other != node && !theirs.left) {
+            found.extend(second_states(record, other, theirs));
         }
         let mut with = state.clone();
         with.nodes.insert(node.clone(), record.clone());
@@ -82,8 +67,51 @@ impl Versions {
                 .entry(digest.clone())
                 .or_insert_with(|| KnownInterface { since: u64::MAX, interface: interface.clone() });
         }
-        let (module, problem) = self.unfit(&with, |_| true).remove(node)?.into_iter().next()?;
-        Some(format!("{module}: {problem}"))
+        for conflict in self.conflicts(&with, |_| true).into_iter().filter(|conflict| conflict.node == node) {
+            found.push(Incompatibility {
+                problem: format!("{}: {}", conflict.module, conflict.problem),
+                allowed_by: Override::new(RolloutCheck::Api, conflict.module, &conflict.digests),
+            });
+        }
+        found.sort_by(|a, b| a.allowed_by.cmp(&b.allowed_by));
+        found.dedup_by(|a, b| a.allowed_by == b.allowed_by);
+        found
+    }
+
+    /// Compares each node's interfaces with each earlier one on the nodes that `calls` accepts.
+    fn conflicts<'a>(&self, state: &'a State, calls: impl Fn(&NodeId) -> bool) -> Vec<Conflict<'a>> {
+        let mut conflicts = Vec::new();
+        let known = |interface: &str| state.interfaces.contains_key(interface);
+        self.verdicts().retain(|(old, new), _| known(old) && known(new));
+        if state.programs().nth(1).is_none() {
+            return conflicts;
+        }
+        for (module, nodes) in by_module(state) {
+            if nodes.iter().all(|(_, interface)| *interface == nodes[0].1) {
+                continue;
+            }
+            for &(node, interface) in &nodes {
+                let Some(own) = state.interfaces.get(interface) else { continue };
+                let mut reported = Vec::new();
+                for &(other, theirs) in &nodes {
+                    let Some(before) = state.interfaces.get(theirs) else { continue };
+                    if before.since >= own.since || !calls(other) || reported.contains(&theirs) {
+                        continue;
+                    }
+                    let this = &state.nodes[node].version;
+                    let that = &state.nodes[other].version;
+                    let verdict = match is_older(this, that) {
+                        true => self.verdict(interface, own, theirs, before),
+                        false => self.verdict(theirs, before, interface, own),
+                    };
+                    let Some(problem) = verdict else { continue };
+                    let problem = format!("its version {this} does not fit with version {that} on {other}: {problem}");
+                    conflicts.push(Conflict { node, module, problem, digests: [interface, theirs] });
+                    reported.push(theirs);
+                }
+            }
+        }
+        conflicts
     }
 
     /// Returns why two interfaces do not fit. The comparison runs without the lock, so two callers at once may both
@@ -107,16 +135,21 @@ impl Versions {
     }
 }
 
-/// Returns the reason why a service would have two states. A state belongs to the name of its module, so a renamed module would
+/// Returns the services that would have two states. A state belongs to the name of its module, so a renamed module would
 /// begin empty, and serve beside the old one.
-fn second_state(own: &Node, other: &NodeId, theirs: &Node) -> Option<String> {
-    let theirs = owners_of_state(theirs);
-    owners_of_state(own).into_iter().find_map(|(service, module)| {
-        let old = theirs.get(service).filter(|old| **old != module)?;
-        Some(format!(
-            "{module}: on {other}, {service} has its state in the module {old}, and a state does not follow a new name"
-        ))
-    })
+fn second_states(own: &Node, other: &NodeId, theirs: &Node) -> Vec<Incompatibility> {
+    let their_owners = owners_of_state(theirs);
+    let mut found = Vec::new();
+    for (service, module) in owners_of_state(own) {
+        let Some(old) = their_owners.get(service).filter(|old| **old != module) else { continue };
+        found.push(Incompatibility {
+            problem: format!(
+                "{module}: on {other}, {service} has its state in the module {old}, and a state does not follow a new name"
+            ),
+            allowed_by: Override::new(RolloutCheck::Rename, module, &[old.as_str(), &own.version, &theirs.version]),
+        });
+    }
+    found
 }
 
 /// Returns the module of each service whose state outlasts a rollout.

@@ -108,6 +108,11 @@ impl TestCluster {
         }
     }
 
+    /// Changes a setting of the nodes that start from now on, as [`Setup::set`] does for the first ones.
+    pub fn set(&mut self, key: &str, value: &str) {
+        self.setup = self.setup.clone().set(key, value);
+    }
+
     /// Returns the settings of a node, for a test that starts the node by itself.
     #[must_use]
     pub fn sources(&self, name: &str) -> Sources {

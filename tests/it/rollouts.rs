@@ -14,7 +14,7 @@ use outpost::{App, BoxError, Entities, EntityState, Module, SerdeState, Shards, 
 use outpost_proto::admin::v1::{Cluster, TopRequest};
 use outpost_testkit::until;
 use outpost_tests::{
-    cluster::{Setup, TestCluster, module, nodes},
+    cluster::{Setup, TestCluster, add_with_override, allow, module, nodes, refusal_of},
     keyed::{
         self, Rig, Tune,
         v1::{
@@ -113,8 +113,7 @@ async fn add_unready(cluster: &mut TestCluster, node: &str, name: &str) -> Strin
 #[tokio::test(flavor = "multi_thread")]
 async fn node_is_ready_only_once_it_has_read_the_state() {
     let next = |node: &str| if node == "wider" { carts::<i64>() } else { carts::<String>() };
-    let setup = nodes(1).set_on("forced", "cluster.incompatible_versions", "join");
-    let mut cluster = start(setup, carts::<u8>, next).await;
+    let mut cluster = start(nodes(1), carts::<u8>, next).await;
     let handle: RelayHandle = cluster.handle("n1");
     let tea = Ask { text: "tea".to_owned(), ..Ask::default() };
     handle.unary(tea.clone()).await.unwrap();
@@ -128,11 +127,14 @@ async fn node_is_ready_only_once_it_has_read_the_state() {
     becomes_ready(&cluster, "changed").await;
     cluster.stop("changed").await;
     handle.unary(tea).await.unwrap();
-    for node in ["wider", "forced"] {
-        cluster.add(node).await;
+    allow(&mut cluster, &reason);
+    for node in ["wider", "changed"] {
+        cluster.restart(node).await;
         becomes_ready(&cluster, node).await;
         cluster.stop(node).await;
     }
+    // The override names the two versions.
+    add_unready(&mut cluster, "next", "carts").await;
 }
 
 /// Starts a module of entities with the state `i64`, and adds to one of them.
@@ -232,13 +234,19 @@ async fn lone_node_gives_up_a_state_in_the_store_only_if_it_is_forced() {
     cluster.stop("n1").await;
 
     is_durable.store(false, SeqCst);
-    let refusal = cluster.try_add("n1").await.unwrap_err().to_string();
+    let refusal = add_with_override(&mut cluster, "n1").await;
     assert!(refusal.contains("module `counter` has its state in the store"), "{refusal}");
-    let forced = cluster.sources("n1").set("cluster.incompatible_versions", "join");
-    let app = App::new("shop", "1").add(keyed::counter(&Arc::default(), Tune::Plain(|it| it)));
-    let node = app.start(&forced).await.unwrap();
-    let step = Step { key: "ada".to_owned(), ..Step::default() };
-    assert_eq!(node.handle::<CounterHandle>().unwrap().add(step).await.unwrap().get_ref().value, 0);
+    assert_eq!(add_seven(&cluster, "n1").await.unwrap(), 0);
+
+    // The override stays in the settings, and does not cover a second time.
+    cluster.stop("n1").await;
+    is_durable.store(true, SeqCst);
+    cluster.restart("n1").await;
+    add_seven(&cluster, "n1").await.unwrap();
+    cluster.stop("n1").await;
+    is_durable.store(false, SeqCst);
+    let refusal = refusal_of(&mut cluster, "n1").await;
+    assert!(refusal.contains("module `counter` has its state in the store"), "{refusal}");
 }
 
 /// Lets a lone node with a checkpointed counter add seven, and start again with what `next` makes of the counter.
@@ -271,17 +279,23 @@ async fn durable_version_takes_the_checkpoints_into_the_store_once() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn checkpoint_from_before_the_store_is_not_read_after_a_forced_rollback() {
-    let is_durable = AtomicBool::new(true);
+    let is_durable = Arc::new(AtomicBool::new(true));
+    let switch = Arc::clone(&is_durable);
     let every = Duration::from_secs(3600);
-    let in_turns = move |counter: Module| match is_durable.fetch_not(SeqCst) {
+    let in_turns = move |counter: Module| match switch.load(SeqCst) {
         true => counter.durable(),
         false => counter.state(StateClass::Checkpointed { every }),
     };
-    let mut cluster = after_checkpoints(nodes(1).set("cluster.incompatible_versions", "join"), in_turns).await;
+    let mut cluster = after_checkpoints(nodes(1), in_turns).await;
     add_seven(&cluster, "n1").await.unwrap();
     for (version, value) in [("checkpointed", 0), ("durable", 14)] {
         cluster.stop("n1").await;
-        cluster.restart("n1").await;
+        is_durable.store(version == "durable", SeqCst);
+        if version == "durable" {
+            cluster.restart("n1").await;
+        } else {
+            add_with_override(&mut cluster, "n1").await;
+        }
         let step = Step { key: "ada".to_owned(), ..Step::default() };
         let count = cluster.handle::<CounterHandle>("n1").get(step).await.unwrap();
         assert_eq!(count.get_ref().value, value, "the {version} version");

@@ -9,7 +9,7 @@ use outpost::{App, Module};
 use outpost_proto::admin::v1::ExplainRequest;
 use outpost_tests::{
     Obedient,
-    cluster::{Setup, TestCluster, nodes},
+    cluster::{Setup, TestCluster, add_with_override, allow, nodes, refusal_of},
     relay,
     v1::kinds_server::KindsServer,
     witness::{self, Book},
@@ -75,7 +75,7 @@ async fn incompatible_version_is_refused_and_difference_named() {
     let error = cluster.try_add("n3").await.unwrap_err().to_string();
     let versions = "kinds: its version 2.0.0 does not fit with version 1.0.0 on n";
     let problem = "the field is gone";
-    for part in [versions, problem, "outpost check-compat", "cluster.incompatible_versions"] {
+    for part in [versions, problem, "outpost check-compat", "cluster.allow_incompatible = [\"api:kinds:"] {
         assert!(error.contains(part), "no `{part}` in: {error}");
     }
     // One that fits is.
@@ -84,13 +84,24 @@ async fn incompatible_version_is_refused_and_difference_named() {
     cluster.move_module("kinds", "n4").await;
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn override_that_stays_in_the_settings_allows_no_later_rollout() {
+    let (mut cluster, changed) = upgraded(nodes(1)).await;
+    changed.store(true, Ordering::Relaxed);
+    add_with_override(&mut cluster, "n2").await;
+    cluster.kill("n1");
+    cluster.restart("n1").await;
+    changed.store(false, Ordering::Relaxed);
+    let refusal = refusal_of(&mut cluster, "n3").await;
+    assert!(refusal.contains("its version 1.0.0 does not fit with version 2.0.0 on n"), "{refusal}");
+}
+
 #[tokio::test]
 #[ignore = "slow"]
 async fn incompatible_node_gets_module_after_old_nodes_leave() {
-    let setup = nodes(1).set("cluster.incompatible_versions", "join");
-    let (mut cluster, changed) = upgraded(setup).await;
+    let (mut cluster, changed) = upgraded(nodes(1)).await;
     changed.store(true, Ordering::Relaxed);
-    cluster.add("n2").await;
+    add_with_override(&mut cluster, "n2").await;
     let status = cluster.begin_move("kinds", "n2").await.unwrap_err();
     assert_eq!(status.code(), Code::FailedPrecondition, "{status:?}");
     assert!(status.message().contains("does not fit with version 1.0.0 on n1"), "{status:?}");
@@ -103,14 +114,16 @@ async fn incompatible_node_gets_module_after_old_nodes_leave() {
 #[tokio::test]
 #[ignore = "slow"]
 async fn returning_node_is_compared_with_current_versions() {
-    let joins = |setup: Setup, node| setup.set_on(node, "cluster.incompatible_versions", "join");
-    let (mut cluster, changed) = upgraded(joins(joins(nodes(3), "n1"), "n2")).await;
+    let (mut cluster, changed) = upgraded(nodes(3)).await;
     cluster.stop("n3").await;
     changed.store(true, Ordering::Relaxed);
+    let refusal = refusal_of(&mut cluster, "n4").await;
+    allow(&mut cluster, &refusal);
     for node in ["n1", "n2"] {
         cluster.stop(node).await;
         cluster.restart(node).await;
     }
+    cluster.set("cluster.allow_incompatible", "[]");
     // The last that this one knows is that the others had the version before.
     cluster.restart("n3").await;
     let ready = |view: &outpost_proto::admin::v1::Cluster| match view.nodes.iter().find(|node| node.name == "n3") {

@@ -71,3 +71,26 @@ fn secure(authority: &Authority, node: &str, folder: &Path, sources: Sources) ->
     let files = [("certificate", certificate), ("key", key), ("authorities", authorities), ("gossip_keys", gossip)];
     files.iter().fold(sources, |sources, (key, path)| sources.set(&format!("trust.{key}"), &path.to_string_lossy()))
 }
+
+/// Gives the nodes that start from now on the overrides that a refusal has printed, and no other.
+pub fn allow(cluster: &mut TestCluster, refusal: &str) {
+    let (_, rest) = refusal.split_once("`cluster.allow_incompatible = ").unwrap_or_else(|| panic!("{refusal}"));
+    cluster.set("cluster.allow_incompatible", rest.split('`').next().unwrap_or_default());
+}
+
+/// Starts a node that must be refused, and starts it again with the overrides that it has printed. Returns the refusal.
+pub async fn add_with_override(cluster: &mut TestCluster, node: &str) -> String {
+    let refusal = refusal_of(cluster, node).await;
+    allow(cluster, &refusal);
+    cluster.restart(node).await;
+    refusal
+}
+
+/// Starts a node that must be refused, and returns the reason.
+pub async fn refusal_of(cluster: &mut TestCluster, node: &str) -> String {
+    outpost_testkit::until("the data directory", async || {
+        let refusal = cluster.try_add(node).await.expect_err("the node must be refused").to_string();
+        if refusal.contains("by another process") { Err(refusal) } else { Ok(refusal) }
+    })
+    .await
+}

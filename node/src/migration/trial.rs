@@ -16,7 +16,7 @@ use std::{
 };
 
 use futures_util::FutureExt as _;
-use outpost_placement::{Command, State, scheduler::missing_label};
+use outpost_placement::{Command, Override, State, scheduler::missing_label};
 use outpost_proto::{
     cluster::v1::{SampleRequest, TransferResponse, handoff_client::HandoffClient, transfer_response::Step},
     id::{Incarnation, ModuleName, NodeId},
@@ -182,7 +182,8 @@ impl Trial {
         verdict
     }
 
-    /// Reads a sample of a shard, unless this node's own program serves it. Returns `false` if there is no owner to ask.
+    /// Reads a sample of a shard, unless this node's own program serves it, or an override skips it. Returns `false` if
+    /// there is no owner to ask.
     async fn try_shard(&self, subject: &Subject, shard: &ModuleName, progress: &mut Progress) -> Result<bool, String> {
         let state = Arc::clone(&self.state.borrow());
         let Some(owner) = state.assignments.get(shard).filter(|it| it.is_settled()).and_then(|it| it.last_owner())
@@ -194,8 +195,9 @@ impl Trial {
         let Some(member) = member.filter(|it| it.alive && it.generation == owner.who.generation) else {
             return Ok(false);
         };
-        let programs = state.nodes.get(node).zip(state.nodes.get(&self.me.node));
-        if *node == self.me.node || programs.is_some_and(|(other, own)| other.has_program_of(own)) {
+        let Some((other, own)) = state.nodes.get(node).zip(state.nodes.get(&self.me.node)) else { return Ok(false) };
+        let allowed_by = Override::of_trial(subject.supervisor.module(), own, other);
+        if *node == self.me.node || other.has_program_of(own) || own.overrides.contains(&allowed_by) {
             return Ok(true);
         }
         let sample = async {
@@ -220,7 +222,9 @@ impl Trial {
         };
         let late = || format!("that takes more than {} (cluster.move_timeout)", humantime::format_duration(self.limit));
         let tried = timeout(self.limit, sample).await.unwrap_or_else(|_| Err(late()));
-        tried.map_err(|error| format!("on {node}: {error}"))
+        // The error comes last, since it may be longer than what `outpost status` shows.
+        tried
+            .map_err(|error| format!("on {node} (to go ahead: `cluster.allow_incompatible = [{allowed_by}]`): {error}"))
     }
 
     /// Lets an empty state read a sample.

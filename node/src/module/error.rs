@@ -122,11 +122,16 @@ pub enum StartError {
     },
     /// The program's version of a module is incompatible with the version that the cluster runs.
     #[error(
-        "this version of the program is incompatible with the running cluster: {0}; make the change backward \
-         compatible, or stop the nodes with the other version first. If such a node is gone for good, remove it with \
-         `outpost forget`. To join in spite of them, set `cluster.incompatible_versions` to \"join\""
+        "this version of the program is incompatible with the cluster: {problems}. Make the change compatible; if a \
+         node with the other version is gone for good, remove it with `outpost forget`. To allow these differences in this \
+         rollout, add to the settings: `cluster.allow_incompatible = [{overrides}]`"
     )]
-    Incompatible(String),
+    Incompatible {
+        /// The differences.
+        problems: String,
+        /// The values of `cluster.allow_incompatible` that allow them, in quotes and separated by commas.
+        overrides: String,
+    },
     /// The descriptors of the program's services contradict each other, or are incomplete.
     #[error(
         "can't use the descriptors of the program's services: {0}; give `Module::descriptors` a set that includes all \

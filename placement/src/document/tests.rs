@@ -292,7 +292,7 @@ impl Cluster {
                 serves: std::collections::BTreeSet::new(),
                 failed: BTreeMap::new(),
                 unfit: std::collections::BTreeMap::new(),
-                is_forced: false,
+                leaving_store: Default::default(),
                 is_on_trial: false,
                 newest: true,
             };

@@ -383,7 +383,7 @@ impl NodeFacts {
         if declared.uses_store {
             return self.store_problem.as_deref();
         }
-        let begins_empty = is_in_store && declared.ignores_store() && !self.is_forced;
+        let begins_empty = is_in_store && declared.ignores_store() && !self.leaving_store.contains(name.module());
         begins_empty.then_some(
             "the module is not durable in its version, and would not see its state in the store; start a durable version",
         )

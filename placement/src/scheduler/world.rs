@@ -54,7 +54,7 @@ pub fn node_record(generation: u64, modules: BTreeMap<ModuleName, ModuleDeclarat
         keeps_checkpoints: false,
         store: None,
         build: String::new(),
-        is_forced: false,
+        overrides: Vec::new(),
         is_on_trial: false,
     }
 }

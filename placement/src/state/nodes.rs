@@ -62,8 +62,9 @@ impl State {
         }
         self.admit_protocol(node, &record)?;
         self.admit_keys(&record)?;
-        self.admit_classes(node, &record)?;
+        let leaving_store = self.admit_classes(node, &record)?;
         self.learn_interfaces(registration)?;
+        self.note_leaving_store(&record, leaving_store);
         let same = |known: &&Node| !known.left && known.version == record.version;
         let since = self.nodes.values().filter(same).map(|known| known.version_since).min();
         record.version_since = since.unwrap_or_else(|| {
@@ -91,9 +92,7 @@ impl State {
     fn needs_trial(&self, node: &NodeId, record: &Node) -> bool {
         let mut others = self.nodes.iter().filter(|(other, known)| *other != node && !known.left);
         let travels = |name: &ModuleName| record.modules.get(name.module()).is_some_and(|it| it.state.travels());
-        !record.is_forced
-            && others.any(|(_, known)| !known.has_program_of(record))
-            && self.assignments.keys().any(travels)
+        others.any(|(_, known)| !known.has_program_of(record)) && self.assignments.keys().any(travels)
     }
 
     pub(super) fn pass_trial(&mut self, incarnation: &Incarnation) -> Result<EventDraft, Rejection> {

@@ -5,7 +5,10 @@ use outpost_proto::id::{Incarnation, ModuleName, NodeId};
 use serde::{Deserialize, Serialize};
 
 use super::{ModuleDeclaration, Node, Rejection, State, event_draft::EventDraft};
-use crate::assignment::Keeping;
+use crate::{
+    assignment::Keeping,
+    overrides::{Override, RolloutCheck},
+};
 
 /// A store that a node has reached.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -40,7 +43,9 @@ impl State {
     ///
     /// A rollout that makes a module durable may be undone while another node has the earlier version. The shards that have
     /// reached the store then wait for a durable one.
-    pub(super) fn admit_classes(&self, node: &NodeId, record: &Node) -> Result<(), Rejection> {
+    ///
+    /// Returns the modules that the node's overrides let begin empty.
+    pub(super) fn admit_classes(&self, node: &NodeId, record: &Node) -> Result<Vec<ModuleName>, Rejection> {
         let others = || self.nodes.iter().filter(|(other, known)| *other != node && !known.left);
         let gives_up = |module: &&ModuleName| {
             let theirs = || others().filter_map(|(_, known)| known.modules.get(*module));
@@ -50,10 +55,26 @@ impl State {
             is_stored && !theirs().any(ModuleDeclaration::ignores_store)
         };
         let outside = record.modules.iter().filter(|(_, declared)| declared.ignores_store());
-        match outside.map(|(module, _)| module).find(gives_up) {
-            Some(module) if !record.is_forced => Err(Rejection::NotDurable(module.clone())),
-            _ => Ok(()),
+        let mut leaving = Vec::new();
+        for module in outside.map(|(module, _)| module).filter(gives_up) {
+            let allowed_by =
+                Override::new(RolloutCheck::NotDurable, module, &[&record.version, &self.returns_to_store.to_string()]);
+            if !self.leaving_store.contains(module) && !record.overrides.contains(&allowed_by) {
+                return Err(Rejection::NotDurable { module: module.clone(), allowed_by });
+            }
+            leaving.push(module.clone());
         }
+        Ok(leaving)
+    }
+
+    /// Records the modules that a new node takes out of the store, and forgets those that are durable in its version.
+    pub(super) fn note_leaving_store(&mut self, record: &Node, leaving: Vec<ModuleName>) {
+        for (module, declared) in record.modules.iter() {
+            if declared.uses_store && self.leaving_store.remove(module) {
+                self.returns_to_store += 1;
+            }
+        }
+        self.leaving_store.extend(leaving);
     }
 
     /// Makes the first store that any node reaches the cluster's.

@@ -134,13 +134,17 @@ fn state_is_an_orphan_while_no_program_uses_it() {
         let modules = Arc::make_mut(&mut record.modules);
         modules.remove(&module("cart"));
         modules.get_mut(&module("links")).unwrap().uses_store = false;
-        record.is_forced = true;
     };
     world.register("a", "", &[], &first, 0).unwrap();
     world.register("b", "", &[], &first, 0).unwrap();
     world.restart("a", with_store).unwrap();
     world.restart("b", with_store).unwrap();
-    world.restart("a", second).unwrap();
+    let Err(Rejection::NotDurable { allowed_by, .. }) = world.restart("a", second) else { panic!("it is refused") };
+    let allowed = |record: &mut Node| {
+        second(record);
+        record.overrides.push(allowed_by);
+    };
+    world.restart("a", allowed).unwrap();
     assert_eq!(orphans(&world), [""; 0], "b still has the first program");
     world.apply(Command::Leave(world.0.incarnation(&node("b")).unwrap())).unwrap();
     assert_eq!(orphans(&world), ["cart", "links"]);

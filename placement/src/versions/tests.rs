@@ -168,12 +168,27 @@ fn joining_node_is_compared_with_all_that_have_not_left() {
     let state = state(&[("a", "1.0.0", &one)]);
     let misfit = |name: &str, version: &str, descriptors: &[u8]| {
         let (record, brings) = record(9, version, descriptors);
-        Versions::default().misfit(&state, &node(name), &record, &brings)
+        Versions::default().incompatibilities(&state, &node(name), &record, &brings).pop().map(|it| it.problem)
     };
     assert_eq!(misfit("b", "1.1.0", &one), None);
     let problem = misfit("b", "2.0.0", &two).unwrap();
     assert!(problem.starts_with("m: its version 2.0.0 does not fit with version 1.0.0 on a: "), "{problem}");
     assert_eq!(misfit("a", "2.0.0", &two), None, "it takes the place of the one that it would not fit with");
+}
+
+#[test]
+fn override_is_the_same_for_all_nodes_of_a_rollout_and_for_no_other_rollout() {
+    let [one, two, three] = [Type::String, Type::Bytes, Type::Float].map(|kind| descriptors(&["Do"], kind));
+    let needed = |nodes: &[(&str, &str, &[u8])], descriptors: &[u8]| {
+        let (record, brings) = record(9, "1.0.0", descriptors);
+        let found = Versions::default().incompatibilities(&state(nodes), &node("new"), &record, &brings);
+        found.into_iter().map(|it| it.allowed_by).collect::<Vec<_>>()
+    };
+    let first = needed(&[("a", "1.0.0", &one), ("b", "1.0.0", &one)], &two);
+    assert!(matches!(&first[..], [only] if only.to_string().starts_with("\"api:m:")), "{first:?}");
+    assert_eq!(needed(&[("b", "1.0.0", &one), ("c", "1.0.0", &two)], &two), first);
+    assert_ne!(needed(&[("c", "1.0.0", &two)], &three), first, "the next rollout");
+    assert_ne!(needed(&[("c", "1.0.0", &two)], &one), first, "the rollback");
 }
 
 #[test]
@@ -186,8 +201,9 @@ fn service_with_state_cannot_be_in_two_modules() {
     };
     let mut state = State::default();
     state.nodes.insert(node("a"), program("counter", StateClass::Durable));
-    let misfit =
-        |state: &State, name, record| Versions::default().misfit(state, &node(name), &record, &BTreeMap::new());
+    let misfit = |state: &State, name, record| {
+        Versions::default().incompatibilities(state, &node(name), &record, &BTreeMap::new()).pop().map(|it| it.problem)
+    };
     assert_eq!(
         misfit(&state, "b", program("tally", StateClass::Durable)).unwrap(),
         "tally: on a, a.S has its state in the module counter, and a state does not follow a new name"
@@ -216,7 +232,7 @@ fn module_cannot_cease_to_be_durable_in_a_rollout() {
         let registration = Registration { node: node("c"), record, brings, compared: 0, before: Vec::new() };
         apply(&mut state, Command::Register(registration)).map(drop)
     };
-    assert_eq!(join([true, true], false), Err(Rejection::NotDurable(named("m"))));
+    assert!(matches!(join([true, true], false), Err(Rejection::NotDurable { module, .. }) if module == named("m")));
     assert_eq!(join([false, false], true), Ok(()));
     assert_eq!(join([true, false], false), Ok(()), "the rollout that makes it durable is not done");
 }

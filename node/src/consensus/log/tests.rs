@@ -264,7 +264,7 @@ impl TestNode {
             keeps_checkpoints: false,
             store: None,
             build: String::new(),
-            is_forced: false,
+            overrides: Vec::new(),
             is_on_trial: false,
         }
     }

@@ -11,7 +11,8 @@ use std::{
 
 use futures_util::FutureExt as _;
 use outpost_placement::{
-    Command, Interface, Limits, ModuleDeclaration, Node as Record, Registration, Rejection, StoreReach, Versions,
+    Command, Incompatibility, Interface, Limits, ModuleDeclaration, Node as Record, Registration, Rejection,
+    StoreReach, Versions,
 };
 use outpost_proto::{
     cluster::v1::handoff_server::HandoffServer,
@@ -29,7 +30,7 @@ use tonic::server::NamedService;
 use super::{Cluster, Lease, highest_epoch};
 use crate::{
     call::{slot::Slot, table::Table},
-    config::{IncompatibleVersions, Settings},
+    config::Settings,
     consensus::{
         Leader, Log, LogLoss, ProposeError, known_addresses, lease_renewal,
         log::{self, timing::Timing},
@@ -82,6 +83,12 @@ pub(crate) struct Applicant<'a> {
 
 fn cluster_error(error: impl fmt::Display) -> StartError {
     StartError::Cluster(error.to_string())
+}
+
+fn incompatible(refused: &[Incompatibility]) -> StartError {
+    let problems: Vec<&str> = refused.iter().map(|it| it.problem.as_str()).collect();
+    let overrides: Vec<String> = refused.iter().map(|it| it.allowed_by.to_string()).collect();
+    StartError::Incompatible { problems: problems.join("; "), overrides: overrides.join(", ") }
 }
 
 impl Applicant<'_> {
@@ -306,7 +313,7 @@ impl Applicant<'_> {
             keeps_checkpoints: node.data_dir.is_some() && checkpoints.url.is_empty() && store.url.expose().is_empty(),
             store: self.store.clone(),
             build: disk::program_stamp(),
-            is_forced: cluster.incompatible_versions == IncompatibleVersions::Join,
+            overrides: cluster.allow_incompatible.clone(),
             is_on_trial: false,
         };
         let mut before = identity.starts.clone();
@@ -319,7 +326,6 @@ impl Applicant<'_> {
     async fn register(&self, registration: &Registration, log: &Log, versions: &Versions) -> Result<u64, StartError> {
         let interfaces = &self.declaration.interfaces;
         let mut pause = Duration::from_millis(50);
-        let mut told = None;
         // The state that this node knew when it stopped may be long outdated. So the node refuses nothing before the
         // log has reported its current index.
         let mut current = 0;
@@ -331,20 +337,15 @@ impl Applicant<'_> {
                 tracing::warn!(index = current, "still waiting for this entry of the placement log");
                 continue;
             };
-            let problem = versions.misfit(&state, &registration.node, &registration.record, interfaces);
-            let mut compared = state.index;
-            match (&problem, self.settings.cluster.incompatible_versions) {
-                (Some(problem), IncompatibleVersions::Refuse) if current > 0 => {
-                    return Err(StartError::Incompatible(problem.clone()));
-                }
-                // The log refuses index 0, and reports its current index.
-                (Some(_), IncompatibleVersions::Refuse) => compared = 0,
-                (Some(problem), IncompatibleVersions::Join) if told.as_ref() != Some(problem) => {
-                    tracing::warn!(problem, "this version of the program is incompatible with other nodes");
-                }
-                _ => {}
+            let found = versions.incompatibilities(&state, &registration.node, &registration.record, interfaces);
+            let overrides = &registration.record.overrides;
+            let (allowed, refused): (Vec<_>, Vec<_>) =
+                found.into_iter().partition(|it| overrides.contains(&it.allowed_by));
+            if !refused.is_empty() && current > 0 {
+                return Err(incompatible(&refused));
             }
-            told = problem;
+            // The log refuses index 0, and reports its current index.
+            let compared = if refused.is_empty() { state.index } else { 0 };
             let new = interfaces.iter().filter(|(digest, _)| !state.interfaces.contains_key(*digest));
             let brings = new.map(|(digest, interface)| (digest.clone(), interface.clone())).collect();
             let command = Command::Register(Registration { brings, compared, ..registration.clone() });
@@ -358,7 +359,12 @@ impl Applicant<'_> {
                 }
             };
             match proposed {
-                Ok(Ok(index)) => return Ok(index),
+                Ok(Ok(index)) => {
+                    for Incompatibility { problem, allowed_by } in allowed {
+                        tracing::warn!(problem, %allowed_by, "`cluster.allow_incompatible` allows an incompatible change");
+                    }
+                    return Ok(index);
+                }
                 Ok(Err(Rejection::Uncompared { index, .. })) => {
                     current = index;
                     continue;

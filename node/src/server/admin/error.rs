@@ -110,7 +110,7 @@ impl From<AdminError> for Status {
                 | Rejection::Superseded { .. }
                 | Rejection::Retired(_)
                 | Rejection::Copied { .. }
-                | Rejection::NotDurable(_)
+                | Rejection::NotDurable { .. }
                 | Rejection::StillThere(_)
                 | Rejection::Voters(_)
                 | Rejection::Protocol { .. }
