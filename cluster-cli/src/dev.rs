@@ -17,6 +17,7 @@ mod flags;
 mod fleet;
 mod folder;
 mod lines;
+mod overrides;
 mod ports;
 mod probe;
 mod program;
@@ -43,6 +44,7 @@ use folder::{Folder, absolute};
 use futures_util::{Stream, StreamExt as _};
 use lines::Prefix;
 use outpost_identity::Role;
+use overrides::Overrides;
 use ports::Block;
 use probe::Probe;
 use project::Project;
@@ -75,8 +77,18 @@ pub(crate) async fn run(args: &DevArgs, out: &mut Output) -> Result<(), CliError
     let mut builds = pin!(Builder::events(source, args.watch.then(|| dir.clone().into())).fuse());
     let operator = trust.as_ref().map(Trust::operator).transpose()?;
     let stdin = Some(BufReader::new(tokio::io::stdin()).lines());
-    let mut shell =
-        Shell { args, arguments, folder, stdin, trust, operator, ports: Vec::new(), claims: Vec::new(), out };
+    let mut shell = Shell {
+        args,
+        arguments,
+        folder,
+        stdin,
+        trust,
+        operator,
+        ports: Vec::new(),
+        claims: Vec::new(),
+        overrides: Overrides::default(),
+        out,
+    };
     let build = tokio::select! {
         biased;
         () = signals.any() => return Ok(()),
@@ -153,6 +165,7 @@ struct Shell<'a> {
     /// The ports, one block for each node.
     ports: Vec<Block>,
     claims: Vec<std::net::TcpListener>,
+    overrides: Overrides,
     out: &'a mut Output,
 }
 
@@ -291,7 +304,13 @@ impl Shell<'_> {
             let event = tokio::select! {
                 Some(news) = running.news.recv() => match news {
                     ChildEvent::Line { node, line } => {
+                        self.overrides.read(node, &line);
                         self.print(Some(node), &line).await?;
+                        continue;
+                    }
+                    ChildEvent::Exited { node, .. } if self.overrides.take_refusal(node) => {
+                        self.say("this change of state can't be rolled back; the node starts with its override").await?;
+                        actions.push_back(Action::Start(node));
                         continue;
                     }
                     ChildEvent::Exited { node, how } => Event::Exited { node, how },
@@ -385,6 +404,7 @@ impl Shell<'_> {
         if let Some(trust) = &self.trust {
             trust.issue(Role::Node(flags::name(node)))?;
         }
+        let settings: Vec<_> = self.overrides.setting().into_iter().chain(self.args.settings.clone()).collect();
         let flags = Flags {
             node,
             trust: self.trust.as_ref().map(|trust| trust.folder.as_str()),
@@ -392,7 +412,7 @@ impl Shell<'_> {
             dir: &self.folder.path,
             // Nodes that are added later join the existing cluster.
             begin_with: usize::from(self.args.nodes),
-            settings: &self.args.settings,
+            settings: &settings,
         };
         let arguments = flags.arguments().into_iter().map(Into::into).chain(self.arguments.iter().cloned());
         Ok(child::Program {

@@ -22,6 +22,7 @@ pub mod overrides;
 pub mod peer;
 mod pool;
 pub mod scheduler;
+pub mod schema;
 mod shards;
 pub mod spec;
 pub mod state;
@@ -34,6 +35,7 @@ pub use interface::Interface;
 pub use overrides::{Incompatibility, Override};
 pub use pool::{Autoscaler, PoolSize};
 pub use scheduler::{Explanation, Facts, Limits, NodeReport, Plan, ShardLoad, Shortfall, Standing};
+pub use schema::StateSchema;
 pub use shards::{KeyField, Keys, Sharding};
 pub use spec::{Count, Kind, KindName, Pin, Spec, StateClass};
 pub use state::{

@@ -21,6 +21,8 @@ pub(crate) enum RolloutCheck {
     Rename,
     /// A module whose state is in the store must stay durable.
     NotDurable,
+    /// Each version must be able to read and to keep what the other one stores.
+    Schema,
     /// The new version must be able to read samples of the running version's state.
     Trial,
 }
@@ -31,6 +33,7 @@ impl RolloutCheck {
             Self::Api => "api",
             Self::Rename => "rename",
             Self::NotDurable => "not-durable",
+            Self::Schema => "schema",
             Self::Trial => "trial",
         }
     }
@@ -50,7 +53,8 @@ impl Override {
 
     /// Returns the value that lets the node `own` be ready without having read a module's state from `owner`.
     pub fn of_trial(module: &ModuleName, own: &Node, owner: &Node) -> Self {
-        let mut rollout = vec![own.version.as_str(), owner.version.as_str()];
+        let schemas = [own, owner].map(|node| format!("{:?}", node.modules.get(module).map(|it| &it.schema)));
+        let mut rollout = vec![own.version.as_str(), owner.version.as_str(), &schemas[0], &schemas[1]];
         // Copies of one release may have different build stamps, and must still share one value.
         if own.version == owner.version {
             rollout.extend([own.build.as_str(), owner.build.as_str()]);

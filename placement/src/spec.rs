@@ -390,7 +390,15 @@ mod tests {
 
     fn declared(kind: Kind, stateful: bool) -> ModuleDeclaration {
         let state = if stateful { StateClass::Fixed } else { StateClass::None };
-        ModuleDeclaration { uses_store: false, kind, state, services: Vec::new(), interface: None, sharding: None }
+        ModuleDeclaration {
+            uses_store: false,
+            kind,
+            state,
+            services: Vec::new(),
+            interface: None,
+            schema: None,
+            sharding: None,
+        }
     }
 
     fn module(name: &str) -> ModuleName {

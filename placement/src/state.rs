@@ -49,6 +49,7 @@ use super::{
     audit::Audit,
     interface::Interface,
     overrides::Override,
+    schema::StateSchema,
     shards::{Sharding, Shards},
     spec::{Kind, Spec, StateClass},
 };
@@ -79,7 +80,7 @@ pub struct State {
     pub nodes: CopyOnWrite<BTreeMap<NodeId, Node>>,
     /// The interfaces of the modules on nodes that have not left, by digest.
     pub interfaces: CopyOnWrite<BTreeMap<String, KnownInterface>>,
-    /// The index of the entry that brought the last new interface, or the last new version of the program.
+    /// The index of the entry that brought the last new interface or schema, or the last new version of the program.
     pub interfaces_since: u64,
     /// The assignments of the modules.
     pub assignments: BTreeMap<ModuleName, Assignment>,
@@ -189,6 +190,9 @@ pub struct ModuleDeclaration {
     pub interface: Option<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub sharding: Option<Sharding>,
+    /// The form of the state, if the state travels and serde writes it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub schema: Option<Arc<StateSchema>>,
 }
 
 impl ModuleDeclaration {

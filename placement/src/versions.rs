@@ -17,7 +17,8 @@ use outpost_proto::{
 use super::{
     interface::{DescriptorError, Interface},
     overrides::{Incompatibility, Override, RolloutCheck},
-    state::{KnownInterface, Node, State},
+    spec::StateClass,
+    state::{KnownInterface, ModuleDeclaration, Node, State},
 };
 
 /// Modules that each node must not get although its program has them, with the reason for people.
@@ -56,7 +57,7 @@ impl Versions {
         record: &Node,
         brings: &BTreeMap<String, Interface>,
     ) -> Vec<Incompatibility> {
-        let mut found = Vec::new();
+        let mut found = one_way_changes(state, node, record);
         for (other, theirs) in state.nodes.iter().filter(|(other, theirs)| *other != node && !theirs.left) {
             found.extend(second_states(record, other, theirs));
         }
@@ -133,6 +134,73 @@ impl Versions {
     fn verdicts(&self) -> MutexGuard<'_, HashMap<(String, String), Option<String>>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
+}
+
+/// A node's version of a module that a joining node would replace.
+struct Predecessor<'a> {
+    node: &'a NodeId,
+    version: &'a str,
+    declared: &'a ModuleDeclaration,
+    is_running: bool,
+}
+
+/// Returns the versions of a module that a joining node would replace: those of the other nodes, or else that of the last node
+/// that had the module. Returns none if the rollout has begun: `is_same` accepts the module of a node that has not left.
+fn predecessors<'a>(
+    state: &'a State,
+    node: &NodeId,
+    module: &ModuleName,
+    is_same: impl Fn(&ModuleDeclaration) -> bool,
+) -> Vec<Predecessor<'a>> {
+    let mut running = Vec::new();
+    let mut stopped = Vec::new();
+    for (other, theirs) in &*state.nodes {
+        let Some(declared) = theirs.modules.get(module) else { continue };
+        if !theirs.left && is_same(declared) {
+            return Vec::new();
+        }
+        let is_running = other != node && !theirs.left;
+        let predecessor = Predecessor { node: other, version: &theirs.version, declared, is_running };
+        if is_running {
+            running.push(predecessor);
+        } else {
+            stopped.push(((!theirs.left, theirs.left_at), predecessor));
+        }
+    }
+    if !running.is_empty() {
+        return running;
+    }
+    let last = stopped.into_iter().max_by_key(|(stopped_at, _)| *stopped_at).map(|(_, last)| last);
+    last.into_iter().collect()
+}
+
+/// Returns the modules whose state a joining node would change so that the earlier version could not go on with it (INV-18).
+fn one_way_changes(state: &State, node: &NodeId, record: &Node) -> Vec<Incompatibility> {
+    let mut found = Vec::new();
+    for (module, declared) in record.modules.iter() {
+        let Some(own) = &declared.schema else { continue };
+        for before in predecessors(state, node, module, |it| it.schema == declared.schema) {
+            let Some(theirs) = &before.declared.schema else { continue };
+            // A developer who rebuilds a program and starts it again needs no way back, but does need the data.
+            let is_rebuild = !before.is_running && before.version == record.version;
+            let changes = if is_rebuild { theirs.renames(own) } else { theirs.one_way_changes(own) };
+            let is_state_gone = !before.is_running && before.declared.state == StateClass::Ephemeral;
+            if changes.is_empty() || is_state_gone {
+                continue;
+            }
+            found.push(Incompatibility {
+                problem: format!(
+                    "{module}: its version {} could not be rolled back to version {} on {}: {}",
+                    record.version,
+                    before.version,
+                    before.node,
+                    changes.join(", and ")
+                ),
+                allowed_by: Override::new(RolloutCheck::Schema, module, &[&format!("{own:?}"), &format!("{theirs:?}")]),
+            });
+        }
+    }
+    found
 }
 
 /// Returns the services that would have two states. A state belongs to the name of its module, so a renamed module would

@@ -5,12 +5,12 @@ use std::{
     collections::BTreeMap,
     sync::{
         Arc,
-        atomic::{AtomicBool, Ordering::SeqCst},
+        atomic::{AtomicBool, AtomicU8, Ordering::SeqCst},
     },
     time::Duration,
 };
 
-use outpost::{App, BoxError, Entities, EntityState, Module, SerdeState, Shards, State, StateClass};
+use outpost::{App, BoxError, Entities, EntityState, Module, SerdeState, Shards, State, StateClass, Versions};
 use outpost_proto::admin::v1::{Cluster, TopRequest};
 use outpost_testkit::until;
 use outpost_tests::{
@@ -28,6 +28,7 @@ use outpost_tests::{
         relay_server::{Relay, RelayServer},
     },
 };
+use serde::{Deserialize, Serialize};
 use tonic::{Code, Request, Response, Status};
 
 use crate::versions::why;
@@ -97,9 +98,14 @@ async fn becomes_ready(cluster: &TestCluster, node: &str) {
     .await;
 }
 
-/// Adds a node that must not be ready at any time. Returns the reason that `outpost status` has.
+/// Adds a node whose state has another form. Only its trial is left to stop it, so it must not be ready at any time. Returns
+/// the reason that `outpost status` has.
 async fn add_unready(cluster: &mut TestCluster, node: &str, name: &str) -> String {
-    cluster.add(node).await;
+    add_with_override(cluster, node).await;
+    unready(cluster, node, name).await
+}
+
+async fn unready(cluster: &TestCluster, node: &str, name: &str) -> String {
     until("a verdict", async || {
         let (status, text) = readiness(cluster, node).await;
         assert_eq!(status, 503, "{text}");
@@ -118,7 +124,9 @@ async fn node_is_ready_only_once_it_has_read_the_state() {
     let tea = Ask { text: "tea".to_owned(), ..Ask::default() };
     handle.unary(tea.clone()).await.unwrap();
 
-    let reason = add_unready(&mut cluster, "changed", "carts").await;
+    let refusal = add_with_override(&mut cluster, "changed").await;
+    assert!(refusal.contains("`state.*` changes its type from u8 to string"), "{refusal}");
+    let reason = unready(&cluster, "changed", "carts").await;
     assert!(reason.starts_with("on changed, the node is not ready") && reason.ends_with("in field `tea`"), "{reason}");
     assert_eq!(module(&cluster.view_at("n1").await, "carts").unwrap().state, "serving");
     assert!(why(&cluster, "carts").await.contains("eligible: false, reason: \"its version can't read the state"));
@@ -127,14 +135,111 @@ async fn node_is_ready_only_once_it_has_read_the_state() {
     becomes_ready(&cluster, "changed").await;
     cluster.stop("changed").await;
     handle.unary(tea).await.unwrap();
-    allow(&mut cluster, &reason);
-    for node in ["wider", "changed"] {
-        cluster.restart(node).await;
-        becomes_ready(&cluster, node).await;
-        cluster.stop(node).await;
+    add_with_override(&mut cluster, "wider").await;
+    becomes_ready(&cluster, "wider").await;
+    cluster.stop("wider").await;
+
+    allow(&mut cluster, &format!("{refusal} {reason}"));
+    cluster.restart("changed").await;
+    becomes_ready(&cluster, "changed").await;
+    cluster.stop("changed").await;
+    // The trial's override does not cover another version.
+    cluster.add("next").await;
+    unready(&cluster, "next", "carts").await;
+}
+
+#[derive(Default, Serialize, Deserialize)]
+struct Line {
+    count: u32,
+}
+
+#[derive(Default, Serialize, Deserialize)]
+struct LineWithNote {
+    count: u32,
+    #[serde(default)]
+    note: String,
+}
+
+/// INV-18.
+#[tokio::test(flavor = "multi_thread")]
+async fn upgrade_that_could_not_be_rolled_back_is_refused() {
+    let next = |node: &str| match node {
+        "listed" => counter::<Vec<LineWithNote>>().durable(),
+        _ => counter::<Vec<Line>>().durable().versions(Versions::<Vec<Line>>::since(1).then(|lines| lines)),
+    };
+    let setup = nodes(1).set("store.url", "sqlite:{folder}/store.db");
+    let mut cluster = start(setup, || counter::<Vec<Line>>().durable(), next).await;
+    for (node, change) in [("listed", "the field `state[].note`"), ("versioned", "version changes from 1 to 2")] {
+        let refusal = refusal_of(&mut cluster, node).await;
+        assert!(refusal.contains("could not be rolled back to version n1") && refusal.contains(change), "{refusal}");
     }
-    // The override names the two versions.
-    add_unready(&mut cluster, "next", "carts").await;
+    add_with_override(&mut cluster, "versioned").await;
+    becomes_ready(&cluster, "versioned").await;
+    // A node of the old version may restart while the rollout is under way.
+    cluster.move_module("counter", "versioned").await;
+    cluster.kill("n1");
+    cluster.restart("n1").await;
+}
+
+/// INV-18.
+#[tokio::test(flavor = "multi_thread")]
+async fn lone_node_is_compared_with_its_last_release() {
+    let is_next = Arc::new(AtomicBool::new(false));
+    let switch = Arc::clone(&is_next);
+    let app = move || match switch.load(SeqCst) {
+        false => App::new("shop", "1").add(counter::<Vec<Line>>().durable()),
+        true => App::new("shop", "2").add(counter::<Vec<LineWithNote>>().durable()),
+    };
+    let mut cluster = nodes(1).start(app).await;
+    cluster.stop("n1").await;
+    is_next.store(true, SeqCst);
+    let refusal = add_with_override(&mut cluster, "n1").await;
+    assert!(refusal.contains("version 2 could not be rolled back to version 1"), "{refusal}");
+    cluster.stop("n1").await;
+    cluster.set("cluster.allow_incompatible", "[]");
+    cluster.restart("n1").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn rebuild_without_a_new_version_number_is_refused_only_for_a_rename() {
+    #[derive(Default, Serialize, Deserialize)]
+    struct Renamed {
+        count: u32,
+        #[serde(default)]
+        remark: String,
+    }
+    let build = Arc::new(AtomicU8::new(1));
+    let switch = Arc::clone(&build);
+    let app = move || {
+        let module = match switch.load(SeqCst) {
+            1 => counter::<Vec<Line>>(),
+            2 => counter::<Vec<LineWithNote>>(),
+            _ => counter::<Vec<Renamed>>(),
+        };
+        App::new("shop", "1").add(module.durable())
+    };
+    let mut cluster = nodes(1).start(app).await;
+    cluster.stop("n1").await;
+    build.store(2, SeqCst);
+    cluster.restart("n1").await;
+    cluster.stop("n1").await;
+    build.store(3, SeqCst);
+    let refusal = refusal_of(&mut cluster, "n1").await;
+    assert!(refusal.contains("loses `note` and gains `remark`"), "{refusal}");
+}
+
+/// INV-18.
+#[tokio::test(flavor = "multi_thread")]
+async fn trial_finds_a_new_field_that_the_schema_does_not_show() {
+    #[derive(Default, Serialize, Deserialize)]
+    struct Flat<T> {
+        #[serde(flatten)]
+        line: T,
+    }
+    let mut cluster = start(nodes(1), counter::<Flat<Line>>, |_| counter::<Flat<LineWithNote>>()).await;
+    cluster.add("next").await;
+    let reason = unready(&cluster, "next", "counter").await;
+    assert!(reason.contains("only one version would keep `state.note`"), "{reason}");
 }
 
 /// Starts a module of entities with the state `i64`, and adds to one of them.
@@ -166,7 +271,7 @@ async fn shard_whose_owner_is_down_goes_to_a_node_that_can_read_it() {
     cluster.kill("n3");
     let is_dead = |view: &Cluster| view.nodes.iter().any(|it| it.name == "n3" && it.state == "dead");
     cluster.wait_until_at("n1", "the crash", |view| is_dead(view).then_some(()).ok_or_else(String::new)).await;
-    cluster.add("changed").await;
+    add_with_override(&mut cluster, "changed").await;
     let reason = |view: &Cluster| {
         let troubles = &module(view, "counter")?.troubles;
         troubles.iter().any(|it| it.contains("expected a string")).then_some(()).ok_or(format!("{troubles:?}"))

@@ -29,7 +29,11 @@ fn code(path: &str) -> String {
 fn pure_cores_do_no_io() {
     let mut files = [
         "node/src/module/program.rs",
+        "node/src/module/format.rs",
         "node/src/module/json.rs",
+        "node/src/module/schema.rs",
+        "node/src/module/schema/probe.rs",
+        "node/src/module/unknown_fields.rs",
         "node/src/module/entities/versions.rs",
         "node/src/outbox/attempts.rs",
         "node/src/outbox/lanes.rs",

@@ -72,10 +72,12 @@ fn secure(authority: &Authority, node: &str, folder: &Path, sources: Sources) ->
     files.iter().fold(sources, |sources, (key, path)| sources.set(&format!("trust.{key}"), &path.to_string_lossy()))
 }
 
-/// Gives the nodes that start from now on the overrides that a refusal has printed, and no other.
-pub fn allow(cluster: &mut TestCluster, refusal: &str) {
-    let (_, rest) = refusal.split_once("`cluster.allow_incompatible = ").unwrap_or_else(|| panic!("{refusal}"));
-    cluster.set("cluster.allow_incompatible", rest.split('`').next().unwrap_or_default());
+/// Gives the nodes that start from now on the overrides that these refusals have printed, and no other.
+pub fn allow(cluster: &mut TestCluster, refusals: &str) {
+    let lists = refusals.split("`cluster.allow_incompatible = [").skip(1);
+    let values: Vec<&str> = lists.filter_map(|list| list.split(']').next()).collect();
+    assert!(!values.is_empty(), "no override in: {refusals}");
+    cluster.set("cluster.allow_incompatible", &format!("[{}]", values.join(", ")));
 }
 
 /// Starts a node that must be refused, and starts it again with the overrides that it has printed. Returns the refusal.

@@ -167,6 +167,18 @@ async fn a_node_that_ends_by_itself_is_reported() {
     assert_eq!(dev.code().await, Some(1), "nobody is left, and nobody can type");
 }
 
+#[tokio::test]
+async fn node_gets_the_override_for_a_change_of_its_state() {
+    let program = r#"#!/bin/sh
+case "$*" in *schema:cart:01*) echo "it is allowed"; exit 2;; esac
+echo 'add to the settings: `cluster.allow_incompatible = ["schema:cart:01"]`' >&2
+exit 2
+"#;
+    let mut dev = Dev::start(program, &["--nodes", "1"]);
+    dev.line("node-1 | it is allowed").await;
+    dev.line("node-1 ended by itself").await;
+}
+
 /// A stdin of something else, so that the tool's own can be closed.
 fn placeholder_stdin() -> ChildStdin {
     Command::new("true").stdin(Stdio::piped()).spawn().unwrap().stdin.take().unwrap()

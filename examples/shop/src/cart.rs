@@ -196,7 +196,7 @@ mod tests {
         let newer = r#"{"by_user":{"ada":{"mug":2}},"of_a_later_version":[1]}"#;
         for written in [WRITTEN, newer] {
             State::load(&carts, written).await.unwrap();
-            assert_eq!(State::save(&carts).await.unwrap(), WRITTEN);
+            assert_eq!(State::save(&carts).await.unwrap(), written);
         }
         State::load(&carts, "{}").await.unwrap();
         assert!(carts.read().by_user.is_empty());

@@ -230,6 +230,7 @@ impl Trial {
     /// Lets an empty state read a sample.
     async fn read(&self, make_state: StateMaker, mut sample: Streaming<TransferResponse>) -> Result<(), String> {
         let (to, mut reader) = SnapshotReader::new();
+        reader.is_sample = true;
         // The task ends with this future.
         let mut reading = JoinSet::new();
         reading.spawn(async move { make_state.make().hooks.restore(&mut reader).await }.boxed());

@@ -33,16 +33,11 @@ pub(super) fn encode_checked<T: Serialize + DeserializeOwned>(state: &T) -> Resu
     }
 }
 
-/// Reads a state that has no field which `T` would drop.
-pub(super) fn decode_whole<T: Serialize + DeserializeOwned>(text: &[u8]) -> Result<T, String> {
-    let state: T = decode(text)?;
-    let again = encode(&state)?;
-    if again == text {
-        return Ok(state);
-    }
+/// Returns the path of a field that `T` does not read, that `text` has, and that `again` lacks.
+pub(super) fn dropped_field<T: DeserializeOwned>(text: &[u8], again: &[u8]) -> Result<Option<String>, String> {
     let stored: Value = decode(text)?;
     let mut paths = Vec::new();
-    missing(&stored, &decode(&again)?, "", &mut paths);
+    missing(&stored, &decode(again)?, "", &mut paths);
     // A field may also be missing because it is empty, or has an alias. Only a field that nobody reads takes any value.
     let is_unknown = |path: &&String| {
         let mut spoilt = stored.clone();
@@ -51,14 +46,7 @@ pub(super) fn decode_whole<T: Serialize + DeserializeOwned>(text: &[u8]) -> Resu
         }
         T::deserialize(spoilt).is_ok()
     };
-    match paths.iter().find(is_unknown) {
-        None => Ok(state),
-        Some(path) => Err(format!(
-            "this program would drop its field `{}`; run the program that has written it, or remove the field by an upgrade \
-             (`Module::versions`)",
-            dotted(path)
-        )),
-    }
+    Ok(paths.iter().find(is_unknown).map(|path| dotted(path)))
 }
 
 /// Collects the JSON pointers of the fields that `stored` has, and `kept` lacks.
@@ -331,12 +319,14 @@ mod tests {
     }
 
     #[test]
-    fn only_a_field_that_the_type_would_drop_is_refused() {
-        let read = |text: &str| decode_whole::<Profile>(text.as_bytes()).map(|profile| profile.city);
-        assert_eq!(read(r#"{"town": "Ulm", "limit": null, "tags": [3, 1, 2]}"#).unwrap(), "Ulm");
-        assert!(read(r#"{"a/b": null}"#).unwrap_err().contains("field `a/b`"));
-        let error = read(r#"{"plan": {"kind": "Paid", "cents": 5, "trial": true}}"#).unwrap_err();
-        assert!(error.contains("field `plan.trial`"), "{error}");
+    fn only_a_field_that_the_type_does_not_read_counts_as_dropped() {
+        let dropped = |text: &str| {
+            let again = encode(&decode::<Profile>(text.as_bytes()).unwrap()).unwrap();
+            dropped_field::<Profile>(text.as_bytes(), &again).unwrap()
+        };
+        assert_eq!(dropped(r#"{"town": "Ulm", "limit": null, "tags": [3, 1, 2]}"#), None);
+        assert_eq!(dropped(r#"{"a/b": null}"#).unwrap(), "a/b");
+        assert_eq!(dropped(r#"{"plan": {"kind": "Paid", "cents": 5, "trial": true}}"#).unwrap(), "plan.trial");
     }
 
     #[test]

@@ -12,11 +12,17 @@ use std::{
 
 use bytes::{Buf as _, Bytes, BytesMut};
 use futures_util::{FutureExt as _, future::BoxFuture};
+use outpost_placement::StateSchema;
 use outpost_proto::shard::HashRange;
+use parking_lot::Mutex;
 use serde::{Serialize, de::DeserializeOwned};
 use tokio::sync::mpsc;
 
-use super::json;
+use super::{
+    format::Format,
+    json, schema,
+    unknown_fields::{self, Decoded, UnknownFields},
+};
 use crate::{BoxError, host::census::Census};
 
 /// The state of a module, in a form that can move between nodes.
@@ -105,6 +111,13 @@ pub trait Snapshot: Default + Send + Sync + 'static {
     /// several times a second, and must return at once.
     fn size(&self) -> u64 {
         0
+    }
+
+    /// Returns the form of a state that serde writes, so that the cluster can compare two versions.
+    #[doc(hidden)]
+    #[must_use]
+    fn schema() -> Option<StateSchema> {
+        None
     }
 }
 
@@ -227,7 +240,8 @@ impl<T> Deref for State<T> {
 /// ```
 ///
 /// The snapshot is taken under the lock, so it is the state at one moment. With `#[serde(default)]` on fields, a new
-/// version of the program reads what the old one wrote.
+/// version of the program reads what the old one wrote. After a rollback, the old one keeps the fields that it does not know.
+/// While it has such fields inside a map, an option or an enum, each [`write`](Self::write) encodes the state once.
 ///
 /// JSON has no NaN, no infinity, and only texts and numbers as keys of maps. While the state holds such a value, each snapshot
 /// fails, and names the field.
@@ -235,12 +249,21 @@ impl<T> Deref for State<T> {
 pub struct SerdeState<T> {
     content: RwLock<T>,
     retain: OnceLock<fn(&mut T, HashRange)>,
+    /// The fields that only another version knows. Lock `content` first.
+    unknown: Mutex<Option<Box<UnknownFields>>>,
+    /// Lets `unknown` follow the content. Set once a restore has found such fields.
+    follow: OnceLock<fn(&Self, &T)>,
 }
 
 impl<T> SerdeState<T> {
     /// Creates a state with this content.
     pub fn new(content: T) -> Self {
-        Self { content: RwLock::new(content), retain: OnceLock::new() }
+        Self {
+            content: RwLock::new(content),
+            retain: OnceLock::new(),
+            unknown: Mutex::new(None),
+            follow: OnceLock::new(),
+        }
     }
 
     /// Sets how a new shard drops the keys outside its range: see [`Snapshot::retain`]. Call this in the factory. Only the
@@ -256,7 +279,23 @@ impl<T> SerdeState<T> {
 
     /// Locks the content for writing. Do not hold the guard over an `.await`.
     pub fn write(&self) -> RwLockWriteGuard<'_, T> {
-        self.content.write().unwrap_or_else(PoisonError::into_inner)
+        let content = self.content.write().unwrap_or_else(PoisonError::into_inner);
+        // The guard is the standard library's, so a change is noticed only here, before the next one.
+        if let Some(follow) = self.follow.get() {
+            follow(self, &content);
+        }
+        content
+    }
+}
+
+impl<T: Serialize> SerdeState<T> {
+    fn encode(&self) -> Result<Vec<u8>, String> {
+        let content = self.read();
+        let text = json::encode(&*content)?;
+        match &*self.unknown.lock() {
+            Some(unknown) => unknown.merge(Format::Json, &text),
+            None => Ok(text),
+        }
     }
 }
 
@@ -265,14 +304,28 @@ where
     T: Default + Serialize + DeserializeOwned + Send + Sync + 'static,
 {
     async fn snapshot(&self, out: &mut SnapshotWriter) -> Result<(), BoxError> {
-        let text = json::encode(&*self.read())?;
+        let text = self.encode()?;
         Ok(out.write(text).await?)
     }
 
     async fn restore(&self, from: &mut SnapshotReader) -> Result<(), BoxError> {
         let text = from.rest().await?;
-        *self.write() = json::decode(&text)?;
+        let schema = schema::of::<T>();
+        let Decoded { state, unknown } = unknown_fields::decode::<T>(&schema, Format::Json, &text)?;
+        if from.is_sample {
+            unknown_fields::check_sample(&schema, Format::Json, &text, &state)?;
+        }
+        let mut content = self.write();
+        *content = state;
+        if unknown.is_some() {
+            self.follow.get_or_init(|| |this, content| UnknownFields::follow(&mut this.unknown.lock(), content));
+        }
+        *self.unknown.lock() = unknown;
         Ok(())
+    }
+
+    fn schema() -> Option<StateSchema> {
+        Some(schema::of::<T>())
     }
 
     fn retain(&self, range: HashRange) {
@@ -379,13 +432,15 @@ impl SnapshotWriter {
 pub struct SnapshotReader {
     from: mpsc::Receiver<Result<Bytes, SnapshotError>>,
     chunk: Bytes,
+    /// Whether another version of the program wrote the snapshot for this node's trial.
+    pub(crate) is_sample: bool,
 }
 
 impl SnapshotReader {
     /// Creates a reader, and the sender of its chunks.
     pub(crate) fn new() -> (mpsc::Sender<Result<Bytes, SnapshotError>>, Self) {
         let (to, from) = mpsc::channel(QUEUE);
-        (to, Self { from, chunk: Bytes::new() })
+        (to, Self { from, chunk: Bytes::new(), is_sample: false })
     }
 
     /// Creates a reader of a state that is in memory.
@@ -394,7 +449,7 @@ impl SnapshotReader {
         for chunk in state {
             to.try_send(Ok(chunk)).expect("there is room");
         }
-        Self { from, chunk: Bytes::new() }
+        Self { from, chunk: Bytes::new(), is_sample: false }
     }
 
     /// Returns the next chunk, whatever its size, or `None` at the end. Chunks do not match the pieces that were written.
@@ -591,6 +646,20 @@ mod tests {
         assert_eq!(*copy.read(), *state.read());
         let error = Hooks::restore(&copy, &mut SnapshotReader::of(vec![Bytes::from("no JSON")])).await.unwrap_err();
         assert!(error.to_string().contains("expected"), "{error}");
+    }
+
+    #[tokio::test]
+    async fn serde_state_keeps_unknown_fields_but_not_for_an_entry_that_was_made_again() {
+        #[derive(Serialize, serde::Deserialize)]
+        struct Cart {
+            items: u8,
+        }
+        let carts = State::new(SerdeState::<BTreeMap<String, Cart>>::default());
+        State::load(&carts, r#"{"ada":{"items":1,"coupon":5},"bob":{"items":1,"coupon":7}}"#).await.unwrap();
+        carts.write().get_mut("ada").unwrap().items = 2;
+        carts.write().remove("bob");
+        carts.write().insert("bob".to_owned(), Cart { items: 1 });
+        assert_eq!(State::save(&carts).await.unwrap(), r#"{"ada":{"items":2,"coupon":5},"bob":{"items":1}}"#);
     }
 
     #[tokio::test]

@@ -2,6 +2,8 @@
 
 use std::{any::TypeId, sync::Arc};
 
+use outpost_placement::StateSchema;
+
 use super::snapshot::{ErasedState, Snapshot};
 
 /// The parameters of a factory that are a state.
@@ -32,12 +34,18 @@ pub(crate) struct StateMaker {
     /// The type of each entity's state, if the state has entities.
     pub(super) entity_type: Option<TypeId>,
     pub(super) make: Arc<dyn Fn() -> ErasedState + Send + Sync>,
+    pub(super) schema: Arc<dyn Fn() -> Option<StateSchema> + Send + Sync>,
 }
 
 impl StateMaker {
     pub(crate) fn of<T: Snapshot>() -> Self {
         let make = Arc::new(|| ErasedState::of(Arc::new(T::default()), None));
-        Self { parameter: StateParameter::State, entity_type: None, make }
+        Self { parameter: StateParameter::State, entity_type: None, make, schema: Arc::new(T::schema) }
+    }
+
+    /// Returns the form of the state, if serde writes it.
+    pub(crate) fn schema(&self) -> Option<StateSchema> {
+        (self.schema)()
     }
 
     /// Runs the module's own code, which may panic.

@@ -30,7 +30,7 @@ use crate::{
     link::external::{Contract, Externals},
     machine::{Lag, Threads},
     migration::Runnable,
-    module::{Program, StartError, entities::StoreCatalog},
+    module::{Program, StartError, StateMaker, entities::StoreCatalog},
     security::{CallPolicy, ExternalTrust, FileFollower},
     server::{Facts, GrpcHealth, ModuleEntry, Reflection, Site},
     store::node_store::NodeStore,
@@ -171,7 +171,11 @@ fn declared(app: &App, facts: &Facts, reflection: &Reflection, max_message: usiz
             services: entry.services.clone(),
             interface: None,
             sharding: None,
+            schema: None,
         };
+        if declared.state.travels() {
+            declared.schema = module.states.first().and_then(StateMaker::schema).map(Arc::new);
+        }
         let descriptors = reflection.descriptors_of(&declared.services);
         if let Some(registration) = &module.sharding {
             let resolved = match module.kind {

@@ -311,6 +311,7 @@ impl Cluster {
                 state,
                 services: Vec::new(),
                 interface: None,
+                schema: None,
                 sharding: None,
             };
             (module(name), declared)

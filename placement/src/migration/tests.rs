@@ -53,6 +53,7 @@ impl World {
                 state: class,
                 services: Vec::new(),
                 interface: None,
+                schema: None,
                 sharding: Some(Sharding { count: 2, keys: Keys::default() }),
             };
             let record = Node {

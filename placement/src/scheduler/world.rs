@@ -26,7 +26,15 @@ pub fn node(name: &str) -> NodeId {
 
 pub fn declared(kind: Kind, stateful: bool) -> ModuleDeclaration {
     let state = if stateful { StateClass::Fixed } else { StateClass::None };
-    ModuleDeclaration { uses_store: false, kind, state, services: Vec::new(), interface: None, sharding: None }
+    ModuleDeclaration {
+        uses_store: false,
+        kind,
+        state,
+        services: Vec::new(),
+        interface: None,
+        schema: None,
+        sharding: None,
+    }
 }
 
 /// Returns the record of a node that has nothing special.

@@ -115,14 +115,22 @@ impl State {
         }
     }
 
-    /// Keeps the interfaces that a node brings, if it has compared them with all that the state has.
+    /// Keeps the interfaces that a node brings, if it has compared them and its schemas with all that the state has.
     fn learn_interfaces(&mut self, registration: &Registration) -> Result<(), Rejection> {
         let Registration { node, record, brings, compared, .. } = registration;
         let interfaces = || record.modules.values().filter_map(|declared| declared.interface.as_ref());
         let unknown: Vec<&String> = interfaces().filter(|digest| !self.interfaces.contains_key(*digest)).collect();
         let brought = unknown.iter().all(|digest| brings.contains_key(*digest));
-        if !brought || (*compared < self.interfaces_since && interfaces().next().is_some()) {
+        let is_comparable = record.modules.values().any(|it| it.interface.is_some() || it.schema.is_some());
+        if !brought || (*compared < self.interfaces_since && is_comparable) {
             return Err(Rejection::Uncompared { node: node.clone(), index: self.index });
+        }
+        let has_new_schema = record.modules.iter().any(|(module, own)| {
+            let mut theirs = self.programs().filter_map(|program| program.get(module));
+            own.schema.is_some() && !theirs.any(|declared| declared.schema == own.schema)
+        });
+        if has_new_schema {
+            self.interfaces_since = self.index;
         }
         for digest in unknown {
             let known = KnownInterface { since: self.index, interface: brings[digest].clone() };

@@ -30,6 +30,7 @@ impl World {
                 state: *state,
                 services: Vec::new(),
                 interface: None,
+                schema: None,
                 sharding: None,
             };
             (module(name), declared)

@@ -64,6 +64,7 @@ fn record(generation: u64, version: &str, descriptors: &[u8]) -> (Node, BTreeMap
     let declared = ModuleDeclaration {
         uses_store: false,
         sharding: None,
+        schema: None,
         kind: Kind::Exclusive,
         state: StateClass::None,
         services: vec!["a.S".to_owned()],

@@ -180,6 +180,7 @@ impl<T: EntityState> DurableMap<T> {
             return Err(Status::internal("a durable value can't have reminders; take `Entities`"));
         }
         *entity = Entity { key: cell.key.clone(), is_touched: false, ..changed };
+        entity.follow_change();
         self.0.write_through(&cell, &mut entity).boxed().await?;
         for send in frame.into_iter().flat_map(|frame| frame.after_turn) {
             send();

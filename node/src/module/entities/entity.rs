@@ -10,13 +10,20 @@ use super::{
     answers::Answers,
     reminder::{Reminder, SavedReminder},
 };
-use crate::{outbox::call::Call, store::entry::EntryId};
+use crate::{
+    module::{
+        format::Format,
+        unknown_fields::{Decoded, UnknownFields},
+    },
+    outbox::call::Call,
+    store::entry::EntryId,
+};
 
 /// The most reminders of an entity. Each change of the entity compares them all with the schedule.
 const MAX_REMINDERS: usize = 128;
 
 /// A type that can be the state of an entity. It moves between nodes as MessagePack. With `#[serde(default)]`, the next
-/// version of a program reads what this one wrote.
+/// version of a program reads what this one wrote. After a rollback, this one keeps the fields that it does not know.
 pub trait EntityState: Default + Serialize + DeserializeOwned + Send + Sync + 'static {}
 
 impl<T: Default + Serialize + DeserializeOwned + Send + Sync + 'static> EntityState for T {}
@@ -68,6 +75,8 @@ pub(super) struct RareParts {
     pub(super) sent: Vec<Call>,
     /// The entry that has made the current change, in the node's store.
     pub(super) taken: Option<EntryId>,
+    /// The fields of the state that only another version of the program knows.
+    pub(super) unknown: Option<Box<UnknownFields>>,
 }
 
 impl<T: Default> Entity<T> {
@@ -86,10 +95,12 @@ impl<T: Default> Entity<T> {
         std::mem::replace(self, Self::empty(self.key.clone(), false))
     }
 
-    /// Deletes the state and the reminders, from the store too.
+    /// Deletes the state and the reminders, from the store too. Unlike assigning `T::default()`, this also deletes the fields
+    /// that only another version of the program knows.
     pub fn delete(&mut self) {
         if let Some(rare) = &mut self.rare {
             rare.reminders.clear();
+            rare.unknown = None;
         }
         self.state = T::default();
         self.exists = false;
@@ -165,20 +176,46 @@ impl<T> Entity<T> {
         self.rare.as_ref().map(|rare| &rare.answers)
     }
 
-    pub(super) fn set_rare(&mut self, reminders: Vec<SavedReminder>, answers: Answers) {
-        self.rare = Some(Box::new(RareParts { reminders, answers, ..RareParts::default() }));
+    /// Fills the entity with what a store or a snapshot has of it.
+    pub(super) fn restore(&mut self, decoded: Decoded<T>, reminders: Vec<SavedReminder>, answers: Answers) {
+        self.state = decoded.state;
+        self.exists = true;
+        self.rare = Some(Box::new(RareParts { reminders, answers, unknown: decoded.unknown, ..RareParts::default() }));
         self.shrink();
+    }
+
+    pub(super) fn unknown(&self) -> Option<&UnknownFields> {
+        self.rare.as_ref()?.unknown.as_deref()
+    }
+
+    /// Adds the unknown fields to the encoded state.
+    pub(super) fn with_unknown(&self, format: Format, encoded: Vec<u8>) -> Result<Vec<u8>, String> {
+        match self.unknown() {
+            Some(unknown) => unknown.merge(format, &encoded),
+            None => Ok(encoded),
+        }
+    }
+
+    /// Lets the unknown fields follow a change of the state.
+    pub(super) fn follow_change(&mut self)
+    where
+        T: Serialize,
+    {
+        if let Some(rare) = &mut self.rare {
+            UnknownFields::follow(&mut rare.unknown, &self.state);
+        }
     }
 
     /// Frees the rare parts if they are empty.
     pub(super) fn shrink(&mut self) {
-        let is_unused = |rare: &RareParts| rare.sent.is_empty() && rare.taken.is_none();
+        let is_unused = |rare: &RareParts| rare.sent.is_empty() && rare.taken.is_none() && rare.unknown.is_none();
         self.rare.take_if(|rare| rare.reminders.is_empty() && rare.answers.is_empty() && is_unused(rare));
     }
 
     /// Returns about how many bytes the rare parts take.
     pub(super) fn rare_size(&self) -> usize {
-        self.reminders().iter().map(SavedReminder::size).sum::<usize>() + self.answers().map_or(0, Answers::size)
+        let reminders: usize = self.reminders().iter().map(SavedReminder::size).sum();
+        reminders + self.answers().map_or(0, Answers::size) + self.unknown().map_or(0, UnknownFields::size)
     }
 }
 

@@ -18,13 +18,13 @@ use tokio::{
 
 use super::{
     Entities, Entity, EntityState,
-    snapshot::encode,
     table::{Cell, Cells},
 };
 use crate::{
     BoxError,
     context::error::CallError,
     machine::probes::{self, Rule},
+    module::format::write_message_pack,
 };
 
 /// The longest time between two sweeps.
@@ -115,7 +115,7 @@ impl<T: EntityState> Entities<T> {
                 Ok(entity) if entity.exists || (entity.is_unsaved && self.store.is_some()) => {
                     encoded.clear();
                     // The next move or checkpoint reports a state that can't be written.
-                    let _ = encode(&entity.state, &mut encoded);
+                    let _ = write_message_pack(&entity.state, &mut encoded);
                     self.table.cells().measured(&cell, encoded.len() + entity.rare_size());
                 }
                 Ok(_empty) if self.table.cells().evict(&cell) => {}

@@ -9,11 +9,10 @@ use super::{
     Entities, Entity, EntityState, Versions,
     own_store::StoredEntity,
     reminder::{SavedReminders, wanted_from},
-    versions::Encoded,
 };
 use crate::{
     BoxError,
-    module::{Context, json},
+    module::{Context, format::Format, json, unknown_fields::Decoded},
     store::{
         batch::{Change, Row},
         engine::StoreError,
@@ -41,9 +40,9 @@ impl NodeRows {
         &self,
         key: &Key,
         versions: &Versions<T>,
-    ) -> Result<Option<StoredEntity<T>>, BoxError> {
+    ) -> Result<Option<StoredEntity<Decoded<T>>>, BoxError> {
         let Some(Row { version, state, reminders }) = self.0.load(key).await? else { return Ok(None) };
-        Ok(Some(StoredEntity { state: versions.read(version, Encoded::Json(&state))?, reminders, answers: Vec::new() }))
+        Ok(Some(StoredEntity { state: versions.read(version, Format::Json, &state)?, reminders, answers: Vec::new() }))
     }
 
     /// Returns all that the store must write for an entity. Takes the parts that only the store keeps, but for the calls
@@ -76,7 +75,7 @@ impl NodeRows {
 }
 
 fn row<T: EntityState>(entity: &Entity<T>, versions: &Versions<T>) -> Result<Row, String> {
-    let state = json::encode_checked(&entity.state)?;
+    let state = entity.with_unknown(Format::Json, json::encode_checked(&entity.state)?)?;
     let reminders = SavedReminders { reminders: entity.reminders().to_vec() }.encode_to_vec();
     match state.len() + reminders.len() {
         0..=MAX_ROW => Ok(Row { version: versions.current().into(), state, reminders }),

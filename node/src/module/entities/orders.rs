@@ -7,10 +7,11 @@ use outpost_proto::{admin::v1::StoredEntity, shard::Key};
 use prost::Message as _;
 use tokio::time::timeout;
 
-use super::{
-    Entities, Entity, EntityState, answers::Answers, node_rows::NodeRows, reminder::SavedReminders, versions::Encoded,
+use super::{Entities, Entity, EntityState, answers::Answers, node_rows::NodeRows, reminder::SavedReminders};
+use crate::{
+    host::census::{Action, Order, OrderError},
+    module::format::Format,
 };
-use crate::host::census::{Action, Order, OrderError};
 
 /// The most entities of one order that are written at a time.
 const PUT_AT_ONCE: usize = 64;
@@ -83,12 +84,11 @@ impl<T: EntityState> Entities<T> {
     fn entity_of(&self, stored: StoredEntity) -> Result<Entity<T>, String> {
         let key = Key::new(&stored.key);
         let failed = |error: String| format!("entity {key:?}: {error}");
-        let mut entity = Entity::empty(key.clone(), true);
+        let mut entity = Entity::<T>::empty(key.clone(), true);
         if let Some(state) = stored.state {
-            entity.state = self.table.versions.read(stored.version, Encoded::Json(state.as_bytes())).map_err(failed)?;
-            entity.exists = true;
+            let decoded = self.table.versions.read(stored.version, Format::Json, state.as_bytes()).map_err(failed)?;
             let reminders = SavedReminders::decode(&*stored.reminders).map_err(|error| failed(error.to_string()))?;
-            entity.set_rare(reminders.reminders, Answers::default());
+            entity.restore(decoded, reminders.reminders, Answers::default());
             NodeRows::change(&mut entity, &self.table.versions).map_err(failed)?;
         }
         Ok(entity)

@@ -13,7 +13,7 @@ use super::{
 };
 use crate::{
     BoxError,
-    module::{Needs, Parameter, StateParameter, Supply},
+    module::{Needs, Parameter, StateParameter, Supply, unknown_fields::Decoded},
 };
 
 /// Entities that wait for a database of the module's own. A parameter of the module's factory, in place of [`Entities`].
@@ -125,15 +125,20 @@ pub trait Store<T>: Send + Sync + 'static {
 
 /// A [`Store`] without its type.
 pub(super) trait ErasedStore<T>: Send + Sync {
-    fn load<'a>(&'a self, key: &'a Key) -> StoreFuture<'a, Option<StoredEntity<T>>>;
+    fn load<'a>(&'a self, key: &'a Key) -> StoreFuture<'a, Option<StoredEntity<Decoded<T>>>>;
     fn save<'a>(&'a self, entity: &'a Entity<T>) -> StoreFuture<'a, ()>;
     fn may_arrive_late(&self, error: &BoxError) -> bool;
     fn reminders(&self, range: HashRange) -> StoreFuture<'_, Vec<(Key, Vec<u8>)>>;
 }
 
 impl<T: EntityState, S: Store<T>> ErasedStore<T> for S {
-    fn load<'a>(&'a self, key: &'a Key) -> StoreFuture<'a, Option<StoredEntity<T>>> {
-        caught(async move { Store::load(self, key).await })
+    fn load<'a>(&'a self, key: &'a Key) -> StoreFuture<'a, Option<StoredEntity<Decoded<T>>>> {
+        caught(async move {
+            let Some(StoredEntity { state, reminders, answers }) = Store::load(self, key).await? else {
+                return Ok(None);
+            };
+            Ok(Some(StoredEntity { state: state.into(), reminders, answers }))
+        })
     }
 
     fn save<'a>(&'a self, entity: &'a Entity<T>) -> StoreFuture<'a, ()> {

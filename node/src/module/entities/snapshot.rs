@@ -14,7 +14,6 @@ use std::{sync::atomic::Ordering::Relaxed, time::Duration};
 use bytes::{Buf as _, Bytes};
 use outpost_proto::shard::{HashRange, Key};
 use prost::Message;
-use rmp_serde::Serializer;
 use tokio::{task::coop::consume_budget, time::timeout};
 
 use super::{
@@ -23,21 +22,19 @@ use super::{
     reminder::SavedReminder,
     store::may_be_unsaved,
     table::{Cells, Table},
-    versions::Encoded,
 };
 use crate::{
     BoxError,
-    module::{Snapshot, SnapshotReader, SnapshotWriter, json},
+    module::{
+        Snapshot, SnapshotReader, SnapshotWriter,
+        format::Format,
+        unknown_fields::{self, Decoded},
+    },
 };
 
 const MAGIC: &[u8; 8] = b"entity-1";
 /// The longest wait of a checkpoint for the writer of an entity.
 const MAX_WAIT: Duration = Duration::from_secs(10);
-
-/// Encodes a state as MessagePack, with the names of its fields. JSON would write a NaN that it can't read.
-pub(super) fn encode(state: &impl EntityState, out: &mut Vec<u8>) -> Result<(), rmp_serde::encode::Error> {
-    state.serialize(&mut Serializer::new(out).with_struct_map().with_human_readable())
-}
 
 /// All that a shard has of one key. A record replaces the earlier ones of its key.
 #[derive(Message)]
@@ -59,6 +56,10 @@ struct Record {
     /// Whether the state is in JSON, and not in MessagePack.
     #[prost(bool, tag = "7")]
     is_json: bool,
+    /// The fingerprint of the writer's schema, or 0 if the state has fields outside of it. A reader with the same fingerprint
+    /// need not look for unknown fields.
+    #[prost(fixed32, tag = "8")]
+    fingerprint: u32,
 }
 
 impl Record {
@@ -69,29 +70,41 @@ impl Record {
         Ok(framed)
     }
 
-    fn encoded(&self) -> Encoded<'_> {
-        if self.is_json { Encoded::Json(&self.state) } else { Encoded::MessagePack(&self.state) }
+    fn format(&self) -> Format {
+        if self.is_json { Format::Json } else { Format::MessagePack }
     }
 }
 
 impl<T: EntityState> Table<T> {
     /// Returns a record that has only a key and a state.
-    fn with_state(&self, key: Bytes, state: &T) -> Result<Record, BoxError> {
-        let is_json = self.is_cache();
-        let mut encoded = Vec::with_capacity(64);
-        if is_json {
-            encoded = json::encode(state)?;
+    fn with_state(&self, key: Bytes, entity: &Entity<T>) -> Result<Record, BoxError> {
+        let fingerprint = if entity.unknown().is_some() { 0 } else { self.versions.fingerprint() };
+        let version = self.versions.current();
+        let mut record = Record { key, version, is_json: self.is_cache(), fingerprint, ..Record::default() };
+        record.state = entity.with_unknown(record.format(), record.format().encode(&entity.state)?)?.into();
+        Ok(record)
+    }
+
+    fn decode(&self, record: &Record, is_sample: bool) -> Result<Decoded<T>, String> {
+        let format = record.format();
+        // The fingerprint does not cover opaque values, and the store must not lose a field of one.
+        let decoded = if format == Format::MessagePack && record.fingerprint == self.versions.fingerprint() {
+            format.decode::<T>(&record.state)?.into()
         } else {
-            encode(state, &mut encoded)?;
+            self.versions.read(record.version.into(), format, &record.state)?
+        };
+        if is_sample && record.version == self.versions.current() {
+            unknown_fields::check_sample(self.versions.schema(), format, &record.state, &decoded.state)?;
         }
-        Ok(Record { key, state: encoded.into(), version: self.versions.current(), is_json, ..Record::default() })
+        Ok(decoded)
     }
 
     /// Returns a new entity, which stands in a sample for those that only the store has. It shows a field that has changed its
     /// type, or is missing. Returns `None` if not even this version can read it.
     fn specimen(&self) -> Option<Record> {
-        let specimen = self.with_state(Bytes::from_static(b"(any new one)"), &T::default()).ok()?;
-        self.versions.read(specimen.version.into(), specimen.encoded()).is_ok().then_some(specimen)
+        let key = "(any new one)";
+        let specimen = self.with_state(key.into(), &Entity::new(key, T::default())).ok()?;
+        self.decode(&specimen, false).is_ok().then_some(specimen)
     }
 
     async fn write(&self, mut keys: Vec<Key>, out: &mut SnapshotWriter) -> Result<(), BoxError> {
@@ -124,15 +137,15 @@ impl<T: EntityState> Table<T> {
             }
         };
         if entity.exists {
-            record = self.with_state(record.key, &entity.state)?;
+            record = self.with_state(record.key, &entity)?;
         }
         let reminders = if entity.is_loaded { entity.reminders().to_vec() } else { self.schedule.of(key) };
         Ok(Record { is_unsaved: entity.is_unsaved, reminders, answers: entity.answers().cloned(), ..record })
     }
 
-    fn put(&self, record: Record) -> Result<(), String> {
+    fn put(&self, record: Record, is_sample: bool) -> Result<(), String> {
         let key = Key::new(&record.key);
-        let read = (!record.state.is_empty()).then(|| self.versions.read(record.version.into(), record.encoded()));
+        let read = (!record.state.is_empty()).then(|| self.decode(&record, is_sample));
         let remedy = "give new fields `#[serde(default)]`, or the state a new version";
         let read = read.transpose().map_err(|error| format!("can't read entity {key:?}: {error}; {remedy}"))?;
         let Record { state, is_unsaved, reminders, answers, .. } = record;
@@ -140,9 +153,7 @@ impl<T: EntityState> Table<T> {
         let mut entity = Entity::<T>::empty(key.clone(), true);
         entity.is_unsaved = is_unsaved;
         if let Some(read) = read {
-            entity.exists = true;
-            entity.state = read;
-            entity.set_rare(reminders, answers.unwrap_or_default());
+            entity.restore(read, reminders, answers.unwrap_or_default());
         }
         let size = state.len() + entity.rare_size();
         let mut cells = self.cells();
@@ -204,7 +215,7 @@ impl<T: EntityState> Snapshot for Table<T> {
         while let Some(mut length) = from.take(4).await? {
             let length = length.get_u32_le() as usize;
             let record = Record::decode(from.take(length).await?.ok_or("the state ends within an entity")?)?;
-            self.put(record)?;
+            self.put(record, from.is_sample)?;
             consume_budget().await;
         }
         Ok(())

@@ -29,6 +29,7 @@ use super::{
 use crate::{
     BoxError,
     context::{CallContext, error::CallError, panics::panic_text},
+    module::unknown_fields::Decoded,
     store::batch::Change,
 };
 
@@ -159,9 +160,7 @@ impl<T: EntityState> Entities<T> {
             let damaged = |error: prost::DecodeError| failed(Access::Decode, error.to_string());
             let reminders = SavedReminders::decode(&*stored.reminders).map_err(damaged)?.reminders;
             let answers = Answers::decode(&*stored.answers).map_err(damaged)?;
-            entity.set_rare(reminders, answers);
-            entity.state = stored.state;
-            entity.exists = true;
+            entity.restore(stored.state, reminders, answers);
         }
         entity.is_loaded = true;
         self.health.worked(key, Access::Load);
@@ -177,7 +176,7 @@ impl<T: EntityState> Entities<T> {
         self.read(store, key).await.is_ok()
     }
 
-    async fn read(&self, store: &Backing<T>, key: &Key) -> Result<Option<StoredEntity<T>>, String> {
+    async fn read(&self, store: &Backing<T>, key: &Key) -> Result<Option<StoredEntity<Decoded<T>>>, String> {
         let load = match store {
             Backing::Node(rows) => caught(rows.load(key, &self.table.versions)),
             Backing::Own(store) => store.load(key),

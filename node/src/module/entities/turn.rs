@@ -446,6 +446,9 @@ impl<T: EntityState> Turn<'_, T> {
             if !is_touched {
                 // A method that has failed without a change sends nothing.
                 rare.sent.clear();
+            } else if !std::thread::panicking() {
+                // The state's `Serialize` may panic too, and a second panic would abort the process.
+                entity.follow_change();
             }
         }
         if is_touched && entity.key != self.visit.cell.key {

@@ -1,44 +1,35 @@
 //! Defines [`Versions`]: the forms that a state has had, and how each becomes the next. Pure.
 
-use std::{fmt, sync::Arc};
+use std::{
+    fmt,
+    sync::{Arc, OnceLock},
+};
 
 use data_encoding::BASE64;
+use outpost_placement::StateSchema;
 use outpost_proto::shard::Key;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use serde_json::value::RawValue;
+use twox_hash::XxHash3_64;
 
-use crate::{BoxError, module::json};
+use crate::{
+    BoxError,
+    module::{
+        format::Format,
+        schema,
+        unknown_fields::{self, Decoded},
+    },
+};
 
-/// A state as it was written.
-#[derive(Debug, Clone, Copy)]
-pub(super) enum Encoded<'a> {
-    /// The form in the node's store.
-    Json(&'a [u8]),
-    /// The form in a snapshot.
-    MessagePack(&'a [u8]),
-}
-
-impl Encoded<'_> {
-    /// Reads the state, and ignores the fields that `T` lacks.
-    fn read<T: DeserializeOwned>(self) -> Result<T, String> {
-        match self {
-            Self::Json(text) => json::decode(text),
-            Self::MessagePack(bytes) => {
-                let mut reader = rmp_serde::Deserializer::from_read_ref(bytes).with_human_readable();
-                T::deserialize(&mut reader).map_err(|error| error.to_string())
-            }
-        }
-    }
-}
-
-type Reader<T> = Arc<dyn Fn(Encoded<'_>) -> Result<T, String> + Send + Sync>;
+type Reader<T> = Arc<dyn Fn(Format, &[u8]) -> Result<T, String> + Send + Sync>;
 
 /// The versions of an entity's state, whose present form is `T`. The argument of [`Module::versions`](crate::Module::versions).
 ///
 /// Each state is stored with the number of its version, which is 1 for a module that declares none. An older state is
 /// upgraded when it is loaded, and stored in its new form with its next change. A newer state is refused, and stays as it is.
 ///
-/// A new field with `#[serde(default)]` needs no new version. A field that goes, or that changes its name or its type, does.
+/// A field with `#[serde(default)]` can come or go without a new version: a program keeps the fields that it does not know. A
+/// field that changes its name or its type needs one. A new version can't be rolled back, so its rollout needs an override.
 ///
 /// ```
 /// use outpost::Versions;
@@ -68,13 +59,15 @@ pub struct Versions<T> {
     oldest: u32,
     /// A reader for each version before the present one, the oldest first.
     earlier: Vec<Reader<T>>,
+    /// The schema of `T`, and its fingerprint.
+    traced: Arc<OnceLock<(StateSchema, u32)>>,
 }
 
 impl<T: DeserializeOwned + 'static> Versions<T> {
     /// Begins with the oldest version that may still be stored, whose form is `T`.
     #[must_use]
     pub fn since(version: u32) -> Self {
-        Self { oldest: version, earlier: Vec::new() }
+        Self { oldest: version, earlier: Vec::new(), traced: Arc::default() }
     }
 
     /// Adds the next version. `upgrade` may run many times for one entity, so it must have no effect. A panic fails the calls
@@ -82,12 +75,13 @@ impl<T: DeserializeOwned + 'static> Versions<T> {
     #[must_use]
     pub fn then<N: 'static>(self, upgrade: impl Fn(T) -> N + Send + Sync + 'static) -> Versions<N> {
         let upgrade = Arc::new(upgrade);
-        let own: Reader<T> = Arc::new(|encoded: Encoded<'_>| encoded.read());
+        let own: Reader<T> = Arc::new(|format: Format, encoded: &[u8]| format.decode(encoded));
         let upgraded = |read: Reader<T>| -> Reader<N> {
             let upgrade = Arc::clone(&upgrade);
-            Arc::new(move |encoded: Encoded<'_>| read(encoded).map(&*upgrade))
+            Arc::new(move |format: Format, encoded: &[u8]| read(format, encoded).map(&*upgrade))
         };
-        Versions { oldest: self.oldest, earlier: self.earlier.into_iter().chain([own]).map(upgraded).collect() }
+        let earlier = self.earlier.into_iter().chain([own]).map(upgraded).collect();
+        Versions { oldest: self.oldest, earlier, traced: Arc::default() }
     }
 }
 
@@ -115,7 +109,7 @@ impl<T: Serialize + DeserializeOwned> Versions<T> {
         let read = |line: &str| -> Result<(Key, T), BoxError> {
             let Line { key, key_base64, version, state } = serde_json::from_str(line)?;
             let key = Key::new(&key.map_or_else(|| BASE64.decode(key_base64.as_bytes()), |key| Ok(key.into_bytes()))?);
-            let state = self.read(version, Encoded::Json(state.get().as_bytes()));
+            let state = self.read(version, Format::Json, state.get().as_bytes()).map(|decoded| decoded.state);
             Ok((key.clone(), state.map_err(|error| format!("can't read entity {key:?}: {error}"))?))
         };
         let numbered = (1..).zip(lines.lines()).filter(|(_, line)| !line.trim().is_empty());
@@ -125,33 +119,50 @@ impl<T: Serialize + DeserializeOwned> Versions<T> {
     }
 
     /// Reads a state of any version that this program knows. The error is for people.
-    pub(super) fn read(&self, version: i64, encoded: Encoded<'_>) -> Result<T, String> {
+    pub(super) fn read(&self, version: i64, format: Format, encoded: &[u8]) -> Result<Decoded<T>, String> {
         let oldest = i64::from(self.oldest);
         let current = i64::from(self.current());
-        match encoded {
+        match format {
             _ if version > current => Err(format!(
                 "its state has version {version}, and this program knows only up to {current}; run the newer program"
             )),
             _ if version < oldest => Err(format!(
                 "its state has version {version}, and this program begins with {oldest}; keep its upgrade in `Module::versions`"
             )),
-            _ if version < current => self.earlier[(version - oldest) as usize](encoded),
-            Encoded::Json(text) => json::decode_whole(text),
-            Encoded::MessagePack(_) => encoded.read(),
+            _ if version < current => self.earlier[(version - oldest) as usize](format, encoded).map(Decoded::from),
+            Format::Json => unknown_fields::decode_whole(self.schema(), encoded),
+            Format::MessagePack => unknown_fields::decode(self.schema(), format, encoded),
         }
+    }
+
+    pub(super) fn schema(&self) -> &StateSchema {
+        &self.traced().0
+    }
+
+    /// Returns a number that is not 0, and that two programs share if their states have the same version and form.
+    pub(super) fn fingerprint(&self) -> u32 {
+        self.traced().1
+    }
+
+    fn traced(&self) -> &(StateSchema, u32) {
+        self.traced.get_or_init(|| {
+            let schema = StateSchema { version: self.current(), ..schema::of::<T>() };
+            let fingerprint = XxHash3_64::oneshot(format!("{schema:?}").as_bytes()) as u32;
+            (schema, fingerprint.max(1))
+        })
     }
 }
 
 /// A state that has had only one form: version 1.
 impl<T> Default for Versions<T> {
     fn default() -> Self {
-        Self { oldest: 1, earlier: Vec::new() }
+        Self { oldest: 1, earlier: Vec::new(), traced: Arc::default() }
     }
 }
 
 impl<T> Clone for Versions<T> {
     fn clone(&self) -> Self {
-        Self { oldest: self.oldest, earlier: self.earlier.clone() }
+        Self { oldest: self.oldest, earlier: self.earlier.clone(), traced: Arc::clone(&self.traced) }
     }
 }
 
@@ -168,7 +179,7 @@ mod tests {
     #[test]
     fn each_known_version_is_upgraded_and_any_other_is_refused() {
         let versions = Versions::since(2).then(|flag: bool| u8::from(flag)).then(|count: u8| vec![count]);
-        let read = |version, text: &str| versions.read(version, Encoded::Json(text.as_bytes()));
+        let read = |version, text: &str| versions.read(version, Format::Json, text.as_bytes()).map(|it| it.state);
         assert_eq!([read(2, "true"), read(3, "7"), read(4, "[8]")], [Ok(vec![1]), Ok(vec![7]), Ok(vec![8])]);
         assert!(read(1, "[8]").unwrap_err().contains("begins with 2"));
         assert!(read(5, "[8]").unwrap_err().contains("only up to 4"));
