@@ -9,7 +9,7 @@ use std::{
 
 use comfy_table::{Table, presets};
 use outpost_proto::{compat, descriptors};
-use prost_reflect::{DescriptorPool, ServiceDescriptor};
+use prost_reflect::ServiceDescriptor;
 use protox::file::{ChainFileResolver, File, FileResolver, GoogleFileResolver, IncludeFileResolver};
 use serde_json::json;
 use tonic::metadata::MetadataMap;
@@ -26,7 +26,11 @@ use crate::{
 pub(crate) async fn run(args: &CompatArgs, out: &mut Output) -> Result<(), CliError> {
     let old = services(&args.old, &args.tls).await?;
     let new = services(&args.new, &args.tls).await?;
-    let found = compat::compare(&old.services, &new.services);
+    let mut found = compat::compare(&old.services, &new.services);
+    if new.reflected {
+        // The descriptors of a server arrive without the options of its methods.
+        found.retain(|difference| difference.rule != compat::Rule::SubscriberOpened);
+    }
     for (one, other) in [(&old, &new), (&new, &old)] {
         let listed = one.methods();
         let missing: Vec<String> = other.methods().difference(&listed).cloned().collect();
@@ -146,7 +150,8 @@ fn compiled(folder: &Path) -> Result<Vec<ServiceDescriptor>, CliError> {
     for file in &files {
         compiler.open_file(file).map_err(bad)?;
     }
-    let pool = descriptors::add(DescriptorPool::new(), compiler.file_descriptor_set().file);
+    // Only the encoded form has the options of the methods.
+    let pool = descriptors::decode(&compiler.encode_file_descriptor_set());
     Ok(pool.map_err(BadVersion::Proto)?.services().collect())
 }
 

@@ -17,6 +17,8 @@ use crate::state::Node;
 pub(crate) enum RolloutCheck {
     /// The two versions must be able to call each other.
     Api,
+    /// No saved call may wait for a retired method that goes.
+    Backlog,
     /// A service with state must stay in its module.
     Rename,
     /// A module whose state is in the store must stay durable.
@@ -31,6 +33,7 @@ impl RolloutCheck {
     fn name(self) -> &'static str {
         match self {
             Self::Api => "api",
+            Self::Backlog => "backlog",
             Self::Rename => "rename",
             Self::NotDurable => "not-durable",
             Self::Schema => "schema",

@@ -397,6 +397,7 @@ mod tests {
             services: Vec::new(),
             interface: None,
             schema: None,
+            retired_methods: Vec::new(),
             sharding: None,
         }
     }

@@ -193,6 +193,9 @@ pub struct ModuleDeclaration {
     /// The form of the state, if the state travels and serde writes it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub schema: Option<Arc<StateSchema>>,
+    /// The paths of the methods that the next release may remove.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub retired_methods: Vec<String>,
 }
 
 impl ModuleDeclaration {

@@ -5,7 +5,7 @@
 //! incompatible newer one has to wait until the other nodes are gone.
 
 use std::{
-    collections::{BTreeMap, HashMap},
+    collections::{BTreeMap, BTreeSet, HashMap},
     sync::{Mutex, MutexGuard, PoisonError},
 };
 
@@ -201,6 +201,49 @@ fn one_way_changes(state: &State, node: &NodeId, record: &Node) -> Vec<Incompati
         }
     }
     found
+}
+
+/// A retired method that a joining node no longer has. Saved calls may still wait for it.
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct RemovedMethod {
+    pub module: ModuleName,
+    pub path: String,
+    /// The override that gives those calls up.
+    pub allowed_by: Override,
+}
+
+/// Returns the methods that are retired in the versions which a joining node would replace, and that the node lacks.
+/// `interfaces` are the node's own.
+pub fn removed_methods(
+    state: &State,
+    node: &NodeId,
+    record: &Node,
+    interfaces: &BTreeMap<String, Interface>,
+) -> BTreeSet<RemovedMethod> {
+    let mut removed = BTreeSet::new();
+    // The first node of the rollout has checked, and nobody saves a call of a retired method.
+    if state.programs().any(|program| *program == record.modules) {
+        return removed;
+    }
+    let declared = state.nodes.values().flat_map(|known| known.modules.iter());
+    let modules: BTreeSet<_> =
+        declared.filter(|(_, it)| !it.retired_methods.is_empty()).map(|(name, _)| name).collect();
+    if modules.is_empty() {
+        return removed;
+    }
+    let mut own = BTreeSet::new();
+    for service in interfaces.values().flat_map(|interface| interface.services().unwrap_or_default()) {
+        own.extend(service.methods().map(|method| format!("/{}/{}", service.full_name(), method.name())));
+    }
+    for module in modules {
+        for before in predecessors(state, node, module, |_| false) {
+            for path in before.declared.retired_methods.iter().filter(|path| !own.contains(*path)) {
+                let allowed_by = Override::new(RolloutCheck::Backlog, module, &[path, before.version, &record.version]);
+                removed.insert(RemovedMethod { module: module.clone(), path: path.clone(), allowed_by });
+            }
+        }
+    }
+    removed
 }
 
 /// Returns the services that would have two states. A state belongs to the name of its module, so a renamed module would

@@ -6,6 +6,8 @@
 //!
 //! During an upgrade messages go both ways, so the check covers both directions. An addition is no difference, unless it is
 //! a required field. The new version must not use an addition before the old version has gone.
+//!
+//! A method may go once the old version has retired it: that version no longer calls it.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -35,8 +37,10 @@ pub struct Difference {
 pub enum Rule {
     /// The service is gone.
     ServiceRemoved,
-    /// The method is gone.
+    /// The method is gone, and was not retired.
     MethodRemoved,
+    /// The method no longer subscribes to its event, and no other option closes it to clients.
+    SubscriberOpened,
     /// The method's request or response has become a stream, or is a stream no more.
     MethodStreaming,
     /// The field is gone, and its number is not reserved.
@@ -60,6 +64,7 @@ impl fmt::Display for Rule {
         f.write_str(match self {
             Self::ServiceRemoved => "service-removed",
             Self::MethodRemoved => "method-removed",
+            Self::SubscriberOpened => "subscriber-opened",
             Self::MethodStreaming => "method-streaming",
             Self::FieldRemoved => "field-removed",
             Self::FieldNumber => "field-number",
@@ -85,10 +90,19 @@ pub fn compare(old: &[ServiceDescriptor], new: &[ServiceDescriptor]) -> Vec<Diff
     for service in old {
         match new.get(service.full_name()) {
             Some(new) => comparison.service(service, new),
+            None if service.methods().len() > 0 && service.methods().all(|method| has_option(&method, RETIRED)) => {}
             None => comparison.find(service.full_name(), Rule::ServiceRemoved, "the service is gone"),
         }
     }
     comparison.found.into_iter().collect()
+}
+
+const INTERNAL: &str = "outpost.v1.internal";
+const RETIRED: &str = "outpost.v1.retired";
+const SUBSCRIBE: &str = "outpost.v1.subscribe";
+
+fn has_option(method: &MethodDescriptor, name: &str) -> bool {
+    method.options().extensions().any(|(option, value)| option.full_name() == name && value.as_bool() == Some(true))
 }
 
 #[derive(Default)]
@@ -110,9 +124,17 @@ impl Comparison {
         for old in old.methods() {
             let path = format!("{}/{}", old.parent_service().full_name(), old.name());
             let Some(new) = methods.get(old.name()) else {
-                self.find(&path, Rule::MethodRemoved, "the method is gone");
+                if !has_option(&old, RETIRED) {
+                    let problem = "the method is gone; release it with `option (outpost.v1.retired) = true;` first";
+                    self.find(&path, Rule::MethodRemoved, problem);
+                }
                 continue;
             };
+            if has_option(&old, SUBSCRIBE) && ![SUBSCRIBE, RETIRED, INTERNAL].iter().any(|name| has_option(new, name)) {
+                let problem =
+                    "it was a subscriber, and clients could call it now; give it `option (outpost.v1.retired) = true;`";
+                self.find(&path, Rule::SubscriberOpened, problem);
+            }
             let kind = |method: &MethodDescriptor| match (method.is_client_streaming(), method.is_server_streaming()) {
                 (false, false) => "one message to one message",
                 (false, true) => "one message to a stream",
@@ -248,8 +270,6 @@ fn on_wire(kind: &Kind) -> WireEncoding {
 
 #[cfg(test)]
 mod tests {
-    use prost_reflect::DescriptorPool;
-
     use super::*;
 
     /// Compiles a `.proto` file, given without its first lines. Returns its services.
@@ -258,8 +278,9 @@ mod tests {
         let path = folder.path().join("a.proto");
         let syntax = if body.contains("required ") { "proto2" } else { "proto3" };
         std::fs::write(&path, format!("syntax = \"{syntax}\";\npackage a;\n{body}")).unwrap();
-        let set = protox::compile([&path], [folder.path()]).unwrap_or_else(|error| panic!("{error:?}"));
-        DescriptorPool::from_file_descriptor_set(set).unwrap().services().collect()
+        let mut compiler = protox::Compiler::new([folder.path(), "proto".as_ref()]).unwrap();
+        compiler.open_file(&path).unwrap_or_else(|error| panic!("{error:?}"));
+        compiler.descriptor_pool().services().collect()
     }
 
     /// Returns the incompatible changes, each as `what rule`.
@@ -332,6 +353,21 @@ mod tests {
         assert_eq!(found(one, "message M {} service T { rpc A(M) returns (M); }"), ["a.S service-removed"]);
         let streams = "message M {} service S { rpc A(M) returns (stream M); rpc B(stream M) returns (M); }";
         assert_eq!(found(one, streams), ["a.S/A method-streaming", "a.S/B method-streaming"]);
+    }
+
+    #[test]
+    fn method_goes_only_after_it_was_retired() {
+        let service = |option: &str| {
+            let method = format!("rpc On(M) returns (M) {{ option (outpost.v1.{option}) = true; }}");
+            format!("import 'outpost/v1/options.proto'; message M {{}} service S {{ {method} }}")
+        };
+        let plain = "message M {} service S { rpc On(M) returns (M); }";
+        let without = "service S {}";
+        assert_eq!(found(&service("subscribe"), without), ["a.S/On method-removed"]);
+        assert_eq!(found(&service("subscribe"), plain), ["a.S/On subscriber-opened"]);
+        assert_eq!(found(&service("subscribe"), &service("retired")), [""; 0]);
+        assert_eq!(found(&service("retired"), without), [""; 0]);
+        assert_eq!(found(&service("retired"), "service Other {}"), [""; 0]);
     }
 
     #[test]

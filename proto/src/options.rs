@@ -56,6 +56,8 @@ struct MethodOptions {
     internal: bool,
     #[prost(bool, tag = "52124")]
     subscribe: bool,
+    #[prost(bool, tag = "52125")]
+    retired: bool,
 }
 
 impl MethodOptions {
@@ -91,7 +93,7 @@ pub fn deliveries(descriptors: &[u8], service: &str) -> Result<HashMap<String, M
         // The answers of streams can't be kept. `outpost-build` refuses this option for them, but other compilers do not.
         let delivery =
             Some(options.declared_delivery()).filter(|it| unary || *it != Delivery::Dedupe).unwrap_or_default();
-        let internal = options.internal || options.subscribe;
+        let internal = options.internal || options.subscribe || options.retired;
         let single_request = !method.client_streaming;
         (format!("/{service}/{}", method.name), MethodDelivery { delivery, unary, single_request, internal })
     };
@@ -104,9 +106,19 @@ pub fn deliveries(descriptors: &[u8], service: &str) -> Result<HashMap<String, M
 /// It fails as [`deliveries`] does.
 pub fn subscriptions(descriptors: &[u8], service: &str) -> Result<Vec<(String, String)>, DecodeError> {
     let mut methods = methods(descriptors, service)?;
-    methods.retain(|method| method.options.as_ref().is_some_and(|options| options.subscribe));
+    methods.retain(|method| method.options.as_ref().is_some_and(|options| options.subscribe && !options.retired));
     let read = |it: Method| (it.input_type.trim_start_matches('.').to_owned(), format!("/{service}/{}", it.name));
     Ok(methods.into_iter().map(read).collect())
+}
+
+/// Returns the paths of a service's retired methods.
+///
+/// # Errors
+/// It fails as [`deliveries`] does.
+pub fn retired(descriptors: &[u8], service: &str) -> Result<Vec<String>, DecodeError> {
+    let mut methods = methods(descriptors, service)?;
+    methods.retain(|method| method.options.as_ref().is_some_and(|options| options.retired));
+    Ok(methods.into_iter().map(|method| format!("/{service}/{}", method.name)).collect())
 }
 
 fn methods(descriptors: &[u8], service: &str) -> Result<Vec<Method>, DecodeError> {

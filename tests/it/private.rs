@@ -122,7 +122,7 @@ async fn declaration_that_could_expose_a_method_by_accident_fails_the_start() {
     let counter = Module::worker("counter", async |_: Entities<i64>| Ok::<_, BoxError>(()));
     let cases = [
         (journal().public(), "`post.v1.Journal/OnNote` subscribes to `post.v1.Note`; replace `.public()` with"),
-        (journal().public_methods(["OnNote"]), "`OnNote` is internal or subscribes to an event"),
+        (journal().public_methods(["OnNote"]), "`OnNote` is internal, retired or a subscriber"),
         (counter.public(), "could call the methods of their reminders"),
         (journal().public_methods(["Hlod"]), "no method `Hlod`; its methods are post.v1.Journal/Hold, "),
         (journal().public_methods(["Sink/Hold"]), "no method `Sink/Hold`"),

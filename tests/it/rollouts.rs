@@ -1,6 +1,9 @@
 //! A version that can't read the state of the running one is not ready, before any state moves to it. A version that is not
 //! durable gets no state that is in the store.
 
+mod program;
+mod retirement;
+
 use std::{
     collections::BTreeMap,
     sync::{

@@ -26,6 +26,7 @@ pub mod postgres;
 pub mod processes;
 pub mod proxy;
 pub mod resources;
+pub mod rollout;
 pub mod scrape;
 pub mod service;
 pub mod store;

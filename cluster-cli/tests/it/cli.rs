@@ -297,6 +297,22 @@ async fn check_compat_reports_wire_incompatibility() {
 }
 
 #[tokio::test]
+async fn check_compat_lets_a_retired_method_go() {
+    let version = |methods: &str| {
+        let folder = tempfile::tempdir().unwrap();
+        let text =
+            format!("syntax = 'proto3'; import 'outpost/v1/options.proto'; message M {{}} service S {{ {methods} }}");
+        std::fs::write(folder.path().join("a.proto"), text).unwrap();
+        folder
+    };
+    let old = version("rpc On(M) returns (M) { option (outpost.v1.retired) = true; }");
+    let new = version("");
+    let command = ["check-compat", old.path().to_str().unwrap(), new.path().to_str().unwrap()];
+    let said = ran(outpost(&command).spawn().unwrap()).await.ok();
+    assert!(said.starts_with("compatible: "), "{said}");
+}
+
+#[tokio::test]
 async fn check_compat_refuses_an_invalid_version_source() {
     let folder = tempfile::tempdir().unwrap();
     let path = |name: &str| folder.path().join(name).display().to_string();

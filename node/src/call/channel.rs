@@ -44,8 +44,8 @@ use crate::{
 pub struct Channel {
     table: Arc<Table>,
     from: Option<Arc<DeclaredCalls>>,
-    /// Whether its calls wait only for a moment for a module that no node serves.
-    is_impatient: bool,
+    /// Whether it makes saved calls. The program that saved one has checked its dependencies, and this one may have others.
+    is_for_saved_calls: bool,
 }
 
 /// A module, and the dependencies that it declares.
@@ -57,7 +57,7 @@ pub(crate) struct DeclaredCalls {
 
 impl Channel {
     pub(crate) fn new(table: Arc<Table>) -> Self {
-        Self { table, from: None, is_impatient: false }
+        Self { table, from: None, is_for_saved_calls: false }
     }
 
     /// Returns the channel of a module.
@@ -65,9 +65,10 @@ impl Channel {
         Self { from: Some(from), ..Self::new(table) }
     }
 
-    /// Returns a channel for calls that can wait elsewhere.
-    pub(crate) fn impatient(self) -> Self {
-        Self { is_impatient: true, ..self }
+    /// Returns the channel of an outbox. Its calls can wait in the store, and need no declared dependency. The operator's
+    /// policy still applies to them.
+    pub(crate) fn for_saved_calls(self) -> Self {
+        Self { is_for_saved_calls: true, ..self }
     }
 
     /// Checks whether the program has a method, and the channel's owner may call it.
@@ -85,7 +86,7 @@ impl Channel {
             };
             self.may_call(slot, path).map(|()| Arc::clone(slot)).map_err(Status::from).inspect_err(count)
         });
-        let is_impatient = self.is_impatient;
+        let is_impatient = self.is_for_saved_calls;
         match found {
             Ok(slot) => Box::pin(async move {
                 let call =
@@ -100,7 +101,7 @@ impl Channel {
     fn may_call(&self, slot: &Slot, path: &str) -> Result<(), CallError> {
         let Some(from) = self.from.as_ref().filter(|_| !slot.is_built_in()) else { return Ok(()) };
         let module = slot.facts();
-        if from.module != *slot.module() && !from.calls.contains(slot.module()) {
+        if !self.is_for_saved_calls && from.module != *slot.module() && !from.calls.contains(slot.module()) {
             module.callers.undeclared(&from.module, &module.name, path)?;
         }
         Ok(module.callers.admits_module(&from.module, &module.name, path)?)

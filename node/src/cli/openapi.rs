@@ -13,17 +13,14 @@ use crate::{config::Settings, context::descriptors, module::program::Program, no
 pub(super) fn run(app: &App, program: &Program, settings: &Settings) -> Result<ExitCode, String> {
     let warn = |problem: &str| eprintln!("{}: warning: {problem}", app.name);
     let open = check::client_methods(app, program, settings)?;
-    let given: Vec<_> = app.modules.iter().flat_map(|module| module.descriptors.iter().copied()).collect();
     let mut known = BTreeMap::new();
-    for service in app
-        .modules
-        .iter()
-        .filter(|module| module.mount.is_none() && open.contains_key(module.name.as_str()))
-        .flat_map(|module| &module.services)
+    for module in app.modules.iter().filter(|module| module.mount.is_none() && open.contains_key(module.name.as_str()))
     {
-        match descriptors::given_for(service, &given).or_else(|| descriptors::of(service)) {
-            Some(set) => drop(known.insert(service.clone(), set)),
-            None => warn(&format!("`{service}` is left out; give its module `.descriptors(..)`")),
+        for service in &module.services {
+            match module.descriptors_of(service) {
+                Some(set) => drop(known.insert(service.clone(), set)),
+                None => warn(&format!("`{service}` is left out; give its module `.descriptors(..)`")),
+            }
         }
     }
     let api = Api::new(&known, outpost_proto::descriptors::decode);

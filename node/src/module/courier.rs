@@ -40,7 +40,7 @@ const SURVEY_INTERVAL: Duration = Duration::from_secs(5);
 /// The facts of a module's outbox, which all its instances on a node share.
 #[derive(Debug)]
 pub(crate) struct OutboxTerms {
-    /// The module that sends, with all modules that it may send to.
+    /// The module that sends.
     pub(crate) sender: Arc<DeclaredCalls>,
     /// The module that delivers. It is another one if the sender has tables of its own.
     pub(crate) courier: ModuleName,
@@ -103,7 +103,7 @@ impl Courier {
         channel: Channel,
         written: Broadcast<Written>,
     ) -> Arc<Self> {
-        let sender = Arc::new(Sender::new(context, rows, terms, channel.impatient()));
+        let sender = Arc::new(Sender::new(context, rows, terms, channel.for_saved_calls()));
         let courier = Arc::new(Self { sender, written });
         let supervised = Arc::clone(&courier);
         courier.context().supervise("outbox", Restart::Always, move || Arc::clone(&supervised).run().boxed());

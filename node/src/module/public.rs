@@ -45,7 +45,7 @@ impl Module {
     /// A name is spelled as in the `.proto` file: `Get`. If several services of the module have that method, write `Counter/Get` or
     /// `app.v1.Counter/Get`.
     ///
-    /// The start fails if a name matches no method or several, or if the method is internal or subscribes to an event.
+    /// The start fails if a name matches no method or several, or if the method is internal, retired or a subscriber.
     ///
     /// ```
     /// # use outpost_docs::counter;
@@ -143,7 +143,7 @@ impl Module {
             };
             if is_named && let Some(found) = methods.get(&path) {
                 if found.internal {
-                    return Err(format!("`{name}` is internal or subscribes to an event, so it can't be public"));
+                    return Err(format!("`{name}` is internal, retired or a subscriber, so it can't be public"));
                 }
                 matches.push(path);
             }
@@ -161,7 +161,8 @@ impl Module {
         deliveries(self.descriptors_of(service)?, service).ok()
     }
 
-    fn descriptors_of(&self, service: &str) -> Option<&'static [u8]> {
+    /// Returns the encoded descriptors of one of the module's services, if they are known.
+    pub(crate) fn descriptors_of(&self, service: &str) -> Option<&'static [u8]> {
         descriptors::given_for(service, &self.descriptors).or_else(|| descriptors::of(service))
     }
 }

@@ -9,7 +9,7 @@ use std::{
 };
 
 use outpost_placement::{Interface, Kind, ModuleDeclaration, Notice};
-use outpost_proto::{admin::v1::DescribeResponse, id::ModuleName};
+use outpost_proto::{admin::v1::DescribeResponse, id::ModuleName, options};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, Semaphore, mpsc};
 use tonic_health::server::HealthReporter;
@@ -172,11 +172,16 @@ fn declared(app: &App, facts: &Facts, reflection: &Reflection, max_message: usiz
             interface: None,
             sharding: None,
             schema: None,
+            retired_methods: Vec::new(),
         };
         if declared.state.travels() {
             declared.schema = module.states.first().and_then(StateMaker::schema).map(Arc::new);
         }
         let descriptors = reflection.descriptors_of(&declared.services);
+        for (service, set) in &descriptors {
+            // Descriptors that can't be read fail the start below.
+            declared.retired_methods.extend(options::retired(set, service).unwrap_or_default());
+        }
         if let Some(registration) = &module.sharding {
             let resolved = match module.kind {
                 Kind::Exclusive => registration.resolve(&declared.services, &descriptors),

@@ -248,6 +248,7 @@ impl<'a> Startup<'a> {
             settings: self.settings,
             declaration: self.modules.declaration.clone(),
             store: self.runtimes.workers.around(self.storage.reach()).await,
+            database: self.storage.store.as_ref().map(|store| Arc::clone(&store.database)),
             credentials: self.credentials.clone(),
             table: Arc::clone(&self.modules.table),
             facts: self.facts(),

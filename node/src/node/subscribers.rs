@@ -2,13 +2,12 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use outpost_proto::{admin::v1::Subscriber, id::ModuleName, options};
+use outpost_proto::{admin::v1::Subscriber, options};
 
 use super::app::App;
 use crate::{
     call::channel::DeclaredCalls,
     config::OutboxSettings,
-    context::descriptors,
     module::{Module, OutboxTerms, Program},
     store::dialect::Dialect,
 };
@@ -18,10 +17,9 @@ fn all(app: &App) -> Vec<Subscriber> {
     let mut found = Vec::new();
     for module in &app.modules {
         for service in &module.services {
-            let mut sets = descriptors::of(service).into_iter().chain(module.descriptors.iter().copied());
+            let set = module.descriptors_of(service);
             // The start reports descriptors that can't be read.
-            let subscriptions =
-                sets.find_map(|set| options::subscriptions(set, service).ok().filter(|it| !it.is_empty()));
+            let subscriptions = set.and_then(|set| options::subscriptions(set, service).ok());
             let subscriber = |(event, method)| Subscriber { event, module: module.name.clone(), method };
             found.extend(subscriptions.into_iter().flatten().map(subscriber));
         }
@@ -68,15 +66,13 @@ pub(super) fn terms(
     if !sender.has_outbox() {
         return None;
     }
-    let mut calls = program.calls[name].clone();
     let mut subscribers: BTreeMap<String, Vec<String>> = BTreeMap::new();
-    for Subscriber { event, module, method } in of(sender, app) {
-        calls.extend(ModuleName::parse(&module));
+    for Subscriber { event, method, .. } in of(sender, app) {
         subscribers.entry(event).or_default().push(method);
     }
     let courier = app.modules.iter().find(|module| module.delivers_for.as_ref() == Some(&sender.name));
     Some(Arc::new(OutboxTerms {
-        sender: Arc::new(DeclaredCalls { module: name.clone(), calls }),
+        sender: Arc::new(DeclaredCalls { module: name.clone(), calls: program.calls[name].clone() }),
         courier: named(&courier.unwrap_or(sender).name)?.1.clone(),
         subscribers,
         dialect,

@@ -312,6 +312,7 @@ impl Cluster {
                 services: Vec::new(),
                 interface: None,
                 schema: None,
+                retired_methods: Vec::new(),
                 sharding: None,
             };
             (module(name), declared)

@@ -54,6 +54,7 @@ impl World {
                 services: Vec::new(),
                 interface: None,
                 schema: None,
+                retired_methods: Vec::new(),
                 sharding: Some(Sharding { count: 2, keys: Keys::default() }),
             };
             let record = Node {

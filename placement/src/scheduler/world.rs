@@ -33,6 +33,7 @@ pub fn declared(kind: Kind, stateful: bool) -> ModuleDeclaration {
         services: Vec::new(),
         interface: None,
         schema: None,
+        retired_methods: Vec::new(),
         sharding: None,
     }
 }

@@ -31,6 +31,7 @@ impl World {
                 services: Vec::new(),
                 interface: None,
                 schema: None,
+                retired_methods: Vec::new(),
                 sharding: None,
             };
             (module(name), declared)

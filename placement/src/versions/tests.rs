@@ -65,6 +65,7 @@ fn record(generation: u64, version: &str, descriptors: &[u8]) -> (Node, BTreeMap
         uses_store: false,
         sharding: None,
         schema: None,
+        retired_methods: Vec::new(),
         kind: Kind::Exclusive,
         state: StateClass::None,
         services: vec!["a.S".to_owned()],

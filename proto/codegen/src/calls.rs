@@ -8,8 +8,8 @@ use crate::handle::{Method, key_of};
 /// Returns the items for the server's module.
 pub(crate) fn items(service_trait: &Ident, methods: &[Method]) -> Vec<Item> {
     let call = format_ident!("{service_trait}Call");
-    // Nobody would get the answer of a method that only reads.
-    let methods = methods.iter().filter(|method| method.is_unary() && !method.options.reads);
+    // Nobody would get the answer of a method that only reads. A call of a retired method might outlast the method.
+    let methods = methods.iter().filter(|method| method.is_unary() && !method.options.reads && !method.options.retired);
     let constructors = methods.map(|Method { ident, path, request, options, .. }| {
         let key = match options.key.as_slice() {
             [] => quote!(::std::option::Option::None::<&str>),

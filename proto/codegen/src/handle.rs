@@ -277,9 +277,9 @@ impl Method {
         Self {
             ident: function.sig.ident.clone(),
             path,
+            deprecated: proto.options.deprecated() || options.retired,
             options,
             docs: documentation(&function.attrs),
-            deprecated: proto.options.deprecated(),
             request: if proto.client_streaming { argument(&request) } else { request },
             response: match stream_item {
                 Some(item) => item,

@@ -15,6 +15,7 @@ const SOURCE: &str = include_str!("../options.proto");
 
 const DELIVERY: &str = "outpost.v1.delivery";
 const RESUME: &str = "outpost.v1.resume";
+const RETIRED: &str = "outpost.v1.retired";
 const SUBSCRIBE: &str = "outpost.v1.subscribe";
 
 /// Resolves the import of the options file without a folder that contains it.
@@ -43,6 +44,8 @@ pub(crate) struct MethodOptions {
     pub(crate) entity: bool,
     /// Whether the method only reads its entity.
     pub(crate) reads: bool,
+    /// Whether the next release may remove the method.
+    pub(crate) retired: bool,
 }
 
 /// The fields with which a handle requests the rest of a stream.
@@ -97,6 +100,7 @@ pub(crate) fn read(pool: &DescriptorPool) -> Result<Options, Vec<Fault>> {
             }),
             entity,
             reads: entity && level == Some(prost_types::method_options::IdempotencyLevel::NoSideEffects),
+            retired: routing::option(&method.options(), RETIRED) == Some(Value::Bool(true)),
             dedupe: delivery == "DEDUPE",
             resume: resume(&method).unwrap_or_else(|problem| {
                 faults.push(fault(pool, &method, RESUME, problem));

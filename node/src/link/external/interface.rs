@@ -49,6 +49,8 @@ pub(super) async fn compare(ours: &BTreeMap<String, &[u8]>, subchannel: &Arc<Sub
         let ours = descriptors::decode(set)?.get_service_by_name(service);
         differences.extend(compat::compare(ours.as_slice(), theirs.as_slice()));
     }
+    // Server reflection does not tell the options of a method.
+    differences.retain(|difference| difference.rule != Rule::SubscriberOpened);
     let breaks = |rule| !matches!(rule, Rule::MethodRemoved | Rule::FieldRemoved | Rule::EnumValueRemoved);
     let worst = differences.iter().max_by_key(|it| (breaks(it.rule), it.rule == Rule::MethodRemoved));
     Ok(Fit {

@@ -11,8 +11,9 @@ use std::{
 
 use futures_util::FutureExt as _;
 use outpost_placement::{
-    Command, Incompatibility, Interface, Limits, ModuleDeclaration, Node as Record, Registration, Rejection,
+    Command, Incompatibility, Interface, Limits, ModuleDeclaration, Node as Record, Registration, Rejection, State,
     StoreReach, Versions,
+    versions::{RemovedMethod, removed_methods},
 };
 use outpost_proto::{
     cluster::v1::handoff_server::HandoffServer,
@@ -43,6 +44,7 @@ use crate::{
     node::credentials::Credentials,
     security::Acceptor,
     server::{Facts, Front, Intake, MuxServer, Server, View, reports, seats},
+    store::database::Database,
     topics::{feed, hub::Hub},
 };
 
@@ -69,6 +71,8 @@ pub(crate) struct Applicant<'a> {
     pub(crate) declaration: Declaration,
     /// The store that the node reaches, if its program needs one.
     pub(crate) store: Option<StoreReach>,
+    /// The database of that store.
+    pub(crate) database: Option<Arc<Database>>,
     pub(crate) credentials: Credentials,
     pub(crate) table: Arc<Table>,
     pub(crate) facts: Arc<Facts>,
@@ -337,7 +341,8 @@ impl Applicant<'_> {
                 tracing::warn!(index = current, "still waiting for this entry of the placement log");
                 continue;
             };
-            let found = versions.incompatibilities(&state, &registration.node, &registration.record, interfaces);
+            let mut found = versions.incompatibilities(&state, &registration.node, &registration.record, interfaces);
+            found.extend(self.stranded_calls(&state, registration).await);
             let overrides = &registration.record.overrides;
             let (allowed, refused): (Vec<_>, Vec<_>) =
                 found.into_iter().partition(|it| overrides.contains(&it.allowed_by));
@@ -377,6 +382,25 @@ impl Applicant<'_> {
             sleep(pause).await;
             pause = (pause * 2).min(Duration::from_secs(2));
         }
+    }
+
+    /// Returns the retired methods that this version removes while saved calls wait for them.
+    async fn stranded_calls(&self, state: &State, registration: &Registration) -> Vec<Incompatibility> {
+        let Some(database) = &self.database else { return Vec::new() };
+        let removed = removed_methods(state, &registration.node, &registration.record, &self.declaration.interfaces);
+        let mut found = Vec::new();
+        for RemovedMethod { module, path, allowed_by } in removed {
+            let problem = match self.runtimes.workers.around(database.senders_of(&path)).await.as_deref() {
+                Ok([]) => continue,
+                Ok([(sender, count), ..]) => format!(
+                    "{module}: {count} saved calls of `{sender}` wait for {path}, which this version removes; wait until \
+                     `outpost topics` shows none"
+                ),
+                Err(error) => format!("{module}: can't check that no saved call waits for {path}: {error}"),
+            };
+            found.push(Incompatibility { problem, allowed_by });
+        }
+        found
     }
 
     /// Starts the tasks that renew the lease, and that end it in time.

@@ -1,0 +1,257 @@
+//! A program whose releases differ in one thing each, and a cluster that rolls them out.
+
+use std::{
+    collections::BTreeSet,
+    marker::PhantomData,
+    path::Path,
+    sync::{
+        Arc, Mutex,
+        atomic::{AtomicBool, AtomicU64, Ordering::SeqCst},
+    },
+};
+
+use outpost::{App, BoxError, Context, Cron, Durable, Entities, Entity, EntityState, Module, Shards, Topic};
+use outpost_proto::admin::v1::TreeRequest;
+use outpost_testkit::{Setup, TestCluster, until};
+use outpost_tests::rollout::{
+    Added, Step, Total,
+    account_server::{AccountServer, KeyedAccount},
+    audit_server::{Audit, AuditServer},
+    extra_server::{Extra, ExtraServer},
+};
+use serde::{Deserialize, Serialize};
+use tonic::{Request, Response, Status};
+
+/// The form of a method in a release.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(super) enum Method {
+    #[default]
+    Absent,
+    Plain,
+    Subscribed,
+    Retired,
+}
+
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct Release {
+    /// The major version.
+    pub(super) number: u32,
+    /// Whether the accounts are in memory, and so move with their shards.
+    pub(super) is_in_memory: bool,
+    pub(super) has_label: bool,
+    pub(super) peek: Method,
+    pub(super) on_added: Method,
+    pub(super) has_job: bool,
+    pub(super) has_extra: bool,
+}
+
+/// The facts that a test shares with all nodes.
+#[derive(Default)]
+pub(super) struct Shared {
+    /// The release with which nodes start.
+    pub(super) release: Mutex<Release>,
+    /// The key and the count of each event that the subscriber has taken.
+    pub(super) audited: Mutex<BTreeSet<(String, u64)>>,
+    pub(super) is_audit_failing: AtomicBool,
+    pub(super) job_runs: AtomicU64,
+}
+
+trait Balance: EntityState {
+    fn add(&mut self, label: String);
+    fn total(&self) -> Total;
+}
+
+#[derive(Default, Serialize, Deserialize)]
+struct Plain {
+    count: u64,
+}
+
+impl Balance for Plain {
+    fn add(&mut self, _: String) {
+        self.count += 1;
+    }
+
+    fn total(&self) -> Total {
+        Total { count: self.count, label: String::new() }
+    }
+}
+
+#[derive(Default, Serialize, Deserialize)]
+struct Labelled {
+    count: u64,
+    #[serde(default)]
+    label: String,
+}
+
+impl Balance for Labelled {
+    fn add(&mut self, label: String) {
+        self.count += 1;
+        self.label.push_str(&label);
+    }
+
+    fn total(&self) -> Total {
+        Total { count: self.count, label: self.label.clone() }
+    }
+}
+
+struct Accounts<T> {
+    /// Only durable accounts can publish.
+    added: Option<Topic<Added>>,
+    peek: Method,
+    state: PhantomData<T>,
+}
+
+impl<T: Balance> KeyedAccount for Accounts<T> {
+    type State = T;
+
+    async fn add(&self, account: &mut Entity<T>, step: Step) -> Result<Total, Status> {
+        let event = Added { key: step.key, count: account.total().count + 1 };
+        if let Some(added) = &self.added {
+            added.publish(account, &event)?;
+        }
+        account.add(step.label);
+        Ok(account.total())
+    }
+
+    async fn get(&self, account: &Entity<T>, _: Step) -> Result<Total, Status> {
+        Ok(account.total())
+    }
+
+    async fn peek(&self, account: &mut Entity<T>, _: Step) -> Result<Total, Status> {
+        check_presence(self.peek)?;
+        Ok(account.total())
+    }
+}
+
+/// All releases share one generated server, so a method has to play absent.
+fn check_presence(method: Method) -> Result<(), Status> {
+    if method == Method::Absent { Err(Status::unimplemented("this release lacks the method")) } else { Ok(()) }
+}
+
+fn accounts<T: Balance>(release: Release) -> Module {
+    let serve = move |accounts: Entities<T>, added| {
+        let methods = Accounts { added, peek: release.peek, state: PhantomData::<T> };
+        std::future::ready(Ok::<_, BoxError>(AccountServer::new(accounts.serve(methods))))
+    };
+    let module = match release.is_in_memory {
+        true => Module::new("accounts", move |accounts: Entities<T>| serve(accounts, None)),
+        false => {
+            Module::new("accounts", move |accounts: Entities<T>, added: Topic<Added>| serve(accounts, Some(added)))
+                .durable()
+        }
+    };
+    module.sharded(Shards::new(4))
+}
+
+struct Auditor {
+    shared: Arc<Shared>,
+    on_added: Method,
+}
+
+#[tonic::async_trait]
+impl Audit for Auditor {
+    async fn ping(&self, _: Request<Step>) -> Result<Response<Total>, Status> {
+        Ok(Response::new(Total::default()))
+    }
+
+    async fn on_added(&self, request: Request<Added>) -> Result<Response<Total>, Status> {
+        check_presence(self.on_added)?;
+        if self.shared.is_audit_failing.load(SeqCst) {
+            return Err(Status::internal("the test has asked for this"));
+        }
+        let Added { key, count } = request.into_inner();
+        self.shared.audited.lock().unwrap().insert((key, count));
+        Ok(Response::new(Total::default()))
+    }
+}
+
+fn audit(release: Release, shared: &Arc<Shared>) -> Module {
+    let shared = Arc::clone(shared);
+    let new = move |ctx: Context| {
+        if release.has_job {
+            let shared = Arc::clone(&shared);
+            ctx.cron("report", Cron::new("0 0 1 1 *", "UTC").unwrap(), move || {
+                shared.job_runs.fetch_add(1, SeqCst);
+                std::future::ready(Ok(()))
+            });
+        }
+        let auditor = Auditor { shared: Arc::clone(&shared), on_added: release.on_added };
+        std::future::ready(Ok::<_, BoxError>(AuditServer::new(auditor)))
+    };
+    Module::new("audit", new).stateless().public_methods(["Ping"])
+}
+
+struct Counter(Durable<u64>);
+
+#[tonic::async_trait]
+impl Extra for Counter {
+    async fn count(&self, _: Request<Step>) -> Result<Response<Total>, Status> {
+        let count = self.0.change(|count| std::mem::replace(count, *count + 1) + 1).await?;
+        Ok(Response::new(Total { count, label: String::new() }))
+    }
+}
+
+/// Compiles the services as a release declares them.
+fn descriptors(release: Release) -> &'static [u8] {
+    let mut text = String::new();
+    for line in include_str!("../../proto/rollout/v1/rollout.proto").lines() {
+        let (signature, method) = match line.split_once(" returns (Total)") {
+            Some((signature, _)) if signature.contains("Peek") => (signature, release.peek),
+            Some((signature, _)) if signature.contains("OnAdded") => (signature, release.on_added),
+            _ => {
+                text += &format!("{line}\n");
+                continue;
+            }
+        };
+        let options = match method {
+            Method::Absent => continue,
+            Method::Plain => "",
+            Method::Subscribed => "option (outpost.v1.subscribe) = true;",
+            Method::Retired => "option (outpost.v1.retired) = true;",
+        };
+        text += &format!("{signature} returns (Total) {{ {options} }}\n");
+    }
+    let folder = tempfile::tempdir().unwrap();
+    std::fs::write(folder.path().join("release.proto"), text).unwrap();
+    let imports = Path::new(env!("CARGO_MANIFEST_DIR")).join("../proto/proto");
+    let mut compiler = protox::Compiler::new([folder.path(), &imports]).unwrap();
+    compiler.include_imports(true).open_file("release.proto").unwrap();
+    compiler.encode_file_descriptor_set().leak()
+}
+
+fn app(shared: &Arc<Shared>) -> App {
+    let release = *shared.release.lock().unwrap();
+    let descriptors = descriptors(release);
+    let accounts = if release.has_label { accounts::<Labelled>(release) } else { accounts::<Plain>(release) };
+    let app = App::new("bank", &format!("{}.0.0", release.number))
+        .add(accounts.descriptors(descriptors))
+        .add(audit(release, shared).descriptors(descriptors));
+    if !release.has_extra {
+        return app;
+    }
+    let extra = async |count: Durable<u64>| Ok::<_, BoxError>(ExtraServer::new(Counter(count)));
+    app.add(Module::new("extra", extra).descriptors(descriptors))
+}
+
+pub(super) async fn start(setup: Setup, release: Release) -> (TestCluster, Arc<Shared>) {
+    let shared = Arc::new(Shared { release: Mutex::new(release), ..Shared::default() });
+    let of_nodes = Arc::clone(&shared);
+    // The last node with a module waits half of this time for another one to take it.
+    let setup = setup.set("health.listen", "127.0.0.1:0").set("node.stop_timeout", "8s");
+    (setup.start(move || app(&of_nodes)).await, shared)
+}
+
+/// Waits until no saved call waits.
+pub(super) async fn backlog_drains(cluster: &TestCluster) {
+    until("the backlog to drain", async || {
+        let tree = cluster.any_admin().tree(TreeRequest::default()).await.unwrap().into_inner();
+        let modules = tree.nodes.into_iter().flat_map(|node| node.modules);
+        let waiting: Vec<_> = modules.flat_map(|module| module.backlogs).filter(|it| it.waiting > 0).collect();
+        if waiting.is_empty() { Ok(()) } else { Err(format!("{waiting:?}")) }
+    })
+    .await;
+}
+
+pub(super) fn step(key: &str) -> Step {
+    Step { key: key.to_owned(), label: String::new() }
+}

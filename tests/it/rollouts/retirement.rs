@@ -1,0 +1,66 @@
+//! A subscriber is removed in two releases, and loses no event.
+
+use std::sync::atomic::Ordering::SeqCst;
+
+use outpost_testkit::{nodes, until};
+use outpost_tests::{
+    cluster::{add_with_override, refusal_of},
+    rollout::{AccountHandle, Added, audit_client::AuditClient},
+};
+use tonic::Code;
+
+use super::program::{Method, Release, backlog_drains, start, step};
+
+fn release(number: u32, on_added: Method) -> Release {
+    Release { number, on_added, ..Release::default() }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn retired_subscriber_gets_the_waiting_events_and_may_go_afterwards() {
+    let (mut cluster, shared) = start(nodes(1), release(1, Method::Subscribed)).await;
+    shared.is_audit_failing.store(true, SeqCst);
+    for _ in 0..20 {
+        cluster.handle::<AccountHandle>("n1").add(step("ada")).await.unwrap();
+    }
+    for (skipped, reason) in [(Method::Absent, "the method is gone"), (Method::Plain, "clients could call it")] {
+        *shared.release.lock().unwrap() = release(2, skipped);
+        let refusal = refusal_of(&mut cluster, "hasty").await;
+        assert!(refusal.contains(reason) && refusal.contains("(outpost.v1.retired)"), "{refusal}");
+    }
+
+    *shared.release.lock().unwrap() = release(2, Method::Retired);
+    cluster.stop("n1").await;
+    cluster.restart("n1").await;
+    cluster.handle::<AccountHandle>("n1").add(step("ada")).await.unwrap();
+    let mut client = AuditClient::new(cluster.client("n1"));
+    client.ping(step("")).await.unwrap();
+    assert_eq!(client.on_added(Added::default()).await.unwrap_err().code(), Code::PermissionDenied);
+
+    *shared.release.lock().unwrap() = release(3, Method::Absent);
+    let refusal = refusal_of(&mut cluster, "n2").await;
+    assert!(refusal.contains("20 saved calls of `accounts` wait for /rollout.v1.Audit/OnAdded"), "{refusal}");
+
+    shared.is_audit_failing.store(false, SeqCst);
+    until("the events", async || {
+        let counts: Vec<u64> = shared.audited.lock().unwrap().iter().map(|(_, count)| *count).collect();
+        if counts.iter().copied().eq(1..=20) { Ok(()) } else { Err(format!("{counts:?}")) }
+    })
+    .await;
+    backlog_drains(&cluster).await;
+    assert_eq!(shared.audited.lock().unwrap().len(), 20, "a retired subscriber gets no new event");
+    cluster.restart("n2").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn lone_node_gives_up_waiting_events_only_with_an_override() {
+    let (mut cluster, shared) = start(nodes(1), release(1, Method::Subscribed)).await;
+    shared.is_audit_failing.store(true, SeqCst);
+    cluster.handle::<AccountHandle>("n1").add(step("ada")).await.unwrap();
+    *shared.release.lock().unwrap() = release(2, Method::Retired);
+    cluster.stop("n1").await;
+    cluster.restart("n1").await;
+    *shared.release.lock().unwrap() = release(3, Method::Absent);
+    cluster.stop("n1").await;
+    let refusal = add_with_override(&mut cluster, "n1").await;
+    assert!(refusal.contains("[\"backlog:audit:"), "{refusal}");
+}
