@@ -3,6 +3,7 @@
 
 mod program;
 mod retirement;
+mod round_trips;
 
 use std::{
     collections::BTreeMap,
