@@ -22,9 +22,9 @@ async fn send(to: SocketAddr, line: &str, headers: &[(&str, &str)], body: &str) 
     let mut tasks = tokio::task::JoinSet::new();
     tasks.spawn(connection);
     let (verb, path) = line.split_once(' ').unwrap();
-    let request = headers
-        .iter()
-        .fold(http::Request::builder().method(verb).uri(path), |request, (name, value)| request.header(*name, *value));
+    let request = headers.iter().fold(http::Request::builder().method(verb).uri(path), |request, (name, value)| {
+        request.header(*name, value.as_bytes())
+    });
     let answer = sender.send_request(request.body(Full::<Bytes>::from(body.to_owned())).unwrap());
     let (head, body) = within(line, answer).await.unwrap().into_parts();
     Response::from_parts(head, String::from_utf8_lossy(&body.collect().await.unwrap().to_bytes()).into_owned())
@@ -88,6 +88,7 @@ async fn a_wrong_request_learns_the_remedy() {
         ("POST /v1/books/a:publish", &[("x-http-method-override", "GET")], "", "400", "send that HTTP method"),
         ("GET /v1/books/a:watch?int32=x", &[], "", "400", "parameter `int32`"),
         ("POST /v1/books/a:publish", &[form], "", "415 12", "application/json"),
+        ("POST /v1/books/a:publish", &[("content-type", "text/plain; a=é")], "{}", "415 12", "application/json"),
         (UNARY, &[JSON], r#"{"deed":"FAIL"}"#, "400", "no value `FAIL` (it has DEED_UNSPECIFIED, DEED_FAIL,"),
         ("POST /kinds.v1.Kinds/Unary?text=a", &[JSON], "{}", "400", "set the field in the message"),
         (UNARY, &[("content-type", "application/json; charset=utf-16")], "{}", "415", "utf-16"),

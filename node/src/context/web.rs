@@ -40,7 +40,8 @@ const CONTENT_TYPE: HeaderName = HeaderName::from_static("web-content-type");
 
 /// The client of a request to a web module. Each request has this as an extension.
 ///
-/// With `ingress.client_address_header`, both facts are those that the proxy tells.
+/// With `ingress.client_address_header`, both values are those that the proxy reports. If its entry is not an
+/// address, the address is `0.0.0.0`.
 ///
 /// ```
 /// fn is_local<B>(request: &http::Request<B>) -> bool {

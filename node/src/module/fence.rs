@@ -97,12 +97,22 @@ pub enum FenceError {
         /// The epoch of the owner that wants to write.
         ours: u64,
     },
+    /// The stored token has no valid epoch, so it may belong to a newer owner.
+    #[error(
+        "the fence in the database of `{shard}` has no valid epoch; store `Fence::token` unchanged, and delete the damaged \
+         fence while the module is stopped"
+    )]
+    Damaged {
+        /// The module, or its shard.
+        shard: ModuleName,
+    },
 }
 
 /// The parts of a token.
 struct Token<'a> {
     owner: &'a str,
-    epoch: u64,
+    /// `None` if the token is damaged. No epoch counts as higher then.
+    epoch: Option<u64>,
     holder: &'a str,
 }
 
@@ -110,7 +120,7 @@ impl<'a> Token<'a> {
     fn parse(text: &'a str) -> Self {
         let mut words = text.splitn(3, ' ');
         let owner = words.next().unwrap_or_default();
-        let epoch = words.next().and_then(|epoch| epoch.parse().ok()).unwrap_or_default();
+        let epoch = words.next().and_then(|epoch| epoch.parse().ok());
         Self { owner, epoch, holder: words.next().unwrap_or_default() }
     }
 }
@@ -141,7 +151,7 @@ impl Fence {
     pub fn may_replace(&self, stored: &str) -> bool {
         let stored = Token::parse(stored);
         if stored.owner == self.claim.owner || probes::is_broken(Rule::FenceKnowsItsCluster) {
-            return stored.epoch < self.epoch;
+            return stored.epoch.is_some_and(|epoch| epoch < self.epoch);
         }
         self.claim.replaces.iter().any(|replaced| replaced == stored.owner)
     }
@@ -183,14 +193,10 @@ impl Fence {
                 cluster: stored.owner.to_owned(),
             });
         }
-        if stored.epoch != self.epoch || stored.holder != self.holder {
+        let Some(epoch) = stored.epoch else { return Err(FenceError::Damaged { shard: self.shard.clone() }) };
+        if epoch != self.epoch || stored.holder != self.holder {
             let holder = stored.holder.to_owned();
-            return Err(FenceError::Replaced {
-                shard: self.shard.clone(),
-                ours: self.epoch,
-                stored: stored.epoch,
-                holder,
-            });
+            return Err(FenceError::Replaced { shard: self.shard.clone(), ours: self.epoch, stored: epoch, holder });
         }
         Ok(())
     }
@@ -209,6 +215,8 @@ mod tests {
             (Some("blue 5 copy@1"), "copy@1 has taken its database over, at epoch 5"),
             (Some("blue 4 n2@7"), "is behind epoch 5"),
             (None, "is behind epoch 5"),
+            (Some("blue"), "has no valid epoch"),
+            (Some("blue 6x n2@7"), "has no valid epoch"),
             (Some("green 5 detached"), "`outpost adopt cart --from green`"),
             (Some("green 1 n1@1"), "`outpost adopt cart --from green`"),
         ];

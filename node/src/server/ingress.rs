@@ -10,6 +10,7 @@ mod calls;
 mod client_admission;
 mod connection;
 mod early_answer;
+mod forwarded;
 mod front;
 #[cfg(any(test, fuzzing))]
 pub(crate) mod fuzzing;

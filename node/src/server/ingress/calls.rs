@@ -1,11 +1,6 @@
 //! Admits gRPC requests by the policy, and passes them to the services of a table.
 
-use std::{
-    convert::Infallible,
-    future::ready,
-    net::{IpAddr, SocketAddr},
-    sync::Arc,
-};
+use std::{convert::Infallible, future::ready, net::IpAddr, sync::Arc};
 
 use bytes::Bytes;
 use futures_util::{FutureExt as _, future::BoxFuture, stream};
@@ -18,6 +13,7 @@ use tokio_util::task::TaskTracker;
 use tonic::{Status, body::Body, metadata::MetadataValue};
 
 use super::{
+    forwarded,
     intake::{Format, Intake},
     mux_server::LargeResponses,
 };
@@ -285,9 +281,7 @@ impl Calls {
 
     /// Returns the client's address, if a proxy tells it.
     pub(super) fn told_address(&self, headers: &HeaderMap) -> Option<IpAddr> {
-        let list = headers.get_all(self.address_header.as_ref()?).iter().next_back()?.to_str().ok()?;
-        let last = list.rsplit(',').next()?.trim();
-        last.parse().ok().or_else(|| Some(last.parse::<SocketAddr>().ok()?.ip()))
+        forwarded::address(headers, self.address_header.as_ref()?)
     }
 
     /// Serves a call that was admitted.

@@ -99,10 +99,7 @@ impl WebIngress {
 
     async fn respond(&self, site: &Site, request: Request, visitor: Visitor) -> Result<Response, Status> {
         let (mut head, body) = request.into_parts();
-        // The router might take another one than its mount has (RFC 9112, section 3.2).
-        if head.headers.get_all(header::HOST).iter().nth(1).is_some() {
-            return Err(Status::invalid_argument("the request has several fields `host`"));
-        }
+        form::check_host(&head.headers)?;
         let remote = form::remote(visitor.remote, self.calls.told_address(&head.headers), &head.headers);
         let upgrade = Upgrade::take(&mut head, body.is_end_stream());
         form::normalize(&mut head, upgrade.is_some());

@@ -38,8 +38,9 @@ pub(super) struct Translation {
     unknown: UnknownNames,
 }
 
-fn text<'a>(headers: &'a HeaderMap, name: &HeaderName) -> &'a str {
-    headers.get(name).and_then(|value| value.to_str().ok()).unwrap_or_default()
+/// Returns a header as text. A value that is not UTF-8 must not look like a missing header.
+fn text<'a>(headers: &'a HeaderMap, name: &HeaderName) -> Cow<'a, str> {
+    headers.get(name).map(|value| String::from_utf8_lossy(value.as_bytes())).unwrap_or_default()
 }
 
 /// Returns the content type in lower case, without its parameters. A character set other than UTF-8 stays in it, so that it
@@ -160,7 +161,8 @@ impl Translation {
             })),
             Codec::Rule(api, rule) => {
                 let url = self.url.clone();
-                let content_type = if rule.takes_bytes { text(headers, &header::CONTENT_TYPE) } else { "" }.to_owned();
+                let content_type =
+                    if rule.takes_bytes { text(headers, &header::CONTENT_TYPE).into_owned() } else { String::new() };
                 Some(Box::new(move |data, most, out| {
                     let body = HttpBody { content_type: content_type.clone(), data };
                     api.read_by(&rule, ReadOptions { unknown, most }, &url, &body, out)

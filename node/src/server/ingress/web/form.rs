@@ -5,8 +5,12 @@ use std::net::IpAddr;
 use data_encoding::BASE64;
 use http::{HeaderMap, HeaderValue, Method, Uri, Version, header, request};
 use hyper::{ext::Protocol, upgrade::OnUpgrade};
+use tonic::Status;
 
-use crate::context::{message::Request, web::Remote};
+use crate::{
+    context::{message::Request, web::Remote},
+    server::ingress::forwarded,
+};
 
 /// A client's wish for another protocol.
 pub(super) struct Upgrade {
@@ -42,14 +46,20 @@ pub(super) fn authority(request: &Request) -> &str {
     in_uri.or_else(|| request.headers().get(header::HOST)?.to_str().ok()).unwrap_or_default()
 }
 
+/// Refuses a request whose host the router might read differently from its mount (RFC 9112, section 3.2).
+pub(super) fn check_host(headers: &HeaderMap) -> Result<(), Status> {
+    let mut hosts = headers.get_all(header::HOST).iter();
+    match (hosts.next(), hosts.next()) {
+        (_, Some(_)) => Err(Status::invalid_argument("the request has more than one `host` header")),
+        (Some(host), None) if host.to_str().is_err() => Err(Status::invalid_argument("the `host` header is not ASCII")),
+        _ => Ok(()),
+    }
+}
+
 /// Returns the client: the one that a trusted proxy tells of, or else that of the connection.
 pub(super) fn remote(of_connection: Remote, told: Option<IpAddr>, fields: &HeaderMap) -> Remote {
     let Some(address) = told else { return of_connection };
-    let scheme = fields.get_all("x-forwarded-proto").iter().next_back();
-    Remote {
-        address,
-        is_secure: scheme.map_or(of_connection.is_secure, |scheme| scheme.as_bytes().ends_with(b"https")),
-    }
+    Remote { address, is_secure: forwarded::is_secure(fields).unwrap_or(of_connection.is_secure) }
 }
 
 /// Leaves a target without a host, a `host`, one `cookie`, and nothing that belongs to the connection.
