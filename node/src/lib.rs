@@ -174,7 +174,7 @@ pub mod web {
     pub use crate::{
         context::web::{
             Remote,
-            error::error,
+            error_page::error,
             route::{Route, RouteLayer, RouteService, routes},
         },
         host::web::{Body, WebService},

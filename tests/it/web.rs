@@ -1,5 +1,6 @@
 //! Web modules: a router of axum at the ingress, on its host and by way of another node.
 
+mod errors;
 mod forwarded;
 
 use std::{convert::Infallible, net::SocketAddr, path::PathBuf, sync::Arc, time::Duration};

@@ -10,6 +10,7 @@
 //! the prefix `web-` on the way. Each part of a request's body is a message. A response's body goes as it is.
 
 pub(crate) mod error;
+pub(crate) mod error_page;
 pub(crate) mod frames;
 pub(crate) mod mount;
 pub(crate) mod parts;

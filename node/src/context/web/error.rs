@@ -1,8 +1,7 @@
 //! Translates between the codes of gRPC and the statuses of HTTP. Pure.
 
-use http::{HeaderValue, Response, StatusCode, header};
-use outpost_proto::keys::metadata as keys;
-use tonic::{Code, Status};
+use http::StatusCode;
+use tonic::Code;
 
 pub(crate) fn http_status(code: Code) -> StatusCode {
     match code {
@@ -36,41 +35,4 @@ pub(crate) fn code_of(status: StatusCode) -> Code {
         504 => Code::DeadlineExceeded,
         _ => Code::Internal,
     }
-}
-
-/// Turns the error of a call into a response in plain text. Its status is the one that `google.rpc.Code` names.
-///
-/// The text is the error's message, except with status 500: such a message is not written for visitors.
-///
-/// ```
-/// use http::Response;
-/// # async fn total() -> Result<u64, tonic::Status> { Ok(0) }
-///
-/// async fn page() -> Result<String, Response<String>> {
-///     let total = total().await.map_err(outpost::web::error)?;
-///     Ok(format!("{total} cents"))
-/// }
-///
-/// assert_eq!(outpost::web::error(tonic::Status::not_found("no such order")).status(), 404);
-/// ```
-#[must_use]
-pub fn error(status: Status) -> Response<String> {
-    let reason = status.metadata().as_ref().get(keys::REASON);
-    let http = match reason.map(HeaderValue::as_bytes) {
-        Some(b"slow-request") => StatusCode::REQUEST_TIMEOUT,
-        Some(b"too-large") => StatusCode::PAYLOAD_TOO_LARGE,
-        Some(b"headers-too-large") => StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE,
-        _ => http_status(status.code()),
-    };
-    let text = if http == StatusCode::INTERNAL_SERVER_ERROR { "internal error" } else { status.message() };
-    let mut response = Response::new(format!("{text}\n"));
-    *response.status_mut() = http;
-    let fields = response.headers_mut();
-    fields.insert(header::CONTENT_TYPE, HeaderValue::from_static("text/plain; charset=utf-8"));
-    // A message may quote the request.
-    fields.insert(header::X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
-    if let Some(reason) = reason {
-        fields.insert(keys::REASON, reason.clone());
-    }
-    response
 }

@@ -21,10 +21,10 @@ use futures_util::FutureExt as _;
 use tokio::{task::JoinSet, time::Instant};
 use tokio_util::sync::CancellationToken;
 
-use super::{Connection, LogThrottle, connection::Admission};
+use super::{Connection, connection::Admission};
 use crate::{
     call::activity::Activity,
-    machine::{TcpListener, TcpStream, net},
+    machine::{LogThrottle, TcpListener, TcpStream, net},
 };
 
 /// A connection may be displaced once it has run no call for this long.

@@ -22,7 +22,6 @@ use tokio_util::{sync::CancellationToken, task::TaskTracker};
 use tonic::transport::server::Connected;
 
 use super::{
-    LogThrottle,
     calls::{Callers, Peer, network},
     front::{ConnectionService, Front},
     idle_stream::WatchedStream,
@@ -32,7 +31,9 @@ use crate::{
     config::IngressSettings,
     context::{requester::Requester, web::Remote},
     link::{CONNECTION_WINDOW, MAX_FORGOTTEN, MAX_HEADERS, MAX_IN_A_FRAME, STREAM_WINDOW},
-    machine::{CoalescedWrites, ConnectionTask, MovableStream, Relocation, Runtimes, StreamExecutor, TcpStream},
+    machine::{
+        CoalescedWrites, ConnectionTask, LogThrottle, MovableStream, Relocation, Runtimes, StreamExecutor, TcpStream,
+    },
     security::{Acceptor, ConnectionLifetime, RemoteEnd},
 };
 use lifecycle::{Lifecycle, Step};

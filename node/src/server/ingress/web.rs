@@ -34,7 +34,7 @@ use crate::{
     call::{activity::Activity, fast_path::page::PageCall, retry::replay::MAX_REMEMBERED},
     context::{
         message::{PREFIX, Request, Response, code_in, put_prefix},
-        web::{self, Exchange, Page, Remote, error::error, mount::Mount, parts::JoinedParts},
+        web::{self, Exchange, Page, Remote, error_page::error, mount::Mount, parts::JoinedParts},
     },
     link::STREAM_WINDOW,
     security::ConnectionLifetime,
