@@ -7,7 +7,7 @@ source "$(dirname "$0")/lib.sh"
 
 cargo build --quiet --bin node --bin shop
 export TEST_APP=library
-starts node --set 'ingress.grpc_web_origins=["*"]'
+starts node --set 'ingress.allowed_origins=["*"]'
 "$built/node" openapi >"$folder/library.json"
 "$built/shop" openapi >"$folder/shop.json"
 cp -r tests/connect/* tests/proto "$folder"

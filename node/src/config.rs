@@ -301,8 +301,9 @@ pub(crate) struct IngressSettings {
     /// Treatment of unknown names in JSON. `ignore-fields` refuses only the values of enums, `refuse` the fields too, and
     /// `ignore` neither.
     pub(crate) json_unknown_names: UnknownNames,
-    /// The origins (`https://shop.example`) whose pages may call, beside the node's own. `*` allows every origin.
-    pub(crate) grpc_web_origins: Vec<String>,
+    /// The origins (`https://shop.example`) whose pages may call services, and send forms and open WebSockets to web
+    /// modules, in addition to the node's own. `*` allows every origin, but only for services.
+    pub(crate) allowed_origins: Vec<String>,
     /// Whether the node offers server reflection to clients.
     pub(crate) reflection: bool,
 }
@@ -594,7 +595,7 @@ impl Default for IngressSettings {
             grpc_web: true,
             json: true,
             json_unknown_names: UnknownNames::default(),
-            grpc_web_origins: Vec::new(),
+            allowed_origins: Vec::new(),
             reflection: true,
         }
     }

@@ -407,9 +407,12 @@ impl Module {
         let mut misfits = self.mount.as_ref().map(Mount::faults).unwrap_or_default();
         misfits.extend(self.resolve_exposure().err());
         if self.mount.is_none()
-            && self.answers.iter().any(|it| matches!(it.question, Question::Host | Question::Prefix))
+            && self
+                .answers
+                .iter()
+                .any(|it| matches!(it.question, Question::Host | Question::Prefix | Question::Origins))
         {
-            misfits.push(("at", "only a module of `Module::web` has a host and a prefix".to_owned()));
+            misfits.push(("at", "only a module of `Module::web` has a host, a prefix and allowed origins".to_owned()));
         }
         if let Some((_, name)) = self.versioned.filter(|(id, _)| state.and_then(|state| state.entity_type) != Some(*id))
         {

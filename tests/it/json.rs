@@ -124,7 +124,7 @@ async fn a_private_module_refuses_json_before_it_is_read() {
 
 #[tokio::test]
 async fn only_pages_of_listed_origins_may_call() {
-    let sources = Sources::on_free_ports().set("ingress.grpc_web_origins", r#"["https://shop.example"]"#);
+    let sources = Sources::on_free_ports().set("ingress.allowed_origins", r#"["https://shop.example"]"#);
     let node = library::app(Obedient::default()).start(&sources).await.unwrap();
     let at = node.ingress_address();
     for (origin, may) in [("https://shop.example", true), ("https://other.example", false), ("null", false)] {

@@ -2,6 +2,7 @@
 
 mod errors;
 mod forwarded;
+mod origins;
 
 use std::{convert::Infallible, net::SocketAddr, path::PathBuf, sync::Arc, time::Duration};
 

@@ -249,11 +249,11 @@ fn check_ingress(ingress: &IngressSettings, fault: Report<'_>) {
     if !(1024..=16 << 20).contains(&ingress.max_header_list_size.bytes()) {
         fault("ingress.max_header_list_size", "must be from 1 KiB to 16 MiB");
     }
-    for origin in &ingress.grpc_web_origins {
+    for origin in &ingress.allowed_origins {
         let web = origin.strip_prefix("https://").or_else(|| origin.strip_prefix("http://"));
         if origin != "*" && !web.is_some_and(|host| !host.is_empty() && !host.contains('/')) {
             fault(
-                "ingress.grpc_web_origins",
+                "ingress.allowed_origins",
                 "an origin is a scheme, a host and perhaps a port, without a path: \"https://shop.example\"; \
                  or \"*\" for every origin",
             );

@@ -12,6 +12,7 @@ pub(crate) enum Question {
     Key,
     Host,
     Prefix,
+    Origins,
     /// The routing of the method with this name.
     Routing(String),
 }

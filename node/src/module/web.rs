@@ -59,4 +59,28 @@ impl Module {
         }
         self
     }
+
+    /// Passes the requests of all origins to a web module, whose router must then defend against cross-site request forgery.
+    ///
+    /// By default, the node responds with 403 if a page of another origin opens a WebSocket, or sends a request with an
+    /// unsafe method such as POST. Prefer to list the origins that you trust in `ingress.allowed_origins`. Webhooks and other
+    /// clients that are not browsers need neither.
+    ///
+    /// ```
+    /// use outpost::{BoxError, Module, web::WebService};
+    /// # async fn new() -> Result<impl WebService, BoxError> {
+    /// #     Ok(tower::service_fn(async |_| Ok::<_, BoxError>(http::Response::new(String::new()))))
+    /// # }
+    ///
+    /// // Any site may embed this form, and it uses no cookies.
+    /// let module = Module::web("feedback", new).at("/feedback").allow_cross_origin();
+    /// ```
+    #[must_use]
+    pub fn allow_cross_origin(mut self) -> Self {
+        self.answer(Question::Origins, ".allow_cross_origin()".to_owned());
+        if let Some(mount) = &mut self.mount {
+            mount.allows_cross_origin = true;
+        }
+        self
+    }
 }

@@ -258,7 +258,7 @@ pub(super) fn sites(app: &App, program: &Program, is_api: impl Fn(&str) -> bool)
     let mounts =
         || app.modules.iter().zip(&program.names).filter_map(|(module, name)| Some((name, module.mount.as_ref()?)));
     let site = |(module, mount): (&ModuleName, &Mount)| {
-        let twin = mounts().find(|(other, its_mount)| *other != module && *its_mount == mount);
+        let twin = mounts().find(|(other, its_mount)| *other != module && its_mount.has_same_place(mount));
         let problem = match twin {
             Some((other, _)) => format!("module `{other}` is there too"),
             None if is_api(mount.path()) => "a gRPC service or a `google.api.http` rule has that path".to_owned(),

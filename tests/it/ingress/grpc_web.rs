@@ -75,7 +75,7 @@ fn preflight(origin: &str) -> http::request::Builder {
 async fn a_page_may_call_if_its_origin_is_allowed() {
     use http::Version;
 
-    let fixture = Fixture::new(&[("ingress.grpc_web_origins", "[\"https://shop.example\"]")]).await;
+    let fixture = Fixture::new(&[("ingress.allowed_origins", "[\"https://shop.example\"]")]).await;
     let (status, headers, _) = http(fixture.address(), Version::HTTP_11, preflight("https://shop.example"), "").await;
     assert_eq!(status, StatusCode::OK);
     assert_eq!(headers[header::ACCESS_CONTROL_ALLOW_ORIGIN], "https://shop.example");
@@ -99,7 +99,7 @@ async fn a_page_may_call_if_its_origin_is_allowed() {
     let none = Fixture::new(&[]).await;
     let (_, headers, _) = http(none.address(), Version::HTTP_11, preflight("https://shop.example"), "").await;
     assert!(!headers.contains_key(header::ACCESS_CONTROL_ALLOW_ORIGIN), "{headers:?}");
-    let every = Fixture::new(&[("ingress.grpc_web_origins", "[\"*\"]")]).await;
+    let every = Fixture::new(&[("ingress.allowed_origins", "[\"*\"]")]).await;
     let (_, headers, _) = http(every.address(), Version::HTTP_11, preflight("https://shop.example"), "").await;
     assert_eq!(headers[header::ACCESS_CONTROL_ALLOW_ORIGIN], "*");
 }
@@ -109,7 +109,7 @@ async fn grpc_web_can_be_turned_off() {
     let fixture = Fixture::new(&[
         ("ingress.grpc_web", "false"),
         ("ingress.json", "false"),
-        ("ingress.grpc_web_origins", r#"["*"]"#),
+        ("ingress.allowed_origins", r#"["*"]"#),
     ])
     .await;
     let call = framed(&ask(Deed::Unspecified));

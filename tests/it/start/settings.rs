@@ -53,8 +53,8 @@ fn out_of_range_settings_are_refused() {
         ("ingress.max_concurrent_streams", "0"),
         ("ingress.max_message_size", "0"),
         ("ingress.max_header_list_size", "10"),
-        ("ingress.grpc_web_origins", "[\"shop.example\"]"),
-        ("ingress.grpc_web_origins", "[\"https://shop.example/\"]"),
+        ("ingress.allowed_origins", "[\"shop.example\"]"),
+        ("ingress.allowed_origins", "[\"https://shop.example/\"]"),
         ("log.filter", "shop=loud"),
         ("log.format", "xml"),
     ] {

@@ -14,7 +14,7 @@ stopTimeoutSeconds: 45
 settings:
   log: {format: json, filter: "info,shop=debug"}
   cluster: {lease: 10s, gossip_phi: 12.5, max_waiting_calls: 20000}
-  ingress: {grpc_web_origins: ["https://shop.example"]}
+  ingress: {allowed_origins: ["https://shop.example"]}
   callers: {tokens: {leeway: 10s}}
   modules:
     cart: {max_carts: 5000000}

@@ -9,12 +9,14 @@ pub(crate) struct Mount {
     pub(crate) host: String,
     /// The segments that a path begins with, without a slash behind them. Empty for all paths.
     pub(crate) prefix: String,
+    /// Whether the module also gets the forms and WebSockets of other origins.
+    pub(crate) allows_cross_origin: bool,
 }
 
 impl Mount {
     /// Returns the declarations that can't be used, each with its problem.
     pub(crate) fn faults(&self) -> Vec<(&'static str, String)> {
-        let Self { host, prefix } = self;
+        let Self { host, prefix, .. } = self;
         let mut faults = Vec::new();
         let name = host.strip_prefix("*.").unwrap_or(host);
         if !name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b".-".contains(&byte)) {
@@ -28,6 +30,10 @@ impl Mount {
             faults.push(("at", format!("`{prefix}` is no prefix of paths; write `/` or `/admin`, without patterns")));
         }
         faults
+    }
+
+    pub(crate) fn has_same_place(&self, other: &Self) -> bool {
+        self.host == other.host && self.prefix == other.prefix
     }
 
     /// Returns whether a request is for this mount. `authority` may have a port.
@@ -65,7 +71,8 @@ mod tests {
     #[test]
     fn most_specific_mount_takes_a_request_by_whole_segments() {
         let mounts = [("", ""), ("", "/admin"), ("*.shop.example", ""), ("a.shop.example", "/api")];
-        let mounts = mounts.map(|(host, prefix)| Mount { host: host.to_owned(), prefix: prefix.to_owned() });
+        let mounts =
+            mounts.map(|(host, prefix)| Mount { host: host.to_owned(), prefix: prefix.to_owned(), ..Mount::default() });
         for (authority, path, wanted) in [
             ("localhost:7000", "/admin", "/admin"),
             ("localhost", "/admin/users", "/admin"),

@@ -92,7 +92,7 @@ impl Front {
         let max_headers = settings.max_header_list_size.in_memory();
         let address_header = settings.client_address_header.as_deref().and_then(|name| name.parse().ok());
         let calls = Calls { policy, max_headers, in_flight, address_header, ..Calls::of(table, Callers::Clients) };
-        let origins = Arc::new(Origins::new(&settings.grpc_web_origins));
+        let origins = Arc::new(Origins::new(&settings.allowed_origins));
         let web = settings.grpc_web.then(|| origins.cors());
         let answers = MemoryLimit::new(settings.max_response_bytes.in_memory());
         Self { calls, web, json: None, sites: None, origins, answers, standby: Arc::default() }
@@ -118,7 +118,8 @@ impl Front {
     /// Serves web modules too. Only `table` has their services, so no client can call those by gRPC.
     pub(crate) fn with_sites(self, sites: Vec<Site>, table: Arc<Table>, sockets: Arc<Sockets>) -> Self {
         let calls = Calls { table, ..self.calls.clone() };
-        Self { sites: (!sites.is_empty()).then(|| Arc::new(WebIngress::new(sites, calls, sockets))), ..self }
+        let origins = Arc::clone(&self.origins);
+        Self { sites: (!sites.is_empty()).then(|| Arc::new(WebIngress::new(sites, calls, origins, sockets))), ..self }
     }
 
     pub(super) fn has_sites(&self) -> bool {
@@ -331,9 +332,10 @@ impl<I> ConnectionService<I> {
 
     fn answer(&self, mut request: Request<Body>) -> BoxFuture<'static, Result<Response<Body>, Infallible>> {
         // The node that a page has called has judged its origin.
-        if let Some(origin) = self.front.origins.foreign(&request).filter(|_| self.front.callers() == Callers::Clients)
+        if self.front.callers() == Callers::Clients
+            && let Err(refusal) = self.front.origins.check_call(&request)
         {
-            return Box::pin(ready(Ok(json::foreign_page(origin))));
+            return Box::pin(ready(Ok(json::foreign_page(&refusal))));
         }
         match (kind(&request), &self.front.web) {
             (Kind::Grpc, _) if request.method() != Method::POST => Box::pin(ready(Ok(not_post()))),

@@ -1,9 +1,9 @@
 //! Serves the requests that are for web modules.
 //!
 //! ```text
-//!                                          ┌─ no body, and its module is here ─▶ router ─┬─▶ response
-//! request ─▶ mount ─▶ one form ─▶ policy ──┤                                             │
-//!                                          └─ intake ─▶ call, to wherever the module is ─┴─▶ event stream, socket
+//!                                                   ┌─ no body, and its module is here ─▶ router ─┬─▶ response
+//! request ─▶ mount ─▶ one form ─▶ origin ─▶ policy ─┤                                             │
+//!                                                   └─ intake ─▶ call, to wherever the module is ─┴─▶ event stream, socket
 //! ```
 
 mod form;
@@ -29,6 +29,7 @@ use tonic::{Status, body::Body};
 use super::{
     calls::{Calls, Peer},
     intake::{Format, Pace},
+    origins::{Origins, authority},
 };
 use crate::{
     call::{activity::Activity, fast_path::page::PageCall, retry::replay::MAX_REMEMBERED},
@@ -66,6 +67,7 @@ pub(super) struct WebIngress {
     /// The same without the intake: a socket has a seat instead, and reads only what its module takes.
     upgrades: Calls,
     max_message: usize,
+    origins: Arc<Origins>,
     sockets: Arc<Sockets>,
 }
 
@@ -79,16 +81,16 @@ pub(super) struct Visitor {
 }
 
 impl WebIngress {
-    pub(super) fn new(mut sites: Vec<Site>, calls: Calls, sockets: Arc<Sockets>) -> Self {
+    pub(super) fn new(mut sites: Vec<Site>, calls: Calls, origins: Arc<Origins>, sockets: Arc<Sockets>) -> Self {
         sites.sort_by_key(|site| Reverse(site.mount.specificity()));
         let max_message = calls.intake.as_ref().map_or(usize::MAX, |intake| intake.max_message());
-        Self { sites, upgrades: Calls { intake: None, ..calls.clone() }, calls, max_message, sockets }
+        Self { sites, upgrades: Calls { intake: None, ..calls.clone() }, calls, max_message, origins, sockets }
     }
 
     /// Returns the number of the site that a request is for.
     pub(super) fn find(&self, request: &Request) -> Option<usize> {
         let path = Some(request.uri().path()).filter(|path| path.starts_with('/'))?;
-        let authority = form::authority(request);
+        let authority = authority(request);
         self.sites.iter().position(|site| site.mount.takes(authority, path))
     }
 
@@ -104,6 +106,9 @@ impl WebIngress {
         let upgrade = Upgrade::take(&mut head, body.is_end_stream());
         form::normalize(&mut head, upgrade.is_some());
         let mut request = Request::from_parts(head, body);
+        if !site.mount.allows_cross_origin {
+            self.origins.check_page(&request, upgrade.is_some())?;
+        }
         if upgrade.is_none()
             && let Some(response) = self.show(site, &mut request, remote, &visitor.peer).await?
         {

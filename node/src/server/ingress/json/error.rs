@@ -1,7 +1,7 @@
 //! Writes errors: as the Connect protocol has them, or as the clients of `google.api.http` rules read them.
 
 use data_encoding::{BASE64, BASE64_NOPAD};
-use http::{HeaderValue, StatusCode};
+use http::StatusCode;
 use outpost_json::{Api, CODE_NAMES};
 use prost::Message as _;
 use serde_json::{Value, json};
@@ -51,10 +51,8 @@ pub(super) fn no_call(api: Option<&Api>, http: StatusCode, message: String) -> R
 }
 
 /// Returns the answer to a page that may not call.
-pub(in crate::server::ingress) fn foreign_page(origin: &HeaderValue) -> Response {
-    let origin = String::from_utf8_lossy(origin.as_bytes());
-    let message = format!("pages of the origin `{origin:.200}` may not call; list it in `ingress.grpc_web_origins`");
-    answer(StatusCode::FORBIDDEN, &of_connect(&Status::permission_denied(message)))
+pub(in crate::server::ingress) fn foreign_page(refusal: &Status) -> Response {
+    answer(StatusCode::FORBIDDEN, &of_connect(refusal))
 }
 
 fn answer(status: StatusCode, body: &Value) -> Response {

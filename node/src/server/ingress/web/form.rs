@@ -7,10 +7,7 @@ use http::{HeaderMap, HeaderValue, Method, Uri, Version, header, request};
 use hyper::{ext::Protocol, upgrade::OnUpgrade};
 use tonic::Status;
 
-use crate::{
-    context::{message::Request, web::Remote},
-    server::ingress::forwarded,
-};
+use crate::{context::web::Remote, server::ingress::forwarded};
 
 /// A client's wish for another protocol.
 pub(super) struct Upgrade {
@@ -38,12 +35,6 @@ impl Upgrade {
         let is_wish = (is_stream || is_empty) && !protocol.eq_ignore_ascii_case(b"h2c");
         is_wish.then(|| Self { socket, is_websocket: protocol.eq_ignore_ascii_case(b"websocket"), is_stream })
     }
-}
-
-/// Returns the host that a request names, with its port if it has one.
-pub(super) fn authority(request: &Request) -> &str {
-    let in_uri = request.uri().authority().and_then(|authority| authority.as_str().rsplit('@').next());
-    in_uri.or_else(|| request.headers().get(header::HOST)?.to_str().ok()).unwrap_or_default()
 }
 
 /// Refuses a request whose host the router might read differently from its mount (RFC 9112, section 3.2).

@@ -1,0 +1,72 @@
+//! Pages of other origins can't send forms to a web module, or open its WebSockets.
+
+use std::net::SocketAddr;
+
+use axum::body::Body;
+use http::Version;
+use hyper::ext::Protocol;
+use outpost_tests::cluster::nodes;
+use tokio::task::JoinSet;
+
+use super::{ask, send, start};
+
+const FOREIGN: (&str, &str) = ("origin", "https://other.example");
+
+/// Returns the statuses of a form, a WebSocket over HTTP/1.1, one over HTTP/2, and a GET.
+async fn statuses(at: SocketAddr, headers: &[(&str, &str)]) -> Vec<u16> {
+    let upgrade = ask("GET", "/echo").header("connection", "upgrade").header("upgrade", "websocket");
+    let connect = ask("CONNECT", "/echo").version(Version::HTTP_2).extension(Protocol::from_static("websocket"));
+    let requests = [
+        ask("POST", "/show"),
+        upgrade.header("sec-websocket-key", "dGhlIHNhbXBsZSBub25jZQ==").header("sec-websocket-version", "13"),
+        connect.header("sec-websocket-version", "13"),
+        ask("GET", "/show"),
+    ];
+    let mut statuses = Vec::new();
+    for mut request in requests {
+        for (name, value) in headers {
+            request = request.header(*name, value.as_bytes());
+        }
+        statuses.push(send(at, request.body(Body::empty()).unwrap(), &mut JoinSet::new()).await.status().as_u16());
+    }
+    statuses
+}
+
+const SERVED: [u16; 4] = [200, 101, 200, 200];
+const REFUSED: [u16; 4] = [403, 403, 403, 200];
+
+#[tokio::test]
+async fn forms_and_sockets_of_other_origins_are_refused_by_default() {
+    let (_cluster, addresses) = start(nodes(1), |it| it).await;
+    for (headers, expected) in [
+        (&[][..], SERVED),
+        (&[("origin", "https://shop.example")], SERVED),
+        (&[("origin", "https://behind-a-proxy.example"), ("sec-fetch-site", "same-origin")], SERVED),
+        (&[("sec-fetch-site", "none")], SERVED),
+        (&[FOREIGN], REFUSED),
+        (&[("origin", "null")], REFUSED),
+        (&[("origin", "https://shöp.example")], REFUSED),
+        (&[("origin", "https://shop.example:8443")], REFUSED),
+        (&[("origin", "https://blog.shop.example"), ("sec-fetch-site", "same-site")], REFUSED),
+        (&[("origin", "http://shop.example"), ("sec-fetch-site", "cross-site")], REFUSED),
+        (&[("sec-fetch-site", "cross-site")], REFUSED),
+    ] {
+        for at in addresses {
+            assert_eq!(statuses(at, headers).await, expected, "{headers:?}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn listed_origin_is_allowed_and_the_wildcard_allows_nothing() {
+    let setup = nodes(1).set("ingress.allowed_origins", r#"["*", "https://login.example"]"#);
+    let (_cluster, [at, _]) = start(setup, |it| it).await;
+    assert_eq!(statuses(at, &[("origin", "https://login.example"), ("sec-fetch-site", "cross-site")]).await, SERVED);
+    assert_eq!(statuses(at, &[FOREIGN]).await, REFUSED);
+}
+
+#[tokio::test]
+async fn module_can_allow_all_origins() {
+    let (_cluster, [at, _]) = start(nodes(1), outpost::Module::allow_cross_origin).await;
+    assert_eq!(statuses(at, &[FOREIGN]).await, SERVED);
+}
