@@ -418,7 +418,7 @@ fn read_head(slot: &Slot, head: &mut HeaderMap, recorder: &mut CallRecorder) -> 
     if let Some(code) = code_in(head) {
         recorder.close_with(code, head);
     }
-    page.is_none_or(Page::is_endless)
+    page.is_none_or(|page| page.is_endless)
 }
 
 /// Counts a call that ends without a module's response, and returns its error as a response.

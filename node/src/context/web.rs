@@ -30,14 +30,14 @@ const ESCAPE: &str = "web-";
 const HEAD: HeaderName = HeaderName::from_static("web-head");
 const STATUS: HeaderName = HeaderName::from_static("web-status");
 const ROUTE: HeaderName = HeaderName::from_static("web-route");
+const ENDLESS: HeaderName = HeaderName::from_static("web-endless");
 
 /// The reserved fields that most requests or responses have, each with its name on the way.
 const COMMON: [(HeaderName, HeaderName); 3] = [
     (header::HOST, HeaderName::from_static("web-host")),
-    (header::CONTENT_TYPE, CONTENT_TYPE),
+    (header::CONTENT_TYPE, HeaderName::from_static("web-content-type")),
     (header::CONTENT_LENGTH, HeaderName::from_static("web-content-length")),
 ];
-const CONTENT_TYPE: HeaderName = HeaderName::from_static("web-content-type");
 
 /// The client of a request to a web module. Each request has this as an extension.
 ///
@@ -176,12 +176,16 @@ pub(crate) fn unwrap_request(head: &mut request::Parts) -> Option<()> {
 
 /// Turns the head of a response to `verb` into that of an answer. Its code tells the metrics how the request has ended.
 pub(crate) fn wrap_response(head: &mut response::Parts, verb: &Method) {
+    let is_endless = is_endless(head, verb);
     let status = std::mem::take(&mut head.status);
     let route = take_route(head, verb).and_then(|route| HeaderValue::try_from(route).ok());
     escape(&mut head.headers);
     head.headers.insert(STATUS, status.as_u16().into());
     head.headers.insert(Status::GRPC_STATUS, (error::code_of(status) as i32).into());
     head.headers.extend(route.map(|route| (ROUTE, route)));
+    if is_endless {
+        head.headers.insert(ENDLESS, HeaderValue::from_static("1"));
+    }
 }
 
 /// Returns the verb and the route, if the module has named one. Drops all extensions, since none would leave a node.
@@ -189,9 +193,15 @@ pub(crate) fn take_route(head: &mut response::Parts, verb: &Method) -> Option<St
     std::mem::take(&mut head.extensions).get::<Route>().map(|route| route.with_verb(verb))
 }
 
-/// Returns whether a content type is that of server-sent events.
-pub(crate) fn is_events(content_type: Option<&HeaderValue>) -> bool {
-    content_type.is_some_and(|it| it.as_bytes().starts_with(b"text/event-stream"))
+/// Returns whether a response has server-sent events.
+pub(crate) fn is_events(head: &response::Parts) -> bool {
+    head.headers.get(header::CONTENT_TYPE).is_some_and(|it| it.as_bytes().starts_with(b"text/event-stream"))
+}
+
+/// Returns whether a response may never end, and its client can safely open it again. A move or a stop does not wait for
+/// such a response. They do wait for the event stream of a POST: it is the result of an action, which must not run twice.
+pub(crate) fn is_endless(head: &response::Parts, verb: &Method) -> bool {
+    head.status == StatusCode::SWITCHING_PROTOCOLS || (verb.is_safe() && is_events(head))
 }
 
 /// The facts that the answer of a web module tells the nodes on its way.
@@ -200,8 +210,8 @@ pub(crate) struct Page<'a> {
     pub(crate) status: StatusCode,
     /// The verb and the route, if the module has named one: `GET /orders/{id}`.
     pub(crate) route: Option<&'a str>,
-    /// Whether the body is one of server-sent events.
-    pub(crate) is_events: bool,
+    /// See [`is_endless`].
+    pub(crate) is_endless: bool,
 }
 
 impl<'a> Page<'a> {
@@ -209,17 +219,12 @@ impl<'a> Page<'a> {
     pub(crate) fn of(fields: &'a HeaderMap) -> Option<Self> {
         let status = StatusCode::from_bytes(fields.get(STATUS)?.as_bytes()).ok()?;
         let route = fields.get(ROUTE).and_then(|route| route.to_str().ok());
-        Some(Self { status, route, is_events: is_events(fields.get(CONTENT_TYPE)) })
+        Some(Self { status, route, is_endless: fields.contains_key(ENDLESS) })
     }
 
     /// Reads a response as the router has given it.
-    pub(crate) fn of_response(head: &response::Parts, route: Option<&'a str>) -> Self {
-        Self { status: head.status, route, is_events: is_events(head.headers.get(header::CONTENT_TYPE)) }
-    }
-
-    /// Returns whether the body may never end. A move or a stop does not wait for such a one.
-    pub(crate) fn is_endless(self) -> bool {
-        self.is_events || self.status == StatusCode::SWITCHING_PROTOCOLS
+    pub(crate) fn of_response(head: &response::Parts, verb: &Method, route: Option<&'a str>) -> Self {
+        Self { status: head.status, route, is_endless: is_endless(head, verb) }
     }
 }
 

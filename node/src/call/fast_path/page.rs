@@ -90,11 +90,11 @@ impl PageCall<'_> {
 
         let (mut head, body) = response.into_parts();
         let route = web::take_route(&mut head, &verb);
-        let page = Page::of_response(&head, route.as_deref());
+        let page = Page::of_response(&head, &verb, route.as_deref());
         recorder.answered(page, |route| slot.service.route(route));
         recorder.close(web::error::code_of(page.status));
         let mut body = CallBody::new(body, Arc::clone(slot), path.clone(), context);
-        body.may_be_endless = page.is_endless();
+        body.may_be_endless = page.is_endless;
         body.pass = Some(pass);
         body.in_flight = Some(self.in_flight);
         body.client = self.client;

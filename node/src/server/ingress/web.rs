@@ -20,10 +20,10 @@ use std::{
 
 use bytes::{Bytes, BytesMut};
 use futures_util::{FutureExt as _, StreamExt as _, TryStreamExt as _, future::BoxFuture, stream};
-use http::{StatusCode, header, uri::PathAndQuery};
+use http::{Method, StatusCode, uri::PathAndQuery};
 use http_body::{Body as _, Frame};
 use http_body_util::{BodyExt as _, StreamBody};
-use outpost_proto::{id::ModuleName, keys::metadata as keys};
+use outpost_proto::id::ModuleName;
 use tonic::{Status, body::Body};
 
 use super::{
@@ -41,7 +41,7 @@ use crate::{
     security::ConnectionLifetime,
 };
 use form::Upgrade;
-use sockets::Sockets;
+use sockets::{Seat, Sockets};
 
 /// A web module, as the ingress finds it.
 #[derive(Debug)]
@@ -105,6 +105,7 @@ impl WebIngress {
         let remote = form::remote(visitor.remote, self.calls.told_address(&head.headers), &head.headers);
         let upgrade = Upgrade::take(&mut head, body.is_end_stream());
         form::normalize(&mut head, upgrade.is_some());
+        let verb = head.method.clone();
         let mut request = Request::from_parts(head, body);
         if !site.mount.allows_cross_origin {
             self.origins.check_page(&request, upgrade.is_some())?;
@@ -112,7 +113,7 @@ impl WebIngress {
         if upgrade.is_none()
             && let Some(response) = self.show(site, &mut request, remote, &visitor.peer).await?
         {
-            return self.page(response, remote);
+            return self.page(response, &verb, remote);
         }
         // The call is boxed, so that other requests do not carry its size.
         Box::pin(self.call(site, request, upgrade, remote, visitor)).await
@@ -149,6 +150,7 @@ impl WebIngress {
         visitor: Visitor,
     ) -> Result<Response, Status> {
         let (mut head, body) = request.into_parts();
+        let verb = head.method.clone();
         // A request of this size can be sent again, if a host does not run it.
         let most = (MAX_REMEMBERED - PREFIX).min(self.max_message) as u64;
         let mut tunnel = None;
@@ -183,15 +185,22 @@ impl WebIngress {
         if let Some(tunnel) = tunnel.filter(|_| status == StatusCode::SWITCHING_PROTOCOLS) {
             return Ok(tunnel.open(head, body, &self.sockets));
         }
-        self.page(Response::from_parts(head, body), remote)
+        self.page(Response::from_parts(head, body), &verb, remote)
     }
 
     /// Returns a response as its client gets it.
-    fn page(&self, response: Response, remote: Remote) -> Result<Response, Status> {
-        let is_events = web::is_events(response.headers().get(header::CONTENT_TYPE));
-        let seat = is_events.then(|| self.sockets.seat(remote.address)).transpose()?;
-        let turn = seat.map(|seat| async move { seat.turn().await }.boxed());
-        Ok(response.map(|body| Body::new(PageBody { body, turn })))
+    fn page(&self, response: Response, verb: &Method, remote: Remote) -> Result<Response, Status> {
+        let (head, body) = response.into_parts();
+        let mut body = PageBody { body, turn: None, _seat: None };
+        if web::is_events(&head) {
+            let seat = self.sockets.seat(remote.address)?;
+            if web::is_endless(&head, verb) {
+                body.turn = Some(async move { seat.turn().await }.boxed());
+            } else {
+                body._seat = Some(seat);
+            }
+        }
+        Ok(Response::from_parts(head, Body::new(body)))
     }
 }
 
@@ -208,10 +217,22 @@ fn framed(body: Body, most: usize) -> Body {
 }
 
 /// The body of a web module's response, as its client gets it.
+///
+/// A body that is cut off ends with an error, which breaks the connection or resets the stream. Clients take a clean end
+/// for a complete response, and some never reconnect after one.
 struct PageBody {
     body: Body,
-    /// The moment at which an event stream ends, since the node stops. It holds the stream's seat.
+    /// Completes when a stopping node cuts off this endless event stream. It holds the stream's seat.
     turn: Option<BoxFuture<'static, ()>>,
+    /// The seat of an event stream that a stopping node waits for.
+    _seat: Option<Seat>,
+}
+
+impl PageBody {
+    fn cut_off(&mut self) -> Status {
+        self.turn = None;
+        Status::aborted("the response was cut off")
+    }
 }
 
 impl http_body::Body for PageBody {
@@ -220,22 +241,16 @@ impl http_body::Body for PageBody {
 
     fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
         if self.turn.as_mut().is_some_and(|turn| turn.poll_unpin(cx).is_ready()) {
-            *self = Self { body: Body::empty(), turn: None };
+            return Poll::Ready(Some(Err(self.cut_off())));
         }
         let Some(mut frame) = ready!(Pin::new(&mut self.body).poll_frame(cx)?) else { return Poll::Ready(None) };
-        Poll::Ready(match frame.trailers_mut() {
-            // A browser opens an event stream again after a move or a stop. Anything else must not pass for a whole body.
-            Some(cut) if code_in(cut).is_some() => {
-                let is_planned =
-                    cut.get(keys::REASON).is_some_and(|reason| reason == "moved" || reason == "node-stops");
-                (self.turn.is_none() || !is_planned).then(|| Err(Status::aborted("the call was cut off")))
+        if let Some(trailers) = frame.trailers_mut() {
+            if code_in(trailers).is_some() {
+                return Poll::Ready(Some(Err(self.cut_off())));
             }
-            Some(trailers) => {
-                web::unescape(trailers);
-                Some(Ok(frame))
-            }
-            None => Some(Ok(frame)),
-        })
+            web::unescape(trailers);
+        }
+        Poll::Ready(Some(Ok(frame)))
     }
 
     fn is_end_stream(&self) -> bool {

@@ -1,0 +1,78 @@
+//! An event stream either arrives whole, or breaks.
+
+use std::{convert::Infallible, time::Duration};
+
+use axum::{
+    body::Body,
+    response::{IntoResponse, Sse, sse::Event},
+};
+use futures_util::{StreamExt as _, future::join_all, stream};
+use http::Version;
+use http_body_util::BodyExt as _;
+use outpost_testkit::within;
+use outpost_tests::cluster::nodes;
+use tokio::{task::JoinSet, time::sleep};
+
+use super::{ask, send, start};
+
+const EVENTS: usize = 24;
+
+/// Takes much longer than `cluster.stream_grace` in these tests, like the reply of a language model.
+pub(super) async fn finite() -> impl IntoResponse {
+    Sse::new(stream::iter(0..EVENTS).then(async |_| {
+        sleep(Duration::from_millis(60)).await;
+        Ok::<_, Infallible>(Event::default().data("a"))
+    }))
+}
+
+#[derive(Debug, Clone, Copy)]
+enum Disruption {
+    Move,
+    HostStops,
+    /// The node that forwards the stream stops.
+    EdgeStops,
+}
+
+/// Opens streams by both protocols, at each node that is affected. Returns the number of events of each that ends cleanly.
+async fn outcomes(verb: &str, disruption: Disruption) -> Vec<Option<usize>> {
+    let (mut cluster, addresses) = start(nodes(1).set("cluster.stream_grace", "50ms"), |it| it).await;
+    let mut affected = &addresses[..];
+    if let Disruption::EdgeStops = disruption {
+        cluster.move_module("site", "n1").await;
+        affected = &addresses[1..];
+    }
+    let mut tasks = JoinSet::new();
+    let mut streams = Vec::new();
+    for at in affected {
+        for version in [Version::HTTP_11, Version::HTTP_2] {
+            let request = ask(verb, "/events").version(version).body(Body::empty()).unwrap();
+            streams.push(send(*at, request, &mut tasks).await.collect());
+        }
+    }
+    let disrupt = async {
+        match disruption {
+            Disruption::Move => drop(cluster.move_module("site", "n1").await),
+            Disruption::HostStops | Disruption::EdgeStops => drop(cluster.stop("n2").await),
+        }
+    };
+    let (bodies, ()) = tokio::join!(within("the end of each stream", join_all(streams)), disrupt);
+    bodies.into_iter().map(|body| Some(body.ok()?.to_bytes().len() / "data: a\n\n".len())).collect()
+}
+
+async fn assert_outcomes(verb: &str, expected: Option<usize>) {
+    let disruptions = [Disruption::Move, Disruption::HostStops, Disruption::EdgeStops];
+    let all = join_all(disruptions.map(|disruption| outcomes(verb, disruption))).await;
+    for (disruption, outcomes) in disruptions.iter().zip(all) {
+        assert_eq!(outcomes, vec![expected; outcomes.len()], "{disruption:?}");
+    }
+}
+
+#[tokio::test]
+async fn endless_stream_breaks_at_a_move_or_a_stop() {
+    assert_outcomes("GET", None).await;
+}
+
+#[tokio::test]
+async fn stream_of_a_post_arrives_whole_through_a_move_or_a_stop() {
+    assert_outcomes("POST", Some(EVENTS)).await;
+}
