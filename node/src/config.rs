@@ -292,8 +292,11 @@ pub(crate) struct IngressSettings {
     pub(crate) max_connection_age_grace: Span,
     /// How long a TLS handshake may take.
     pub(crate) handshake_timeout: Span,
-    /// How long a new connection may take to send the beginning of its HTTP.
+    /// How long a new connection may take to send the beginning of its HTTP, and an HTTP/1.1 request its head.
     pub(crate) preface_timeout: Span,
+    /// How long an HTTP/1.1 connection stays open between two requests. Keep it longer than the keep-alive time of a load
+    /// balancer in front.
+    pub(crate) idle_timeout: Span,
     /// Whether browsers can call by gRPC-Web.
     pub(crate) grpc_web: bool,
     /// Whether clients can call by the Connect protocol, and by `google.api.http` rules.
@@ -592,6 +595,8 @@ impl Default for IngressSettings {
             max_connection_age_grace: Span::seconds(300),
             handshake_timeout: Span::seconds(5),
             preface_timeout: Span::seconds(5),
+            // Google Cloud's load balancers keep a connection for 600 seconds.
+            idle_timeout: Span::seconds(620),
             grpc_web: true,
             json: true,
             json_unknown_names: UnknownNames::default(),

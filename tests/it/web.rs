@@ -3,6 +3,7 @@
 mod errors;
 mod event_streams;
 mod forwarded;
+mod keep_alive;
 mod origins;
 
 use std::{convert::Infallible, net::SocketAddr, path::PathBuf, sync::Arc, time::Duration};

@@ -41,6 +41,7 @@ impl Settings {
             ("ingress.max_connection_age_grace", ingress.max_connection_age_grace),
             ("ingress.handshake_timeout", ingress.handshake_timeout),
             ("ingress.preface_timeout", ingress.preface_timeout),
+            ("ingress.idle_timeout", ingress.idle_timeout),
             ("ingress.message_timeout", ingress.message_timeout),
         ] {
             if span.get().is_zero() {

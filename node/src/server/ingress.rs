@@ -14,6 +14,7 @@ mod forwarded;
 mod front;
 #[cfg(any(test, fuzzing))]
 pub(crate) mod fuzzing;
+mod head_timer;
 pub(crate) mod idle_stream;
 mod intake;
 mod json;

@@ -49,6 +49,7 @@ fn out_of_range_settings_are_refused() {
         ("node.start_timeout", "\"0s\""),
         ("ingress.keepalive_interval", "\"0s\""),
         ("ingress.preface_timeout", "\"0s\""),
+        ("ingress.idle_timeout", "\"0s\""),
         ("ingress.max_connections", "0"),
         ("ingress.max_concurrent_streams", "0"),
         ("ingress.max_message_size", "0"),

@@ -24,6 +24,7 @@ use tonic::transport::server::Connected;
 use super::{
     calls::{Callers, Peer, network},
     front::{ConnectionService, Front},
+    head_timer::HeadTimer,
     idle_stream::WatchedStream,
 };
 use crate::{
@@ -46,7 +47,12 @@ const MAX_READ_HEADERS: u32 = 256 << 10;
 const CLIENT_STREAM_WINDOW: u32 = 256 << 10;
 const CLIENT_CONNECTION_WINDOW: u32 = 4 << 20;
 
-fn http(settings: &IngressSettings, front: &Front, streams: StreamExecutor) -> auto::Builder<StreamExecutor> {
+fn http(
+    settings: &IngressSettings,
+    front: &Front,
+    streams: StreamExecutor,
+    head_timer: HeadTimer,
+) -> auto::Builder<StreamExecutor> {
     let mut http = auto::Builder::new(streams);
     let header_list = u32::try_from(settings.max_header_list_size.bytes()).unwrap_or(u32::MAX).max(MAX_READ_HEADERS);
     http.http2()
@@ -73,10 +79,7 @@ fn http(settings: &IngressSettings, front: &Front, streams: StreamExecutor) -> a
             .initial_connection_window_size(CONNECTION_WINDOW)
             .max_frame_size(MAX_IN_A_FRAME);
     }
-    http.http1()
-        .timer(TokioTimer::new())
-        .header_read_timeout(settings.preface_timeout.get())
-        .max_buf_size(header_list as usize);
+    http.http1().timer(head_timer).header_read_timeout(settings.idle_timeout.get()).max_buf_size(header_list as usize);
     http
 }
 
@@ -183,8 +186,9 @@ impl Connection {
         };
         let idle = lifecycle.calls.holders();
         let stream = WatchedStream::new(stream, &self.settings, self.moved, lifecycle.spoke.clone());
+        let head_timer = HeadTimer { has_read: stream.has_read(), head_timeout: self.settings.preface_timeout.get() };
         let stream = TokioIo::new(CoalescedWrites::new(stream, Some(turn)));
-        let http = http(&self.settings, &self.front, streams.clone());
+        let http = http(&self.settings, &self.front, streams.clone(), head_timer);
         let mut connection = ConnectionTask::new(http.serve_connection_with_upgrades(stream, service), streams);
         loop {
             // The set polls its future only when that was woken, and not with each request.

@@ -6,7 +6,7 @@ use std::{
     pin::Pin,
     sync::{
         Arc,
-        atomic::{AtomicUsize, Ordering},
+        atomic::{AtomicBool, AtomicUsize, Ordering},
     },
     task::{Context, Poll, ready},
     time::Duration,
@@ -44,6 +44,7 @@ pin_project! {
         limit: Option<Pin<Box<Sleep>>>,
         moved: Arc<AtomicUsize>,
         spoke: CancellationToken,
+        has_read: Arc<AtomicBool>,
         linger: Option<Linger>,
         stall: Stall,
     }
@@ -82,7 +83,12 @@ impl<S> WatchedStream<S> {
     ) -> Self {
         let limit = Some(Box::pin(sleep(settings.preface_timeout.get())));
         let stall = Stall { limit: settings.keepalive_interval.get() + settings.keepalive_timeout.get(), timer: None };
-        Self { stream, missing: PREFACE, limit, moved, spoke, linger: None, stall }
+        Self { stream, missing: PREFACE, limit, moved, spoke, has_read: Arc::default(), linger: None, stall }
+    }
+
+    /// Returns a flag that each read of a byte sets.
+    pub(super) fn has_read(&self) -> Arc<AtomicBool> {
+        Arc::clone(&self.has_read)
     }
 }
 
@@ -105,6 +111,7 @@ impl<S: AsyncRead> AsyncRead for WatchedStream<S> {
         let before = buf.filled().len();
         let read = this.stream.poll_read(cx, buf);
         if buf.filled().len() > before {
+            this.has_read.store(true, Ordering::Relaxed);
             this.moved.fetch_add(1, Ordering::Relaxed);
         }
         if let Some(limit) = this.limit {
