@@ -164,6 +164,24 @@ async fn a_setting_says_which_unknown_names_are_errors() {
 }
 
 #[tokio::test]
+async fn get_is_refused_only_for_a_real_byte_of_body() {
+    const GET: &str = "GET /library.v1.Library/Get?encoding=json&message=%7B%22int32%22:1%7D";
+    let sources = Sources::on_free_ports().set("ingress.message_timeout", "500ms");
+    let node = library::app(Obedient::default()).start(&sources).await.unwrap();
+    let stranger = Stranger::connect(node.ingress_address()).await;
+    let unended = stranger.begin(GET, &[]).await;
+    for (line, body, expected) in [(GET, "", "200"), ("GET /v1/books/tags?tags=a", "", "200"), (GET, "{}", "415")] {
+        let mut exchange = stranger.begin(line, &[]).await;
+        // After this round trip, the node has seen the head without its end.
+        stranger.call("GET /v1/books/tags", &[], "").await;
+        exchange.write("");
+        exchange.finish(body);
+        assert_eq!(exchange.reply().await.verdict(), expected, "{line} with {body:?}");
+    }
+    assert_eq!(unended.reply().await.verdict(), "504 slow-request");
+}
+
+#[tokio::test]
 async fn rules_serve_bodies_of_any_type_and_heads() {
     let node = library::app(Obedient::default()).start(&Sources::on_free_ports()).await.unwrap();
     let stranger = Stranger::connect(node.ingress_address()).await;

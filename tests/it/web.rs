@@ -26,6 +26,7 @@ use outpost_tests::{
     authority::{Authority, Kind},
     cluster::{Setup, TestCluster, nodes},
     scrape::scrape,
+    stranger::Stranger,
 };
 use tokio::{
     io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _},
@@ -195,6 +196,19 @@ async fn body_that_fails_never_looks_whole() {
         let Ok(response) = try_send(at, plain("/failing-events"), &mut tasks).await else { continue };
         assert_eq!(response.status(), 200);
         assert!(within("a body", response.collect()).await.is_err());
+    }
+}
+
+#[tokio::test]
+async fn get_whose_empty_body_ends_late_is_served() {
+    let (_cluster, addresses) = start(nodes(1), |it| it).await;
+    for at in addresses {
+        let stranger = Stranger::connect(at).await;
+        let mut exchange = stranger.begin("GET /orders/7", &[]).await;
+        // After this round trip, the node has seen the head without its end.
+        stranger.call("GET /nothing", &[], "").await;
+        exchange.finish("");
+        assert_eq!(exchange.reply().await.text(), "order 7");
     }
 }
 

@@ -86,8 +86,7 @@ impl Stranger {
     /// Sends a whole request.
     pub async fn send(&self, line: &str, headers: &[(&str, &str)], body: impl Into<Bytes>) -> Exchange {
         let mut exchange = self.begin(line, headers).await;
-        // The answer may have come first.
-        let _ = exchange.body.send_data(body.into(), true);
+        exchange.finish(body);
         exchange
     }
 
@@ -101,6 +100,11 @@ impl Exchange {
     /// Sends a part of the body, unless the stream has ended.
     pub fn write(&mut self, part: impl Into<Bytes>) {
         let _ = self.body.send_data(part.into(), false);
+    }
+
+    /// Sends the last part of the body, unless the response has ended the stream.
+    pub fn finish(&mut self, part: impl Into<Bytes>) {
+        let _ = self.body.send_data(part.into(), true);
     }
 
     /// Reads the whole answer.

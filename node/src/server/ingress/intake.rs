@@ -135,26 +135,8 @@ impl Intake {
     pub(super) fn open(&self, request: &mut Request, format: Format, is_single: bool) -> Result<Upload, CallError> {
         let is_single = is_single || !format.has_envelopes;
         let head = CALL_SIZE + headers::size(request.headers()) + request.uri().path().len();
-        // In a flood of heads, all are too young to be given up. So the oldest one that has sent nothing makes room.
-        self.memory.evict_early(2 * head, FIRST_CREDIT);
-        let mut reservation = self.memory.reservation(!is_single);
-        reservation.grow_to(head)?;
         request.headers_mut().remove(http::header::CONTENT_LENGTH);
-        let is_due = is_single || format.pace != Pace::Free;
-        let mut messages = Messages {
-            body: mem::take(request.body_mut()),
-            unread: Bytes::new(),
-            format,
-            max_message: self.max_message,
-            timeout: self.timeout,
-            believes_prefixes: self.believes_prefixes,
-            head,
-            passed: 0,
-            reservation,
-            is_due,
-            wait: None,
-            evicted: None,
-        };
+        let mut messages = self.reader(mem::take(request.body_mut()), head, format, is_single)?;
         if is_single {
             return Ok(Upload::Message(messages.only().boxed()));
         }
@@ -162,6 +144,38 @@ impl Intake {
         messages.evicted = Some(stream.evicted.clone());
         *request.body_mut() = messages.into_body(Arc::clone(&stream));
         Ok(Upload::Stream(stream))
+    }
+
+    /// Waits for the first byte of a body or for its end, within the limits for a message.
+    ///
+    /// # Errors
+    /// Neither arrives in time, the node needs the memory, or the client resets the request.
+    pub(super) async fn is_empty(&self, body: Body) -> Result<bool, Status> {
+        let format = Format { has_envelopes: false, encoding: None, translator: None, pace: Pace::Free };
+        let has_bytes = self.reader(body, CALL_SIZE, format, true)?.has_more().await?;
+        Ok(!has_bytes)
+    }
+
+    /// Reserves `head` bytes for a request, and returns the reader of its body.
+    fn reader(&self, body: Body, head: usize, format: Format, is_single: bool) -> Result<Messages, CallError> {
+        // In a flood of heads, all are too young to be given up. So the oldest one that has sent nothing makes room.
+        self.memory.evict_early(2 * head, FIRST_CREDIT);
+        let mut reservation = self.memory.reservation(!is_single);
+        reservation.grow_to(head)?;
+        Ok(Messages {
+            body,
+            unread: Bytes::new(),
+            is_due: is_single || format.pace != Pace::Free,
+            format,
+            max_message: self.max_message,
+            timeout: self.timeout,
+            believes_prefixes: self.believes_prefixes,
+            head,
+            passed: 0,
+            reservation,
+            wait: None,
+            evicted: None,
+        })
     }
 }
 

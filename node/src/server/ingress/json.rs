@@ -101,7 +101,20 @@ impl JsonIngress {
             Ok(translation) => translation,
             Err(refused) => return refused,
         };
-        let answer = match calls.admit(&mut request, |request| translation.apply(request)) {
+        let unused_body = translation.take_unused_body(&mut request);
+        let mut admitted = calls.admit(&mut request, |request| translation.apply(request));
+        // A proxy may end an empty body in a frame of its own, so only a byte shows that there is a body.
+        if admitted.is_ok()
+            && let Some(body) = unused_body
+            && let Some(intake) = &calls.intake
+        {
+            match Box::pin(intake.is_empty(body)).await {
+                Ok(true) => {}
+                Ok(false) => return error::get_with_body(),
+                Err(status) => admitted = Err(status),
+            }
+        }
+        let answer = match admitted {
             Ok(admitted) => calls.serve(admitted, request, None, peer).await,
             Err(status) => CallAnswer::Response(status.into_http()),
         };

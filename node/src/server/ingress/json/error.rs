@@ -50,6 +50,11 @@ pub(super) fn no_call(api: Option<&Api>, http: StatusCode, message: String) -> R
     answer(http, &api.map_or_else(|| of_connect(&status), |api| of_rule(api, &status, http)))
 }
 
+/// Returns the response to a Connect GET that has a body.
+pub(super) fn get_with_body() -> Response {
+    no_call(None, StatusCode::UNSUPPORTED_MEDIA_TYPE, "a GET has no body; send a POST".to_owned())
+}
+
 /// Returns the answer to a page that may not call.
 pub(in crate::server::ingress) fn foreign_page(refusal: &Status) -> Response {
     answer(StatusCode::FORBIDDEN, &of_connect(refusal))

@@ -1,6 +1,6 @@
 //! Finds the method and the codec of an HTTP request, and turns the request into one of gRPC.
 
-use std::{borrow::Cow, sync::Arc};
+use std::{borrow::Cow, mem, sync::Arc};
 
 use http::{HeaderMap, HeaderName, HeaderValue, Method as Verb, StatusCode, Uri, Version, header};
 use http_body::Body as _;
@@ -117,6 +117,12 @@ impl Translation {
         Ok(Self { codec, streams, gzip, is_get, api: Arc::clone(api), url, unknown: door.unknown })
     }
 
+    /// Takes the body of a Connect GET, which must be empty, if it has not ended yet.
+    pub(super) fn take_unused_body(&self, request: &mut Request) -> Option<Body> {
+        let has_message_in_url = self.is_get && !matches!(self.codec, Codec::Rule(..));
+        (has_message_in_url && !request.body().is_end_stream()).then(|| mem::take(request.body_mut()))
+    }
+
     /// Checks the rest of the head, and turns it into one of gRPC. Returns the format of the body.
     pub(super) fn apply(&self, request: &mut Request) -> Result<Format, CallError> {
         let is_connect = !matches!(self.codec, Codec::Rule(..));
@@ -193,9 +199,6 @@ fn by_connect(api: &Arc<Api>, request: &Request, media_type: &str) -> Result<(Co
     let encoding;
     let subtype = match *request.method() {
         Verb::POST => media_type.strip_prefix("application/").unwrap_or_default(),
-        Verb::GET if takes_get && !request.body().is_end_stream() => {
-            return Err(no_call(None, StatusCode::UNSUPPORTED_MEDIA_TYPE, "a GET has no body; send a POST".to_owned()));
-        }
         Verb::GET if takes_get => {
             encoding = codec_in(request.uri()).unwrap_or_default();
             &encoding
