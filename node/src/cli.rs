@@ -145,6 +145,9 @@ struct Flags {
     /// Sets any key, such as `ingress.max_connections=100`. The value is TOML, or else text.
     #[arg(long, global = true, value_name = "KEY=VALUE", value_parser = key_value)]
     set: Vec<(String, String)>,
+    /// Sets a key, unless the file, the environment or another flag sets it.
+    #[arg(long, global = true, value_name = "KEY=VALUE", value_parser = key_value)]
+    default: Vec<(String, String)>,
     /// Allows listening beyond loopback without TLS: everybody on the network can read and change calls.
     #[arg(long, global = true)]
     plaintext_beyond_loopback: bool,
@@ -170,7 +173,12 @@ impl Flags {
         for (flag, key, value) in named {
             flags.extend(value.map(|value| (flag.to_owned(), key.to_owned(), value)));
         }
-        Sources { file: self.config.or_else(|| default_file(application)), environment: environment(), flags }
+        Sources {
+            file: self.config.or_else(|| default_file(application)),
+            environment: environment(),
+            flags,
+            defaults: self.default,
+        }
     }
 }
 

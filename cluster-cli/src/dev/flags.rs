@@ -45,13 +45,14 @@ impl Flags<'_> {
         let mut arguments = ["--listen", &ports.ingress().to_string(), "--admin-listen", &ports.admin().to_string()]
             .map(str::to_owned)
             .to_vec();
+        // All nodes must share one store. The project may name its own, in its file or in the environment.
+        let store = quoted(&format!("sqlite:{}/store.db", self.dir));
+        arguments.extend(["--default".to_owned(), format!("store.url={store}")]);
         let mut set = |setting: String| arguments.extend(["--set".to_owned(), setting]);
         set(format!("cluster.listen={}", ports.cluster()));
         set(format!("health.listen={}", ports.health()));
         set(format!("node.name={}", name(self.node)));
         set(format!("node.data_dir={}", quoted(&data_dir(self.dir, self.node))));
-        // All nodes share their durable state and their checkpoints.
-        set(format!("store.url={}", quoted(&format!("sqlite:{}/store.db", self.dir))));
         set(format!("cluster.seeds={}", array(others.map(|(_, ports)| ports.cluster().to_string()))));
         // Two voters must both be up, so two are worse than one.
         let voters = if self.begin_with < FIRST_VOTERS { 1 } else { FIRST_VOTERS };
@@ -102,6 +103,8 @@ mod tests {
                 "127.0.0.1:7010",
                 "--admin-listen",
                 "127.0.0.1:7011",
+                "--default",
+                "store.url=\"sqlite:/d/a b/store.db\"",
                 "--set",
                 "cluster.listen=127.0.0.1:7012",
                 "--set",
@@ -110,8 +113,6 @@ mod tests {
                 "node.name=node-2",
                 "--set",
                 "node.data_dir=\"/d/a b/node-2\"",
-                "--set",
-                "store.url=\"sqlite:/d/a b/store.db\"",
                 "--set",
                 "cluster.seeds=[\"127.0.0.1:7002\",\"127.0.0.1:7022\"]",
                 "--set",

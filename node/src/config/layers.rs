@@ -34,6 +34,8 @@ pub struct Sources {
     pub environment: Vec<(String, String)>,
     /// Flags: each as it was written (`--listen`), its key, and its value.
     pub flags: Vec<(String, String, String)>,
+    /// Keys and values that apply only if no other source sets the key, as with `--default KEY=VALUE`.
+    pub defaults: Vec<(String, String)>,
 }
 
 impl Sources {
@@ -105,6 +107,13 @@ impl Layers {
         }
         for (flag, key, text) in &sources.flags {
             if let Err(error) = layers.set(&mut tree, key, text, Origin::Flag(flag.clone())) {
+                errors.push(error);
+            }
+        }
+        for (key, text) in &sources.defaults {
+            if layers.origin(key) == Origin::Default
+                && let Err(error) = layers.set(&mut tree, key, text, Origin::Flag(format!("--default {key}")))
+            {
                 errors.push(error);
             }
         }

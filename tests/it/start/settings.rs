@@ -43,6 +43,24 @@ fn invalid_setting_value_is_named_with_its_place() {
     assert_says(&config_error(&absent), &["/nowhere/absent.toml"]);
 }
 
+/// `outpost dev` names its store in this way.
+#[test]
+fn default_applies_only_if_no_other_source_sets_the_key() {
+    let file = File::new("[store]\nurl = \"sqlite:own.db\"\n");
+    let other_key = File::new("[store]\ntimeout = \"9s\"\n");
+    for (sources, expected) in [
+        (other_key.sources(), "flag --default store.url".to_owned()),
+        (file.sources(), format!("{}:2", file.0.display())),
+        (variable("OUTPOST_STORE__URL", "sqlite:own.db"), "environment variable OUTPOST_STORE__URL".to_owned()),
+        (flag("store.url", "sqlite:own.db"), "flag --set store.url".to_owned()),
+    ] {
+        let defaults = vec![("store.url".to_owned(), "sqlite:dev.db".to_owned())];
+        let settings = App::new("app", "1").settings(&Sources { defaults, ..sources }).unwrap();
+        let url = settings.iter().find(|setting| setting.key == "store.url").unwrap();
+        assert_eq!(url.origin.to_string(), expected);
+    }
+}
+
 #[test]
 fn out_of_range_settings_are_refused() {
     for (key, value) in [
