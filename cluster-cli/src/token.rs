@@ -26,7 +26,10 @@ const YEAR_9999: Duration = Duration::from_secs(253_370_764_800);
 /// Reads a token from a file.
 pub(crate) fn read(path: &Path) -> Result<Token, CliError> {
     let text = fs::read_to_string(path).map_err(|error| CliError::File { path: path.to_owned(), error })?;
-    text.trim().parse().map_err(|error| CliError::Refusal(format!("{}: {error}", path.display())))
+    text.trim_start_matches('\u{feff}')
+        .trim()
+        .parse()
+        .map_err(|error| CliError::Refusal(format!("{}: {error}", path.display())))
 }
 
 pub(crate) async fn run(verb: &TokenVerb, out: &mut Output) -> Result<(), CliError> {

@@ -109,6 +109,8 @@ pub fn read(text: &str, format: Format, name: &str) -> Result<Document, Vec<Faul
         let problem = format!("{} bytes are too many; a placement has {MAX_SIZE} at the most", text.len());
         return Err(vec![broken(0, problem)]);
     }
+    // Some editors on Windows write a byte order mark.
+    let text = text.trim_start_matches('\u{feff}');
     let tree = match format {
         Format::Toml => tree::from_toml(text),
         Format::Json => tree::from_json(text),

@@ -228,7 +228,8 @@ fn read(path: &Path) -> Result<String, String> {
     if size > FILE_MAX {
         return Err(format!("it has {size} bytes, and {FILE_MAX} are the most"));
     }
-    std::fs::read_to_string(path).map_err(|error| error.to_string())
+    let text = std::fs::read_to_string(path).map_err(|error| error.to_string())?;
+    Ok(text.trim_start_matches('\u{feff}').to_owned())
 }
 
 #[cfg(test)]
@@ -282,6 +283,14 @@ mod tests {
         let problems = seeds.find().await.problems;
         assert!(problems.iter().any(|problem| problem.contains(":5: seed `nonsense`")), "{problems:?}");
         assert!(problems.iter().any(|problem| problem.contains("seed `no port`")), "{problems:?}");
+    }
+
+    #[tokio::test]
+    async fn byte_order_mark_does_not_hide_the_first_seed() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        fs::write(file.path(), "\u{feff}127.0.0.2:7002\n").unwrap();
+        let found = Seeds::new(Vec::new(), Some(file.path().to_owned()), Vec::new()).find().await;
+        assert_eq!(found.addresses, BTreeSet::from([address("127.0.0.2:7002")]));
     }
 
     #[tokio::test]

@@ -54,7 +54,9 @@ impl File {
             if fs::metadata(&self.path)?.len() > MAX_SIZE {
                 return Err(io::Error::other("it is larger than 4 MiB"));
             }
-            fs::read(&self.path)
+            let content = fs::read(&self.path)?;
+            // Some editors on Windows write a byte order mark.
+            Ok(content.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&content).to_vec())
         };
         read().map_err(|error| TrustError::Unreadable { key: self.key, path: self.path.clone(), error })
     }
@@ -304,6 +306,14 @@ mod tests {
         follow(&followed);
         assert_eq!(*followed.current(), 2);
         assert_eq!(followed.fault(), None);
+    }
+
+    #[test]
+    fn byte_order_mark_is_ignored() {
+        let (_folder, path, followed) = one();
+        fs::write(&path, "\u{feff}2").unwrap();
+        follow(&followed);
+        assert_eq!(*followed.current(), 2);
     }
 
     #[test]

@@ -636,3 +636,10 @@ fn invalid_budget_names_the_line_the_value_and_the_remedy() {
         assert!(faults[0].to_string().starts_with(&format!("p.toml:2: module.cart.{fault}")), "{}", faults[0]);
     }
 }
+
+#[test]
+fn byte_order_mark_is_ignored() {
+    for (text, format) in [(EVERYTHING, Format::Toml), (EVERYTHING_AS_JSON, Format::Json)] {
+        assert_eq!(parse(&format!("\u{feff}{text}"), format, "placement").unwrap().spec, everything());
+    }
+}
