@@ -80,6 +80,13 @@ start_shop 3
 serves 3
 
 echo "each node restarts"
+# The restarts come so quickly that nginx must not avoid a node that has just been down.
+until [ -e "$folder/restarted" ]; do
+  curl --silent --noproxy '*' --output /dev/null --write-out '%{http_code}\n' "http://127.0.0.1:$((base + 16))/" || true
+  sleep 0.02
+done >"$folder/statuses" &
+pages=$!
+proxies+=("$pages")
 # The client calls until its input ends.
 exec {restarting}> >(client "${gateways[@]}" load >"$folder/load.log" 2>&1)
 load=$!
@@ -93,3 +100,8 @@ done
 exec {restarting}>&-
 wait "$load"
 cat "$folder/load.log"
+touch "$folder/restarted"
+wait "$pages"
+echo "page loads through nginx, by status:"
+sort "$folder/statuses" | uniq -c
+[ "$(sort -u "$folder/statuses")" = 200 ]
