@@ -95,7 +95,11 @@ mod tests {
 
     /// Returns the next times in UTC, without their date.
     fn next(expression: &str, after: &str, count: usize) -> Vec<String> {
-        let cron = Cron::parse(&Cron::new(expression, "Europe/Berlin").unwrap().to_string()).unwrap();
+        next_in("Europe/Berlin", expression, after, count)
+    }
+
+    fn next_in(zone: &str, expression: &str, after: &str, count: usize) -> Vec<String> {
+        let cron = Cron::parse(&Cron::new(expression, zone).unwrap().to_string()).unwrap();
         let after_ms = after.parse::<Timestamp>().unwrap().as_millisecond().cast_unsigned();
         let times = std::iter::successors(cron.next_ms(after_ms), |last_ms| cron.next_ms(*last_ms));
         let text = |ms: u64| Timestamp::from_millisecond(ms.cast_signed()).unwrap().strftime("%d %H:%M").to_string();
@@ -108,6 +112,46 @@ mod tests {
         assert_eq!(next("30 2 * * *", "2027-10-30T12:00Z", 2), ["31 00:30", "01 01:30"]);
         assert_eq!(next("30 * * * *", "2027-03-28T00:00Z", 3), ["28 00:30", "28 01:30", "28 02:30"]);
         assert_eq!(next("30 * * * *", "2027-10-31T00:00Z", 3), ["31 00:30", "31 01:30", "31 02:30"]);
+    }
+
+    #[test]
+    fn skipped_time_is_due_after_a_change_of_half_an_hour_or_at_midnight() {
+        // 02:30 at UTC+11.
+        assert_eq!(next_in("Australia/Lord_Howe", "15 2 * * *", "2027-10-02T00:00Z", 2), ["02 15:30", "03 15:15"]);
+        // 01:00 at UTC-3.
+        assert_eq!(next_in("America/Santiago", "0 0 * * *", "2027-09-04T12:00Z", 2), ["05 04:00", "06 03:00"]);
+        assert_eq!(next_in("America/Santiago", "0 */24 * * *", "2027-09-04T12:00Z", 1), ["06 03:00"]);
+    }
+
+    /// The table in `docs/events.md`. 1 May 2027 is a Saturday.
+    #[test]
+    fn days_are_those_that_the_docs_name() {
+        for (expression, days) in [
+            ("0 0 1-2 * MON", &["01", "02", "03", "10"][..]),
+            ("0 0 */2 * 1", &["01", "03", "05", "07", "09", "10"]),
+            ("0 0 1-7 * +MON", &["03", "07"]),
+            ("0 0 * * MON#1", &["03", "07"]),
+            ("0 0 * * 0", &["02"]),
+            ("0 0 * * 7", &["02"]),
+            ("0 0 * * 2", &["04"]),
+            ("0 0 * * 6L", &["29"]),
+            ("0 0 * * 6#3", &["15"]),
+            ("0 0 15W * *", &["14"]),
+            ("0 0 LW * *", &["31"]),
+            ("0 0 * * FRIL", &["28"]),
+            ("5-59/15 22-23,0-2 * * FRI,SAT,SUN,MON", &["30"]),
+        ] {
+            let times = next_in("UTC", expression, "2027-04-30T12:00Z", days.len());
+            assert_eq!(times.iter().map(|time| &time[..2]).collect::<Vec<_>>(), days, "{expression}");
+        }
+    }
+
+    #[test]
+    fn syntax_of_other_schedulers_is_refused() {
+        let steps_and_ranges = ["0/5 * * * *", "5/15 * * * *", "0 22-2 * * *", "0 0 * * FRI-MON", "0 0 L-2 * *"];
+        for expression in steps_and_ranges.into_iter().chain(["@every 5m", "CRON_TZ=UTC 0 0 * * *"]) {
+            assert!(Cron::new(expression, "UTC").is_err(), "{expression}");
+        }
     }
 
     /// A job begins a moment after its time, and an outage may end within the repeated hour.
