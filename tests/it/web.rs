@@ -78,6 +78,7 @@ pub(crate) fn router() -> Router {
         .route("/show", any(show))
         .route("/parts", post(parts))
         .route("/orders/{id}", get(async |Path(id): Path<u32>| format!("order {id}")))
+        .route("/café", any(show))
         .route("/login", post(async move || (cookies, Redirect::to("/show"))))
         .route("/nothing", get(async || StatusCode::NO_CONTENT))
         .route("/large", get(async || vec![b'x'; 3 << 20]))
@@ -185,6 +186,21 @@ async fn panic_ends_one_request_and_routes_have_their_figures() {
     }
     let metrics = scrape(cluster.node("n1")).await;
     assert!(metrics.labels("method").contains("GET /orders/{id}"), "{:?}", metrics.labels("method"));
+}
+
+/// curl sends such URLs without percent-encoding them.
+#[tokio::test]
+async fn url_and_route_beyond_ascii_work_at_each_node_with_and_without_a_body() {
+    let (cluster, addresses) = start(nodes(1), |it| it).await;
+    for (node, at) in ["n1", "n2"].into_iter().zip(addresses) {
+        for (verb, body) in [("GET", ""), ("POST", "text")] {
+            let response = answer(at, ask(verb, "/café?q=größe").body(Body::from(body)).unwrap()).await;
+            assert!(response.starts_with("200") && response.contains("/café?q=größe"), "{verb} at {node}: {response}");
+        }
+        let metrics = scrape(cluster.node(node)).await;
+        let routes = metrics.labels("method");
+        assert!(routes.contains("GET /café") && routes.contains("POST /café"), "{node}: {routes:?}");
+    }
 }
 
 #[tokio::test]

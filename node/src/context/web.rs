@@ -150,12 +150,17 @@ pub(crate) fn unescape(fields: &mut HeaderMap) {
     });
 }
 
+/// Returns a header value for a URL or a route, which may be any UTF-8. Since `http` 1.6, a string must be ASCII.
+fn utf8_value(text: &str) -> Option<HeaderValue> {
+    HeaderValue::from_bytes(text.as_bytes()).ok()
+}
+
 /// Turns the head of a request into that of a call of `method`.
 pub(crate) fn wrap_request(head: &mut request::Parts, method: Uri, remote: Remote) {
     let target = head.uri.path_and_query().map_or("/", |target| target.as_str());
     let line = format!("{} {} {} {target}", head.method, u8::from(remote.is_secure), remote.address);
     escape(&mut head.headers);
-    head.headers.extend(HeaderValue::try_from(line).map(|line| (HEAD, line)));
+    head.headers.extend(utf8_value(&line).map(|line| (HEAD, line)));
     head.headers.insert(header::CONTENT_TYPE, HeaderValue::from_static("application/grpc"));
     head.method = Method::POST;
     head.uri = method;
@@ -178,7 +183,7 @@ pub(crate) fn unwrap_request(head: &mut request::Parts) -> Option<()> {
 pub(crate) fn wrap_response(head: &mut response::Parts, verb: &Method) {
     let is_endless = is_endless(head, verb);
     let status = std::mem::take(&mut head.status);
-    let route = take_route(head, verb).and_then(|route| HeaderValue::try_from(route).ok());
+    let route = take_route(head, verb).and_then(|route| utf8_value(&route));
     escape(&mut head.headers);
     head.headers.insert(STATUS, status.as_u16().into());
     head.headers.insert(Status::GRPC_STATUS, (error::code_of(status) as i32).into());
@@ -218,7 +223,7 @@ impl<'a> Page<'a> {
     /// Returns `None` for any other answer, such as the error of a node.
     pub(crate) fn of(fields: &'a HeaderMap) -> Option<Self> {
         let status = StatusCode::from_bytes(fields.get(STATUS)?.as_bytes()).ok()?;
-        let route = fields.get(ROUTE).and_then(|route| route.to_str().ok());
+        let route = fields.get(ROUTE).and_then(|route| str::from_utf8(route.as_bytes()).ok());
         Some(Self { status, route, is_endless: fields.contains_key(ENDLESS) })
     }
 

@@ -58,7 +58,8 @@ impl Codec {
             Self::Rule(api, rule) if rule.gives_bytes => {
                 let body = api.body_of(rule, message).map_err(CallError::BadResponse)?;
                 out.extend_from_slice(body.data);
-                let named = Some(body.content_type).filter(|name| !name.is_empty()).map(HeaderValue::try_from);
+                let named = Some(body.content_type).filter(|name| !name.is_empty());
+                let named = named.map(|name| HeaderValue::from_bytes(name.as_bytes()));
                 let invalid = |_| CallError::BadResponse("its `content_type` can't be a header".to_owned());
                 return Ok(Some(named.transpose().map_err(invalid)?.unwrap_or(response::BYTES)));
             }
