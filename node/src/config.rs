@@ -80,7 +80,7 @@ pub(crate) struct NodeSettings {
     pub(crate) labels: BTreeMap<String, String>,
     /// Number of threads that run modules. 0 is one per core.
     pub(crate) worker_threads: usize,
-    /// Time limit for the factories of all modules together.
+    /// Time limit for each run of a factory.
     pub(crate) start_timeout: Span,
     /// The most shards of one module that read their checkpoint or run their `on_activate` hooks at once.
     pub(crate) max_activations: u16,

@@ -160,6 +160,9 @@ pub(crate) struct Trouble {
     pub(crate) problems: Vec<String>,
     /// Whether the module waits for its restart.
     pub(crate) down: bool,
+    /// Whether the last run of the module's factory failed, or is overdue.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) cannot_start: bool,
     /// The reason why the module should be on another node.
     pub(crate) avoid: Option<String>,
     /// Whether the module keeps failing, and has not left.

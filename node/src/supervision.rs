@@ -14,6 +14,7 @@ mod escalation;
 mod history;
 mod problems;
 mod stalls;
+mod starts;
 mod supervisor;
 
 pub(crate) use history::{Incident, RunTimes, TaskState};

@@ -135,6 +135,8 @@ pub struct NodeFacts {
     pub serves: BTreeSet<ModuleName>,
     /// Modules whose factory failed on the node lately, with the reason. The node serves none of them for now.
     pub failed: BTreeMap<ModuleName, String>,
+    /// Modules whose factory failed or hung the last time that the node ran it, for any shard.
+    pub cannot_start: BTreeSet<ModuleName>,
     /// Modules that have failed or stalled on the node lately, with the reason. They belong elsewhere, if they can go.
     pub avoids: BTreeMap<ModuleName, String>,
     /// Modules whose version on the node does not fit earlier ones, with the reason. The node keeps those that it hosts.
@@ -194,6 +196,7 @@ pub struct NodeReport {
     pub is_known: bool,
     pub serves: BTreeSet<ModuleName>,
     pub failed: BTreeMap<ModuleName, String>,
+    pub cannot_start: BTreeSet<ModuleName>,
     pub avoids: BTreeMap<ModuleName, String>,
     pub unfit: BTreeMap<ModuleName, String>,
 }
@@ -270,6 +273,7 @@ impl<'a> Facts<'a> {
                 modules: record.modules.clone(),
                 serves: seen.map(|seen| seen.serves.clone()).unwrap_or_default(),
                 failed: seen.map(|seen| seen.failed.clone()).unwrap_or_default(),
+                cannot_start: seen.map(|seen| seen.cannot_start.clone()).unwrap_or_default(),
                 avoids: seen.map(|seen| seen.avoids.clone()).unwrap_or_default(),
                 unfit: seen.map(|seen| seen.unfit.clone()).unwrap_or_default(),
                 leaving_store: state.leaving_store.clone(),

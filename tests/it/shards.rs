@@ -4,6 +4,7 @@ mod activations;
 mod clocks;
 mod durable;
 mod entities;
+mod hanging_factories;
 mod keys;
 mod parking;
 mod postgres;

@@ -73,6 +73,8 @@ pub(crate) fn facts<'a>(
         let failed =
             failed.map(|(module, hosted)| (module.clone(), hosted.error.clone().unwrap_or_default())).collect();
         let troubles = member.into_iter().flat_map(|member| &member.troubles);
+        let cannot_start = troubles.clone().filter(|(_, trouble)| trouble.cannot_start);
+        let cannot_start = cannot_start.map(|(module, _)| module.clone()).collect();
         let mut avoids: BTreeMap<ModuleName, String> =
             troubles.filter_map(|(module, trouble)| Some((module.clone(), trouble.avoid.clone()?))).collect();
         // Only the owner of a module acts on its times, so the owner needs the right clock.
@@ -82,7 +84,16 @@ pub(crate) fn facts<'a>(
         }
         observed.insert(
             node.clone(),
-            NodeReport { standing, ends, is_known: member.is_some(), serves, failed, avoids, unfit: BTreeMap::new() },
+            NodeReport {
+                standing,
+                ends,
+                is_known: member.is_some(),
+                serves,
+                failed,
+                cannot_start,
+                avoids,
+                unfit: BTreeMap::new(),
+            },
         );
     }
     // A node that is leaving or silent will hardly call the modules that move now, and its own modules need a place.

@@ -7,6 +7,7 @@ mod program;
 mod proposals;
 mod restart;
 mod split;
+mod starting;
 
 use std::{
     any::Any,
@@ -330,8 +331,10 @@ impl Driver {
         }
         self.set_slots();
         let waits = Arc::clone(&self.deps.waits);
+        let began = Instant::now();
         start(&waits, batch, self.deps.limits, self.deps.start_timeout, |position, built| {
             let Some((module, id, tasks)) = starting[position].take() else { return };
+            tasks.tasks.supervisor().factory_succeeded(began.elapsed());
             let started = self.install(module.clone(), id, tasks, built);
             self.handle(started);
             let view =
@@ -639,28 +642,6 @@ impl Driver {
             topics: Arc::clone(&self.deps.topics),
         };
         Ok((runnable.index, Arc::clone(&runnable.factory), supply, running))
-    }
-
-    /// Runs the factory of a module once more.
-    fn run_factory(
-        &self,
-        prepared: FactoryCall,
-    ) -> impl Future<Output = Result<(FactoryRun, Vec<BuiltService>), StartError>> + use<> {
-        let waits = Arc::clone(&self.deps.waits);
-        let limits = self.deps.limits;
-        let limit = self.deps.start_timeout;
-        async move {
-            let (index, factory, supply, running) = prepared?;
-            let mut services = Vec::new();
-            start(&waits, vec![(index, factory, supply)], limits, limit, |_, built| services = built).await?;
-            Ok((running, services))
-        }
-    }
-
-    fn begin(&mut self, module: ModuleName, id: InstanceId) {
-        let built = self.run_factory(self.prepare(&module));
-        let start = self.jobs.spawn(built.map(move |built| JobResult::Started { module, id, built }).boxed());
-        self.doing.entry(id).or_default().push(start);
     }
 
     /// Runs a job for an instance, until the instance ends or something else is decided.

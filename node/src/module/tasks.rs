@@ -137,7 +137,7 @@ impl Tasks {
         &self.0.gate
     }
 
-    pub(super) fn supervisor(&self) -> &Supervisor {
+    pub(crate) fn supervisor(&self) -> &Supervisor {
         &self.0.supervisor
     }
 

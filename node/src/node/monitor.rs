@@ -162,6 +162,8 @@ impl Monitor {
             have_run.extend(all.filter(|(module, _)| hosted.contains_key(module)));
         }
         have_run.extend(self.facts.unreadable().map(|it| (it.module().as_str(), it)));
+        let unstartable = self.facts.supervisors().filter(|it| it.starts().failure.is_some());
+        have_run.extend(unstartable.map(|it| (it.module().as_str(), &**it)));
         let troubles =
             have_run.iter().flat_map(|(module, it)| it.troubles(hosted.get(module).map_or(&[], Vec::as_slice)));
         let mut troubles: BTreeMap<ModuleName, Trouble> = troubles.collect();

@@ -24,6 +24,7 @@ use super::{
     escalation::{Escalation, Tick},
     history::{History, clip, times},
     problems::Problems,
+    starts::Starts,
 };
 use crate::{
     call::{module::ModuleFacts, pool::Pool},
@@ -69,6 +70,7 @@ pub(crate) struct Supervisor {
 struct Record {
     history: History,
     problems: Problems,
+    starts: Starts,
     /// The number of instances that have lost state here.
     losses: usize,
     /// The standing of the module, and of each of its shards.
@@ -389,6 +391,27 @@ impl Supervisor {
         self.record().0.history.last_failure = clip(text);
     }
 
+    /// Returns what is known about the module's factory on this node.
+    pub(crate) fn starts(&self) -> Starts {
+        self.record().0.starts.clone()
+    }
+
+    pub(crate) fn factory_succeeded(&self, took: Duration) {
+        self.record().0.starts.succeeded(took);
+    }
+
+    /// Records that the factory has returned an error.
+    pub(crate) fn factory_failed(&self, error: &str) {
+        self.record().0.starts.failed(Duration::ZERO, clip(error));
+    }
+
+    /// Records that the factory is still running after `patience`. Returns the reason, for people.
+    pub(crate) fn factory_is_overdue(&self, patience: Duration) -> String {
+        let reason = format!("its factory has not returned within {patience:.0?}");
+        self.record().0.starts.failed(patience, reason.clone());
+        reason
+    }
+
     /// Reports that an instance can't start. `outpost status` shows that until the shard serves, or leaves the node.
     pub(crate) fn start_failed(&self, shard: &ModuleName, error: &str) {
         let text = format!("{} can't start: {error}", subject(shard));
@@ -500,6 +523,7 @@ impl Supervisor {
         let mut texts: Vec<String> = record.problems.lines().chain(of_instances).collect();
         let mut trial = self.has_problem(Problem::Unreadable).then(|| "its version can't read the state".to_owned());
         let mut problems = record.problems.kinds();
+        let mut cannot_start = record.starts.failure.is_some();
         // The module sorts before its shards, and so gets the texts.
         record.of(self.module());
         let troubles = record.standings.iter().filter_map(|(name, Standing { escalation, down, avoided_for, .. })| {
@@ -507,6 +531,7 @@ impl Supervisor {
                 texts: std::mem::take(&mut texts),
                 problems: std::mem::take(&mut problems),
                 down: *down,
+                cannot_start: std::mem::take(&mut cannot_start),
                 avoid: trial.take().or_else(|| escalation.is_avoided(now).then(|| avoided_for.clone())),
                 exhausted: escalation.is_exhausted(now, limit) && hosted.contains(&name),
             };

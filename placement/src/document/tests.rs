@@ -275,6 +275,7 @@ impl Cluster {
         let node = |name: &str, zone: &str, modules: &[&str]| {
             let facts = NodeFacts {
                 avoids: BTreeMap::new(),
+                cannot_start: Default::default(),
                 generation: 1,
                 labels: [("zone".to_owned(), zone.to_owned())].into(),
                 cordoned: false,

@@ -169,3 +169,38 @@ proptest! {
         prop_assert_eq!(next, 1 << 16);
     }
 }
+
+fn break_factory(world: &mut World, name: &str) {
+    world.observed.get_mut(&node(name)).unwrap().cannot_start.insert(module("cart"));
+}
+
+fn shards_on(world: &World, name: &str) -> usize {
+    world.state.assignments.iter().filter(|(shard, it)| shard.is_shard() && it.hosts() == [&node(name)]).count()
+}
+
+#[test]
+fn shards_of_a_lost_or_stopping_node_avoid_a_node_whose_factory_hangs() {
+    for leave in [World::lose, World::ends] {
+        let mut world = world(&["a", "b"], 8, StateClass::Ephemeral);
+        world.limits.max_rebalancing = 0;
+        world.join("c", &[]);
+        break_factory(&mut world, "c");
+        leave(&mut world, "a");
+        settle(&mut world, &[]);
+        assert_eq!(shards_on(&world, "b"), 8);
+        leave(&mut world, "b");
+        settle(&mut world, &[]);
+        assert_eq!(shards_on(&world, "c"), 8, "a doubtful node is better than none");
+    }
+}
+
+#[test]
+fn node_whose_factory_hangs_gets_one_shard_at_a_time_for_balance() {
+    let mut world = world(&["a", "b"], 12, StateClass::Ephemeral);
+    world.join("c", &[]);
+    break_factory(&mut world, "c");
+    let plan = world.plan();
+    assert_eq!(plan.changes.len(), 1, "{plan:?}");
+    world.carry_out(&plan);
+    assert_eq!(world.changes(), [""; 0]);
+}

@@ -21,7 +21,7 @@ use super::{
     survey::{Place, Survey},
     targets::{Targets, tie},
 };
-use crate::{AssignmentChange, MoveCause, StateClass};
+use crate::{Assignment, AssignmentChange, MoveCause, StateClass};
 
 /// The weight of all keys of a module. All of its calls weigh the same, and so does all of its memory.
 const WHOLE: u64 = 1 << 20;
@@ -61,6 +61,10 @@ fn fits<'a>(survey: &Survey<'a>, targets: &Targets<'a>, module: &ModuleName, nod
         && targets.in_the_way(survey, module, node).next().is_none()
 }
 
+fn can_start(survey: &Survey<'_>, module: &ModuleName, node: &NodeId) -> bool {
+    !survey.facts.nodes[node].cannot_start.contains(module)
+}
+
 /// Returns the nodes that may get more shards of a module, each with the weight of those that belong there.
 fn open_nodes<'a>(
     survey: &Survey<'a>,
@@ -94,6 +98,9 @@ pub(super) fn decide<'a>(survey: &Survey<'a>, targets: &mut Targets<'a>) {
             }
         }
         let mut nodes = open_nodes(survey, targets, module, &shards);
+        if nodes.keys().any(|node| can_start(survey, module, node)) {
+            nodes.retain(|node, _| can_start(survey, module, node));
+        }
         // An older program refuses the states that a newer one has stored.
         if survey.facts.declared[*module].uses_store && nodes.keys().any(|node| !survey.is_outdated(node)) {
             nodes.retain(|node, _| !survey.is_outdated(node));
@@ -128,6 +135,15 @@ pub(super) fn balance<'a>(survey: &Survey<'a>, targets: &Targets<'a>, mut most: 
         let mut nodes = open_nodes(survey, targets, module, &shards);
         // A node that has failed to start one shard gets no more, since it would fail those too.
         nodes.retain(|node, _| survey.facts.nodes[*node].failed.keys().all(|shard| shard.module() != module.as_str()));
+        // One shard at a time finds out whether a factory works again. More would use up `max_moves` while it hangs.
+        for shard in &shards {
+            if let Some(moving) = survey.assignment(shard.name).and_then(Assignment::moving)
+                && nodes.contains_key(&moving.to.node)
+                && !can_start(survey, module, &moving.to.node)
+            {
+                nodes.remove(&moving.to.node);
+            }
+        }
         let measured: u64 = shards.iter().map(|shard| shard.weight - shard.keys).sum();
         let smallest = shards.iter().map(|shard| shard.keys).min().unwrap_or_default();
         let tolerance = smallest / 2 + measured * TOLERANCE / 100 / nodes.len().max(1) as u64;
@@ -150,6 +166,9 @@ pub(super) fn balance<'a>(survey: &Survey<'a>, targets: &Targets<'a>, mut most: 
             *nodes.entry(from).or_default() -= shard.weight;
             *nodes.entry(to).or_default() += shard.weight;
             most -= 1;
+            if !can_start(survey, module, to) {
+                nodes.remove(to);
+            }
             let reason =
                 reasons.entry((from, to)).or_insert_with(|| format!("balance: {}, {}", describe(from), describe(to)));
             let change = AssignmentChange::BeginMove { to: target, cause: MoveCause::Balance };

@@ -208,15 +208,37 @@ impl<'a> Survey<'a> {
     /// the module already.
     pub(crate) fn obstacle(&self, module: &ModuleName, node: &NodeId, present: bool) -> Option<Obstacle<'_>> {
         self.firm_obstacle(module, node, present).or_else(|| {
-            let reason = self.facts.nodes.get(node)?.avoids(module)?;
+            let reason = self.drawback(module, node)?;
             // A bad node is better than none. A module that must share its node needs a better one for all of them.
-            let is_better = |(other, facts): (&NodeId, &NodeFacts)| {
-                let suits = |it| facts.avoids(it).is_none() && self.firm_obstacle(it, other, false).is_none();
+            let is_better = |other: &NodeId| {
+                let suits = |it| self.drawback(it, other).is_none() && self.firm_obstacle(it, other, false).is_none();
                 let is_on_it = |it| self.assignment(it).is_some_and(|assignment| assignment.names(other));
                 suits(module) && self.companions(module).all(suits) && !self.apart(module).any(is_on_it)
             };
-            self.facts.nodes.iter().any(is_better).then_some(Obstacle::Avoided(reason))
+            self.facts.nodes.keys().any(is_better).then_some(Obstacle::Avoided(reason))
         })
+    }
+
+    /// Returns why a module should go to a node only if there is no better one.
+    fn drawback(&self, module: &ModuleName, node: &NodeId) -> Option<&'a str> {
+        let facts = self.facts.nodes.get(node)?;
+        if facts.cannot_start.contains(module.module()) && self.depends_on_start(module, node) {
+            return Some("the module's factory failed or hung the last time that it ran there");
+        }
+        facts.avoids(module)
+    }
+
+    /// Returns whether a failed start on a node would leave a module without an owner that serves. In any other case, the
+    /// node may try again: a move that fails costs callers nothing.
+    fn depends_on_start(&self, module: &ModuleName, node: &NodeId) -> bool {
+        match self.assignment(module).map(|assignment| &assignment.hosting) {
+            None => self.exclusive(module),
+            Some(Hosting::Exclusive { owner, active, from: None, .. }) if owner.node != *node => {
+                let stays = self.facts.runs(owner) && self.facts.nodes[&owner.node].standing == Standing::Ready;
+                !(*active && stays)
+            }
+            Some(_) => false,
+        }
     }
 
     /// Returns an obstacle that holds even if the module can be nowhere else.

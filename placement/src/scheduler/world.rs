@@ -138,6 +138,7 @@ impl World {
         }));
         let observed = NodeReport {
             avoids: BTreeMap::new(),
+            cannot_start: BTreeSet::new(),
             standing: Standing::Ready,
             ends: false,
             is_known: true,
