@@ -154,8 +154,8 @@ pub(crate) fn protocol_problems(members: &Members) -> impl Iterator<Item = Strin
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Trouble {
-    /// Texts for people, the worst first.
-    pub(crate) texts: Vec<String>,
+    /// The worst come first.
+    pub(crate) symptoms: Vec<Symptom>,
     /// The kinds of the problems that the module has now, such as `checkpoint`.
     pub(crate) problems: Vec<String>,
     /// Whether the module waits for its restart.
@@ -167,6 +167,31 @@ pub(crate) struct Trouble {
     pub(crate) avoid: Option<String>,
     /// Whether the module keeps failing, and has not left.
     pub(crate) exhausted: bool,
+}
+
+/// One thing that is wrong with a module on a node.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Symptom {
+    /// The kind of problem, by which reports of several nodes are merged. Empty if only equal texts are merged.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub(crate) kind: String,
+    pub(crate) text: String,
+}
+
+impl Symptom {
+    /// The kind for instances that have failed, or can't start.
+    pub(crate) const FAILED: &str = "failed";
+
+    pub(crate) fn new(kind: &str, text: String) -> Self {
+        Self { kind: kind.to_owned(), text }
+    }
+}
+
+impl From<String> for Symptom {
+    fn from(text: String) -> Self {
+        Self::new("", text)
+    }
 }
 
 /// The health of an external module's address, as one node sees it.

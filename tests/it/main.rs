@@ -31,6 +31,7 @@ mod secrets;
 mod shards;
 mod start;
 mod state;
+mod status;
 mod supervision;
 mod take_over;
 mod testkit;

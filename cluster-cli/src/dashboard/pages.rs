@@ -5,10 +5,13 @@ use std::time::Duration;
 use outpost_proto::admin::v1::{Cluster, ClusterModule, DescribeResponse, ExplainResponse, PlannedChange};
 use serde_json::{Value, json};
 
-use crate::traffic::{
-    diagnosis::{explain, profiles},
-    price::Price,
-    rates::Rates,
+use crate::{
+    text::time,
+    traffic::{
+        diagnosis::{explain, profiles},
+        price::Price,
+        rates::Rates,
+    },
 };
 
 /// The cluster at one moment.
@@ -36,7 +39,13 @@ fn hosts(module: &ClusterModule) -> Value {
 }
 
 fn problems(module: &ClusterModule) -> Vec<&String> {
-    module.problems.iter().chain(&module.troubles).chain(module.lost.iter().map(|lost| &lost.text)).collect()
+    module.problems.iter().chain(&module.troubles).collect()
+}
+
+/// Describes the state that a module has lost within a day. That is history, and not a problem.
+fn loss(module: &ClusterModule) -> Option<String> {
+    let lost = module.lost.as_ref()?;
+    Some(format!("{}: {} ({})", module.name, lost.text, time(lost.at_ms)))
 }
 
 pub(super) fn cluster(snapshot @ Snapshot { cluster, rates, .. }: &Snapshot) -> Value {
@@ -55,6 +64,7 @@ pub(super) fn cluster(snapshot @ Snapshot { cluster, rates, .. }: &Snapshot) -> 
     json!({
         "head": snapshot.head(),
         "problems": cluster.problems,
+        "notes": cluster.notes.iter().cloned().chain(cluster.modules.iter().filter_map(loss)).collect::<Value>(),
         "slowest": slowest.map(|(name, profile)| json!({"name": name, "why": explain(name, profile, rates)})),
         "nodes": nodes.collect::<Value>(),
         "modules": modules.collect::<Value>(),
@@ -77,7 +87,7 @@ pub(super) fn module(snapshot @ Snapshot { rates, .. }: &Snapshot, explained: &E
     json!({
         "head": snapshot.head(),
         "module": {"name": name, "kind": module.kind, "state": module.state, "class": module.state_class, "epoch": module.epoch,
-            "hosts": hosts(module), "problems": problems(module), "movement": module.movement},
+            "hosts": hosts(module), "problems": problems(module), "loss": loss(module), "movement": module.movement},
         "why": profile.as_ref().map(|profile| explain(name, profile, rates)),
         "profile": profile,
         "calls": calls.collect::<Value>(),
@@ -126,4 +136,22 @@ pub(super) fn plan(
         // Each shard has an index of its own.
         "check_index": module.shards.is_empty().then_some(module.index),
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use outpost_proto::admin::v1::Loss;
+
+    use super::*;
+
+    #[test]
+    fn lost_state_is_a_note_and_not_a_problem() {
+        let lost = Loss { at_ms: 1_700_000_000_000, text: "its memory is lost".to_owned() };
+        let module = ClusterModule { name: "presence".to_owned(), lost: Some(lost), ..ClusterModule::default() };
+        let snapshot =
+            Snapshot { cluster: Cluster { modules: vec![module], ..Cluster::default() }, ..Snapshot::default() };
+        let page = cluster(&snapshot);
+        assert_eq!(page["modules"][0]["problems"], json!([]));
+        assert_eq!(page["notes"], json!(["presence: its memory is lost (2023-11-14T22:13:20Z)"]));
+    }
 }

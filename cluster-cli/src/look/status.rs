@@ -49,7 +49,7 @@ fn text(cluster: &Cluster) -> String {
     });
     let nodes = table(["NODE", "STATE", "ROLE", "MODULES", "CALLS"], rows);
     let mut text = format!("{facts}\n{nodes}{}", nodes::crashed(cluster));
-    let problems = problems(cluster);
+    let problems = &cluster.problems;
     if !problems.is_empty() {
         text += &format!("\n{}:\n", count(problems.len(), "problem"));
         text.extend(problems.iter().map(|problem| format!("  {problem}\n")));
@@ -59,7 +59,7 @@ fn text(cluster: &Cluster) -> String {
     if !lost.is_empty() {
         text += &format!("\nstate lost within a day:\n{lost}");
     }
-    if let Some(note) = voters::note(cluster) {
+    for note in cluster.notes.iter().chain(&voters::note(cluster)) {
         text += &format!("\nnote: {note}\n");
     }
     text
@@ -82,17 +82,6 @@ fn tally<'a>(states: impl Iterator<Item = &'a str>) -> String {
     }
 }
 
-fn problems(cluster: &Cluster) -> Vec<String> {
-    let mut problems = cluster.problems.clone();
-    let of_modules = cluster.modules.iter();
-    problems.extend(
-        of_modules.flat_map(|module| {
-            module.problems.iter().chain(&module.troubles).map(|it| format!("{}: {it}", module.name))
-        }),
-    );
-    problems
-}
-
 #[cfg(test)]
 mod tests {
     use outpost_proto::admin::v1::{ClusterModule, ClusterNode, Loss, Voter};
@@ -108,14 +97,13 @@ mod tests {
             cordoned,
             ..ClusterNode::default()
         };
-        let module = |name: &str, state: &str, problems: &[&str]| ClusterModule {
+        let module = |name: &str, state: &str| ClusterModule {
             name: name.to_owned(),
             state: state.to_owned(),
-            problems: problems.iter().map(ToString::to_string).collect(),
             ..ClusterModule::default()
         };
         let lost = Loss { at_ms: 1_700_000_000_000, text: "what it had in memory on node-1 is lost".to_owned() };
-        let links = ClusterModule { lost: Some(lost), ..module("links", "serving", &[]) };
+        let links = ClusterModule { lost: Some(lost), ..module("links", "serving") };
         let voter = Voter { node: "node-1".to_owned(), raft_id: 1, state: "leader".to_owned() };
         let cluster = Cluster {
             application: "shop".to_owned(),
@@ -125,12 +113,9 @@ mod tests {
             placement: 4,
             voters: vec![voter],
             nodes: vec![node("node-1", false), node("node-2", true)],
-            modules: vec![
-                links,
-                module("cart", "serving", &[]),
-                module("orders", "unplaced", &["no node has zone = a"]),
-            ],
-            problems: vec!["two nodes are named node-3".to_owned()],
+            modules: vec![links, module("cart", "serving"), module("orders", "unplaced")],
+            problems: vec!["two nodes are named node-3".to_owned(), "orders: no node has zone = a".to_owned()],
+            notes: vec!["no program uses the state of `old` any more".to_owned()],
             ..Cluster::default()
         };
         let shown = text(&cluster);
@@ -142,6 +127,7 @@ mod tests {
             "nodes         2 ready",
             " node-2  ready, cordoned  voter  0        0",
             "2 problems:",
+            "note: no program uses the state of `old` any more",
             "  orders: no node has zone = a",
             "state lost within a day:",
             "  links: what it had in memory on node-1 is lost (2023-11-14T22:13:20Z)",

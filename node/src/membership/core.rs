@@ -136,7 +136,7 @@ fn troubles(member: &Member, room: usize) -> Result<Words, SizeError> {
     let fitting = member.troubles.iter().filter_map(|(module, trouble)| {
         let mut trouble: Trouble = trouble.clone();
         while module.as_str().len() + json(&trouble).len() > share {
-            trouble.texts.pop()?;
+            trouble.symptoms.pop()?;
         }
         Some((module, trouble))
     });

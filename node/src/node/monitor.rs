@@ -168,11 +168,11 @@ impl Monitor {
             have_run.iter().flat_map(|(module, it)| it.troubles(hosted.get(module).map_or(&[], Vec::as_slice)));
         let mut troubles: BTreeMap<ModuleName, Trouble> = troubles.collect();
         for (module, (_, text)) in suspects {
-            troubles.entry(module.clone()).or_default().texts.insert(0, text.clone());
+            troubles.entry(module.clone()).or_default().symptoms.insert(0, text.clone().into());
         }
         for supervisor in self.facts.supervisors() {
             for text in supervisor.facts.outliers.troubles() {
-                troubles.entry(supervisor.module().clone()).or_default().texts.push(text);
+                troubles.entry(supervisor.module().clone()).or_default().symptoms.push(text.into());
             }
         }
         let fails = |troubles: &BTreeMap<ModuleName, Trouble>| troubles.values().any(|trouble| trouble.exhausted);

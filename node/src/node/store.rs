@@ -87,7 +87,8 @@ fn reach(store: &NodeStore, condition: &Condition) -> StoreReach {
     match &condition.id {
         Some(id) => Ok(KnownStore { id: id.clone(), place }),
         None => {
-            Err(format!("it can't reach its store at {place}: {}", condition.outage.as_deref().unwrap_or_default()))
+            let error = condition.outage.as_deref().unwrap_or_default();
+            Err(format!("it can't reach its store at {place}: {error}; check `store.url` and the database"))
         }
     }
 }

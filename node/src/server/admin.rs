@@ -4,6 +4,7 @@
 //! Every node answers from what it knows, and forwards changes to the leader. A request is checked here, against the
 //! same facts that the leader plans with. The log then accepts the change only if nobody was faster.
 
+mod causes;
 mod entities;
 pub(crate) mod error;
 mod external;

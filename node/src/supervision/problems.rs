@@ -52,7 +52,7 @@ impl Problem {
     ];
 
     /// Returns the word for events and metrics. Scripts may rely on these words.
-    pub(super) fn kind(self) -> &'static str {
+    pub(crate) fn kind(self) -> &'static str {
         match self {
             Self::Unreadable => "unreadable-state",
             Self::Fence => "fence",
@@ -149,8 +149,8 @@ impl Problems {
     }
 
     /// Returns one line for each present kind, the worst first.
-    pub(super) fn lines(&self) -> impl Iterator<Item = String> {
-        self.present.keys().filter_map(|problem| self.line(*problem))
+    pub(super) fn lines(&self) -> impl Iterator<Item = (Problem, String)> {
+        self.present.keys().filter_map(|problem| Some((*problem, self.line(*problem)?)))
     }
 
     /// Describes a problem. The first shard speaks for all, so that the line does not change with each report.
@@ -158,6 +158,8 @@ impl Problems {
         let shards = self.present.get(&problem)?;
         let (shard, Report { text, .. }) = shards.first_key_value()?;
         Some(match shards.len() {
+            // The store belongs to the node, so an outage is the same for all shards and modules.
+            _ if problem == Problem::StoreAway => text.clone(),
             1 if shard.is_shard() => format!("in shard {shard}: {text}"),
             1 => text.clone(),
             count => format!("in {count} shards; in {shard}, for example: {text}"),
@@ -194,7 +196,7 @@ mod tests {
         let beginnings = shards.iter().filter(|shard| problems.begin(START, Problem::Store, shard, "no connection"));
         assert_eq!(beginnings.count(), 1);
         problems.begin(START, Problem::Store, &shards[0], &"x".repeat(500));
-        let lines: Vec<String> = problems.lines().collect();
+        let lines: Vec<String> = problems.lines().map(|(_, line)| line).collect();
         assert_eq!(lines, [format!("in 256 shards; in cart/0, for example: {}", "x".repeat(400))]);
         assert_eq!(problems.report(false)[0].failures, 257);
         for shard in &shards[1..] {

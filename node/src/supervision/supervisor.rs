@@ -35,7 +35,7 @@ use crate::{
         shard::Shard,
     },
     machine::{Threads, clock},
-    membership::{InstanceReport, Trouble},
+    membership::{InstanceReport, Symptom, Trouble},
 };
 
 /// The budget in force, and the means that enforce it.
@@ -517,18 +517,20 @@ impl Supervisor {
             record.history.worst_stall(now).filter(|_| shares).map(|stall| format!("{stall}; {}", self.advice()));
         let misspelt = stopped.iter().flatten().find_map(|name| record.history.unknown_task(name));
         let threadless = (wants_threads && shares).then(|| "the module's own threads did not start".to_owned());
-        let failure = record.failure(hosted);
-        let of_instances = failure.into_iter().chain(record.history.troubles(now));
-        let of_instances = of_instances.chain(threadless).chain(stall).chain(misspelt).filter(|_| !hosted.is_empty());
-        let mut texts: Vec<String> = record.problems.lines().chain(of_instances).collect();
+        let mut symptoms: Vec<_> = record.problems.lines().map(|(it, line)| Symptom::new(it.kind(), line)).collect();
+        symptoms.extend(record.failure(hosted).map(|text| Symptom::new(Symptom::FAILED, text)));
+        if !hosted.is_empty() {
+            let others = record.history.troubles(now).chain(threadless).chain(stall).chain(misspelt);
+            symptoms.extend(others.map(Symptom::from));
+        }
         let mut trial = self.has_problem(Problem::Unreadable).then(|| "its version can't read the state".to_owned());
         let mut problems = record.problems.kinds();
         let mut cannot_start = record.starts.failure.is_some();
-        // The module sorts before its shards, and so gets the texts.
+        // The module sorts before its shards, and so gets the symptoms.
         record.of(self.module());
         let troubles = record.standings.iter().filter_map(|(name, Standing { escalation, down, avoided_for, .. })| {
             let trouble = Trouble {
-                texts: std::mem::take(&mut texts),
+                symptoms: std::mem::take(&mut symptoms),
                 problems: std::mem::take(&mut problems),
                 down: *down,
                 cannot_start: std::mem::take(&mut cannot_start),

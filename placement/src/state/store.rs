@@ -24,7 +24,7 @@ pub type StoreReach = Result<KnownStore, String>;
 
 impl State {
     /// Returns why a node may host no module whose state is in the store.
-    pub(crate) fn store_problem(&self, node: &Node) -> Option<String> {
+    pub fn store_problem(&self, node: &Node) -> Option<String> {
         match (node.store.as_ref()?, &self.store) {
             (Err(problem), _) => Some(problem.clone()),
             (Ok(own), Some(recorded)) if own.id != recorded.id => Some(format!(

@@ -283,7 +283,7 @@ async fn store_that_is_away_fails_calls_clearly_and_comes_back_by_itself() {
     assert_eq!(told(&counters.add(add("bob", 10)).await.unwrap_err()), "not-executed not-loaded");
     assert_eq!(told(&counters.get(add("new", 0)).await.unwrap_err()), "not-executed not-loaded");
     assert_eq!(value(&counters, "bob").await, 1, "what is in memory is committed");
-    shown(&cluster, "is away: the test has taken it down").await;
+    shown(&cluster, "is unreachable: the test has taken it down").await;
     cluster.store().heal();
     healthy(&cluster).await;
     assert_eq!(eventually(&counters, add("ada", 0)).await, 1);

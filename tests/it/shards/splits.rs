@@ -66,7 +66,7 @@ async fn shard_without_a_checkpoint_restores_its_part_of_its_parents() {
     std::fs::remove_file(root.join("counter.1")).unwrap();
     cluster.restart("n1").await;
     let lost = at_rest(&cluster, "counter", |it| it.lost.is_some()).await.lost.unwrap().text;
-    assert!(lost.contains("counter/0-1") && lost.contains("from a checkpoint"), "{lost}");
+    assert!(lost.starts_with("in 2 shards") && lost.contains("from a checkpoint"), "{lost}");
     for key in 0..20 {
         assert_eq!(value(&cluster.handle("n1"), &key.to_string()).await, 3);
     }

@@ -25,7 +25,6 @@ function node({ name, state: word, role, cordoned, version, modules, cpu }) {
 }
 
 export function clusterPage(data, matches) {
-  const wrong = [...data.problems, ...data.modules.flatMap((it) => it.problems.map((text) => [link(it.name), `: ${text}`]))];
   const modules = data.modules.filter((it) => matches(it.name) || it.hosts.some((host) => matches(host.node)));
   // A table that is cut off must show the modules that matter.
   const own = (module) => (modules.length > ROWS ? (module.profile?.own ?? 0) : 0);
@@ -43,11 +42,12 @@ export function clusterPage(data, matches) {
   ];
   return [
     h("h1", {}, `${count(data.modules.length, "module")} on ${count(data.nodes.length, "node")}`),
-    problems(wrong),
+    problems(data.problems),
     slowest(data),
     table(columns, modules, { none: "No module matches the filter." }),
     quiet("Time in:", legend(), ". Figures with ~ are estimated from a sample of direct calls. Streams have no time."),
     h("h2", {}, "Nodes"),
     h("div", { class: "nodes" }, nodes.map(node)),
+    h("section", { hidden: data.notes.length ? null : "" }, h("h2", {}, "Recent history"), data.notes.map((text) => quiet(text))),
   ];
 }

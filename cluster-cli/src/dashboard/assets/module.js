@@ -69,6 +69,7 @@ export function modulePage(data, matches) {
     h("h1", {}, `${name} on ${hosts(module.hosts)}`),
     quiet(state(module.state), movement && ` to ${movement.to} (${movement.phase})`, `; ${kind}, state: ${module.class}, epoch ${epoch}`),
     problems(module.problems),
+    quiet(module.loss ?? ""),
     h("section", { class: "card" }, (spent || ["No calls to time."]).map((text) => h("p", {}, text))),
     Object.entries({
       "Calls that it serves": callTable("From", "from", calls("to")),

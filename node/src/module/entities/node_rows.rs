@@ -97,7 +97,8 @@ impl<T: EntityState> Entities<T> {
             }
             match &condition.outage {
                 Some(error) => {
-                    let text = format!("the store at {} is away: {error}", rows.node.database.place);
+                    let place = &rows.node.database.place;
+                    let text = format!("the store at {place} is unreachable: {error}; check the database");
                     supervisor.problem_begins(Problem::StoreAway, shard, &text);
                 }
                 None => supervisor.problem_ends(Problem::StoreAway, shard),

@@ -11,7 +11,7 @@ use outpost_proto::{
     id::{ModuleName, NodeId, RaftId, Timestamp},
 };
 
-use super::{external, summary};
+use super::{causes, external, summary};
 use crate::{
     consensus::{Forecast, Leadership, view},
     membership::{CallsInside, Lifecycle, Member, Members, Stage, protocol_problems},
@@ -72,11 +72,11 @@ pub(crate) fn cluster(view: &View, state: &State, members: &Members, leadership:
     }
     faults.extend(view.log.lost().borrow().as_ref().map(|lost| lost.reason.clone()));
     faults.extend(protocol_problems(members));
-    faults.extend(orphans(state, now));
     let alive = members.iter().filter(|(_, member)| member.alive);
     let wrong_clocks = alive.clone().filter(|(_, member)| !member.clock_problem.is_empty());
     faults.extend(wrong_clocks.map(|(name, member)| format!("on {name}, {}", member.clock_problem)));
     faults.extend(alive.flat_map(|(name, member)| member.trust.problems(name, now)));
+    faults.extend(causes::lines(state, members, &modules));
     proto::Cluster {
         id: state.cluster.clone(),
         application: members.get(&view.me).map(|member| member.application.clone()).unwrap_or_default(),
@@ -91,6 +91,7 @@ pub(crate) fn cluster(view: &View, state: &State, members: &Members, leadership:
         modules,
         problems: faults,
         crashed,
+        notes: orphans(state, now).collect(),
     }
 }
 
@@ -214,7 +215,7 @@ fn with_problems(mut module: proto::ClusterModule, name: &ModuleName, members: &
 fn troubles(members: &Members) -> BTreeMap<&ModuleName, Vec<String>> {
     let mut troubles: BTreeMap<_, Vec<_>> = BTreeMap::new();
     for (node, member) in members.iter().filter(|(_, member)| member.alive) {
-        let own = member.troubles.iter().flat_map(|(module, it)| it.texts.iter().map(move |text| (module, text)));
+        let own = member.troubles.iter().flat_map(|(module, it)| it.symptoms.iter().map(move |it| (module, &it.text)));
         let of_hooks = member.pools.iter().filter_map(|(module, load)| Some((module, load.problem.as_ref()?)));
         for (module, text) in own.chain(of_hooks) {
             troubles.entry(module).or_default().push(format!("on {node}, {text}"));

@@ -35,8 +35,10 @@ pub(super) fn module(module: ClusterModule, shards: Vec<ClusterModule>) -> Clust
     let problems = shards.iter().flat_map(|shard| shard.problems.iter().map(|problem| (&*shard.name, problem)));
     let losers = || shards.iter().filter_map(|shard| Some((&*shard.name, shard.lost.as_ref()?)));
     let lost = losers().max_by_key(|(_, lost)| lost.at_ms).map(|(last, lost)| {
-        let text =
-            format!("in each of {}; last in {last}: {}", abbreviate(losers().map(|(shard, _)| shard)), lost.text);
+        let text = match losers().count() {
+            1 => format!("in shard {last}: {}", lost.text),
+            count => format!("in {count} shards, most recently in {last}: {}", lost.text),
+        };
         Loss { text, at_ms: lost.at_ms }
     });
     ClusterModule {
