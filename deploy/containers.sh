@@ -114,7 +114,8 @@ start() { # start NUMBER ADDRESS
 }
 ready() { # ready COUNT: that many nodes, and modules that all serve
   inside "$outpost" status --node "${asked:-$network.10}:7001" -o json 2>/dev/null |
-    jq -e --argjson count "$1" '([.nodes[] | select(.state == "ready")] | length) == $count and (.problems | length) == 0' >/dev/null
+    jq -e --argjson count "$1" '([.nodes[] | select(.state == "ready")] | length) == $count
+      and all(.problems[]; contains("its own SQLite file"))' >/dev/null # these containers share no store
 }
 wait_for() { # wait_for WHAT SECONDS COMMAND...
   local what=$1 limit=$2 since=$EPOCHREALTIME

@@ -42,5 +42,6 @@ pub(crate) mod stream;
 pub(crate) mod table;
 pub(crate) mod target;
 pub(crate) mod task;
+mod unreached;
 pub(crate) mod upload;
 pub(crate) mod waiting;

@@ -65,6 +65,7 @@ pub(crate) struct Member {
     pub(crate) cluster: String,
     /// The reason why the node does not trust its wall clock; empty if it does.
     pub(crate) clock_problem: String,
+    pub(crate) lease: LeaseHealth,
     pub(crate) labels: BTreeMap<String, String>,
     /// The modules that the node hosts, each with the state of its instance. A shard is listed only if it has an error, or
     /// if its move takes long. Only a few exclusive modules that serve are listed. The log knows the others.
@@ -98,6 +99,7 @@ impl Member {
             persistent: false,
             cluster: String::new(),
             clock_problem: String::new(),
+            lease: LeaseHealth::default(),
             labels: BTreeMap::new(),
             hosting: BTreeMap::new(),
             troubles: BTreeMap::new(),
@@ -150,6 +152,18 @@ pub(crate) fn protocol_problems(members: &Members) -> impl Iterator<Item = Strin
     })
 }
 
+/// The health of a node's lease, as the node itself sees it.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum LeaseHealth {
+    Missing,
+    /// The node has lost its lease several times lately.
+    Unstable,
+    #[default]
+    #[serde(other)] // has to be the last
+    Held,
+}
+
 /// The trouble that a node has with a module.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
@@ -165,6 +179,9 @@ pub(crate) struct Trouble {
     pub(crate) cannot_start: bool,
     /// The reason why the module should be on another node.
     pub(crate) avoid: Option<String>,
+    /// The reason why this node's calls have not reached the module lately.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) unreached: Option<String>,
     /// Whether the module keeps failing, and has not left.
     pub(crate) exhausted: bool,
 }

@@ -12,12 +12,14 @@
 
 mod escalation;
 mod history;
+mod lease_watch;
 mod problems;
 mod stalls;
 mod starts;
 mod supervisor;
 
 pub(crate) use history::{Incident, RunTimes, TaskState};
+pub(crate) use lease_watch::LeaseWatch;
 pub(crate) use problems::Problem;
 pub(crate) use stalls::{SAMPLE_INTERVAL, Stall, Stalls};
 pub(crate) use supervisor::Supervisor;

@@ -27,6 +27,8 @@ pub mod gossip {
     pub const CLUSTER: &str = "cluster";
     /// The reason why the node does not trust its wall clock; empty if it does.
     pub const CLOCK: &str = "clock";
+    /// The health of the node's lease: a JSON string.
+    pub const LEASE: &str = "lease";
     /// The node's labels: a JSON object.
     pub const LABELS: &str = "labels";
     /// The modules that the node hosts: a JSON object, from module to instance.

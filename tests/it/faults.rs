@@ -625,7 +625,7 @@ mod networks {
         let cut = Instant::now();
         sleep(SECOND * 7).await;
         let view = fleet.until(caller, "a look at the nodes", SECOND, |_| true).await;
-        assert_eq!(node(&view, &name).map(|node| node.state.as_str()), Some("ready"), "gossip takes it for alive");
+        assert_eq!(node(&view, &name).map(|node| node.state.as_str()), Some("no-lease"), "gossip sees it alive");
         let calls = load.finish().await;
         let lost: Vec<Call> = calls.iter().filter(|call| call.answer.is_err()).cloned().collect();
         let last = lost.iter().map(|call| call.sent.saturating_duration_since(cut)).max().unwrap_or_default();

@@ -1,12 +1,19 @@
 //! INV-17: `outpost status` names the cause of failing calls, in one line.
 
-use std::sync::Arc;
+use std::{
+    sync::{Arc, Mutex},
+    time::Duration,
+};
 
-use outpost::{App, BoxError, Durable, Module, Shards, testing::Nothing};
+use outpost::{App, BoxError, Durable, DurableMap, Module, Shards, testing::Nothing};
 use outpost_proto::admin::v1::Cluster;
 use outpost_tests::{
-    cluster::{TestCluster, nodes},
-    keyed::{Rig, Tune, counter},
+    cluster::{TestCluster, module, nodes},
+    keyed::{
+        Rig, Tune, counter,
+        v1::{CounterHandle, Step},
+    },
+    processes::{Fleet, START},
 };
 
 fn counters(rig: &Arc<Rig>) -> Module {
@@ -61,4 +68,100 @@ async fn factory_that_fails_everywhere_is_one_line() {
     rig.refuses_to_start.store(true, std::sync::atomic::Ordering::SeqCst);
     let cluster = nodes(3).start(move || App::new("shop", "1").add(counters(&rig))).await;
     only_problem(&cluster, "n1", "no licence (also on n2, n3)").await;
+}
+
+#[tokio::test]
+async fn nodes_with_their_own_sqlite_files_are_a_problem() {
+    let cluster = nodes(3).voters(1).unset("store.url").start(durable).await;
+    let problem = only_problem(&cluster, "n1", "counter, limits: on n2, n3, durable modules can't run").await;
+    assert!(problem.contains("its own SQLite file") && problem.contains("PostgreSQL"), "{problem}");
+}
+
+#[tokio::test]
+async fn entity_near_its_size_limit_is_a_problem_until_it_shrinks() {
+    let last = Arc::new(Mutex::new(None));
+    let shared = Arc::clone(&last);
+    let factory = move |notes: DurableMap<String>| {
+        *shared.lock().unwrap() = Some(notes);
+        async { Ok::<_, BoxError>(Nothing) }
+    };
+    let mut cluster = nodes(1).start(move || App::new("shop", "1").add(Module::new("notes", factory.clone()))).await;
+    no_problem(&cluster).await;
+    let notes = last.lock().unwrap().take().unwrap();
+    notes.change("ada", |note| *note = "x".repeat(1800 << 10)).await.unwrap();
+    let large = r#"notes: on n1, entity "ada" is 1800 KiB; the limit is 2048 KiB"#;
+    only_problem(&cluster, "n1", large).await;
+
+    cluster.stop("n1").await;
+    cluster.restart("n1").await;
+    no_problem(&cluster).await;
+    let notes = last.lock().unwrap().take().unwrap();
+    notes.read("ada", |_| ()).await.unwrap();
+    only_problem(&cluster, "n1", large).await;
+    notes.change("ada", String::clear).await.unwrap();
+    no_problem(&cluster).await;
+
+    notes.change("bob", |note| *note = "x".repeat(3 << 20)).await.unwrap_err();
+    only_problem(&cluster, "n1", r#"a change of entity "bob" to 3072 KiB was refused"#).await;
+}
+
+/// The node is cut off from the leader only, so gossip still carries its reports.
+#[tokio::test]
+async fn node_without_a_lease_is_a_problem() {
+    let setup = nodes(3).voters(1).set("cluster.lease", "2s");
+    let cluster = setup.start(|| App::new("shop", "1").add(counters(&Arc::default()))).await;
+    cluster.move_module("counter", "n2").await;
+    cluster.apply("[module.counter]\npin = \"n2\"").await;
+    cluster.cut("n1", "n2");
+    let look = |view: &Cluster| {
+        let is_listed = view.problems.iter().any(|it| it.starts_with("counter: on n2, the lease is not renewed"));
+        if is_listed { Ok(view.clone()) } else { Err(format!("{:#?}", view.problems)) }
+    };
+    for node in ["n2", "n3"] {
+        let view = cluster.wait_until_at(node, "the missing lease", look).await;
+        assert_eq!(module(&view, "counter").unwrap().state, "degraded");
+        assert_eq!(view.nodes[1].state, "no-lease");
+    }
+    cluster.heal();
+    no_problem(&cluster).await;
+}
+
+#[tokio::test]
+async fn broken_link_between_healthy_nodes_is_a_problem() {
+    let setup = nodes(3).voters(1).set("cluster.call_wait", "500ms");
+    let cluster = setup.start(|| App::new("shop", "1").add(counters(&Arc::default()))).await;
+    cluster.move_module("counter", "n2").await;
+    cluster.cut("n2", "n3");
+    let counters: CounterHandle = cluster.handle("n3");
+    let calls = async {
+        loop {
+            counters.get(Step { key: "ada".to_owned(), ..Step::default() }).await.unwrap_err();
+        }
+    };
+    tokio::select! {
+        () = calls => {}
+        _ = only_problem(&cluster, "n1", "counter: on n3, calls fail before they reach the module: node `n2`") => {}
+    }
+}
+
+/// Stopping all nodes for 0.4 s at a time is what a tight CPU quota does.
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
+async fn nodes_that_are_starved_of_cpu_do_not_look_healthy() {
+    let fleet = Fleet::started(env!("CARGO_BIN_EXE_node"), 3, &[]).await;
+    let leader = fleet.index(&fleet.settled(0, 3, START).await.leader);
+    let starve = async {
+        // The nodes take turns, so each round trip between two of them lasts a whole pause.
+        for node in (0..3).cycle() {
+            fleet.thaw(node);
+            tokio::time::sleep(Duration::from_millis(30)).await;
+            fleet.freeze(node);
+            tokio::time::sleep(Duration::from_millis(110)).await;
+        }
+    };
+    let is_listed = |view: &Cluster| view.problems.iter().any(|it| it.contains("CPU starvation"));
+    tokio::select! {
+        () = starve => {}
+        _ = fleet.until((leader + 1) % 3, "the missing leases", Duration::from_secs(60), is_listed) => {}
+    }
 }

@@ -91,6 +91,15 @@ impl Search<'_> {
     }
 }
 
+/// Most calls that miss their module are dropped, at their deadline or by their caller.
+impl Drop for Search<'_> {
+    fn drop(&mut self) {
+        if let Some(wait) = &self.wait {
+            wait.was_in_vain(&self.why);
+        }
+    }
+}
+
 impl<'a> Dispatch<'a> {
     /// Has the call served, wherever its module is. `first` is the end of a try that the fast path has made, and that
     /// the method allows to repeat.
@@ -122,7 +131,10 @@ impl<'a> Dispatch<'a> {
             // Taken before the target is read, so that no change is missed.
             let changed = self.slot.changed();
             let retry = match self.attempt(&mut search).await?.into_answer() {
-                Ok(answer) => return Ok(answer),
+                Ok(answer) => {
+                    search.wait = None;
+                    return Ok(answer);
+                }
                 Err(Retry::AtOnce) => continue,
                 Err(retry) => retry,
             };

@@ -12,6 +12,7 @@ use super::{
     outliers::Outliers,
     retry::lost_hosts::Suspect,
     shard::{hot_keys::HotKeys, key_field::Router},
+    unreached::Unreached,
 };
 use crate::{
     context::marks::Site,
@@ -43,6 +44,7 @@ pub(crate) struct ModuleFacts {
     pub(crate) hot_keys: HotKeys,
     pub(crate) suspect: Suspect,
     pub(crate) outliers: Outliers,
+    pub(crate) unreached: Unreached,
     /// The calls that wait for the module to be on some node.
     pub(super) waiting: Queue,
     pub(crate) queue_limits: QueueLimits,
@@ -103,6 +105,7 @@ impl ModuleFacts {
             hot_keys: HotKeys::default(),
             suspect: Suspect::default(),
             outliers: Outliers::default(),
+            unreached: Unreached::default(),
             waiting: Queue::default(),
             queue_limits,
             hinted,

@@ -16,7 +16,6 @@ pub(crate) struct ModuleWait<'a> {
     slot: &'a Slot,
     /// The call may wait until then. A call from within a factory may wait for as long as the factory runs.
     until: Option<Instant>,
-    #[cfg(outpost_simulation)]
     since: Instant,
     counted: QueuePlace<'a>,
     edge: Option<Edge<'a>>,
@@ -44,14 +43,12 @@ impl<'a> ModuleWait<'a> {
         if edge.is_none() && waiting > most {
             return Err(CallError::TooManyWaiting { module: slot.module().clone(), most });
         }
-        Ok(Self {
-            slot,
-            until,
-            #[cfg(outpost_simulation)]
-            since: Instant::now(),
-            counted,
-            edge,
-        })
+        Ok(Self { slot, until, since: Instant::now(), counted, edge })
+    }
+
+    /// Records that the call has ended without reaching the module.
+    pub(crate) fn was_in_vain(&self, why: &str) {
+        self.slot.facts().unreached.record(self.since, Instant::now(), why);
     }
 
     /// Waits for a change, but only until `wakes`. Reads the request meanwhile, as far as it can be remembered.

@@ -73,6 +73,11 @@ impl LeaseEnd {
         now.monotonic < end && now.wall < wall_end
     }
 
+    /// Returns the term of the lease, if the lease holds.
+    pub(crate) fn held_term(&self) -> Option<u64> {
+        self.holds_now().then(|| self.term.load(Ordering::SeqCst))
+    }
+
     /// Ends a lease that the wall clock has ended. Otherwise a clock that is set back would revive the
     /// lease in its old term, and nothing would wake the calls and tasks that wait for a new term.
     #[cold]

@@ -305,6 +305,11 @@ impl Membership {
         self.inner.own.send_if_modified(|own| std::mem::replace(&mut own.troubles, troubles) != own.troubles);
     }
 
+    /// Reports the health of this node's lease.
+    pub(crate) fn set_lease(&self, lease: super::LeaseHealth) {
+        self.inner.own.send_if_modified(|own| std::mem::replace(&mut own.lease, lease) != lease);
+    }
+
     /// Reports the calls a second and the KiB of this node's shards.
     pub(crate) fn set_shard_loads(&self, loads: BTreeMap<ModuleName, (u32, u32)>) {
         self.inner.own.send_if_modified(|own| std::mem::replace(&mut own.shard_loads, loads) != own.shard_loads);

@@ -26,6 +26,7 @@ mod parking;
 mod reminder;
 mod run_to_end;
 mod schedule;
+mod sizes;
 mod snapshot;
 mod store;
 mod store_health;
@@ -58,6 +59,7 @@ use memory::NodeMemory;
 use node_rows::NodeRows;
 pub use own_store::{OwnStore, Store, StoredEntity};
 pub use reminder::Reminder;
+use sizes::Sizes;
 use store::Backing;
 use store_health::StoreHealth;
 use table::Table;
@@ -93,6 +95,7 @@ pub struct Entities<T> {
     topics: Arc<Hub>,
     store_timeout: Duration,
     health: StoreHealth,
+    sizes: Sizes,
     doubts: Doubts,
     idle: Option<Duration>,
     memory: u64,
@@ -156,6 +159,7 @@ impl<T: EntityState> Parameter for Entities<T> {
             topics: Arc::clone(&supply.topics),
             store_timeout: Duration::from_secs(10),
             health: StoreHealth::new(supply.context.clone()),
+            sizes: Sizes::new(supply.context.clone()),
             doubts: Doubts::default(),
             memory: 256 << 20,
             max_wait: Duration::from_secs(5),

@@ -16,11 +16,11 @@ use crate::{
     call::table::Table,
     config::SupervisionSettings,
     context::marks::{self, Site},
-    machine::{Lag, Standby, Threads},
+    machine::{Lag, LeaseEnd, Standby, Threads},
     membership::{Lifecycle, Membership, Trouble},
     module::{ACTIVATION, FACTORY},
     server::{Facts, Phase, View},
-    supervision::{Incident, SAMPLE_INTERVAL, Stall, Stalls, Supervisor},
+    supervision::{Incident, LeaseWatch, SAMPLE_INTERVAL, Stall, Stalls, Supervisor},
 };
 
 /// Troubles are published with every so many samples.
@@ -42,6 +42,7 @@ pub(super) struct Monitor {
     pub(super) phase: watch::Sender<Phase>,
     pub(super) workers: Threads,
     pub(super) lag: Arc<Lag>,
+    pub(super) lease: Arc<LeaseEnd>,
     pub(super) standby: Arc<Standby>,
     pub(super) settings: SupervisionSettings,
     /// The means to end a node with a stuck module; `None` if the node only reports such a module.
@@ -61,6 +62,8 @@ impl Monitor {
         let mut reported = false;
         let mut have_run = BTreeMap::new();
         let mut suspects = Suspects::new();
+        let mut lease = LeaseWatch::default();
+        let started = Instant::now();
         for sample in 0.. {
             ticks.tick().await;
             while jobs.try_join_next().is_some() {}
@@ -90,6 +93,7 @@ impl Monitor {
             }
             reported = stands;
             if sample % PUBLISH_EVERY == 0 {
+                self.membership.set_lease(lease.sample(started.elapsed(), self.lease.held_term()));
                 self.note_suspects(&mut suspects);
                 self.publish(&mut have_run, &suspects);
             }
@@ -173,6 +177,9 @@ impl Monitor {
         for supervisor in self.facts.supervisors() {
             for text in supervisor.facts.outliers.troubles() {
                 troubles.entry(supervisor.module().clone()).or_default().symptoms.push(text.into());
+            }
+            if let Some(reason) = supervisor.facts.unreached.reason(Instant::now()) {
+                troubles.entry(supervisor.module().clone()).or_default().unreached = Some(reason);
             }
         }
         let fails = |troubles: &BTreeMap<ModuleName, Trouble>| troubles.values().any(|trouble| trouble.exhausted);

@@ -340,6 +340,7 @@ impl<'a> Startup<'a> {
             phase: self.phase.clone(),
             workers: self.runtimes.workers.clone(),
             lag: Arc::clone(&self.modules.lag),
+            lease: Arc::clone(&cluster.lease.end),
             standby: Arc::clone(&self.standby),
             settings: settings.supervision.clone(),
             evacuation: settings.cluster.abort_when_stuck.then_some(evacuation),

@@ -33,6 +33,8 @@ pub(crate) enum Problem {
     ParkedCalls,
     /// One-way calls or events wait for too long, or are too many.
     Backlog,
+    /// An entity is near its size limit, or a change has exceeded it.
+    LargeEntity,
     /// The health checks of a module fail, and the module may not restart.
     Health,
 }
@@ -48,6 +50,7 @@ impl Problem {
         Self::ParkedReminders,
         Self::ParkedCalls,
         Self::Backlog,
+        Self::LargeEntity,
         Self::Health,
     ];
 
@@ -63,6 +66,7 @@ impl Problem {
             Self::ParkedReminders => "parked-reminders",
             Self::ParkedCalls => "parked-calls",
             Self::Backlog => "backlog",
+            Self::LargeEntity => "large-entity",
             Self::Health => "health",
         }
     }

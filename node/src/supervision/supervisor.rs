@@ -533,6 +533,7 @@ impl Supervisor {
                 symptoms: std::mem::take(&mut symptoms),
                 problems: std::mem::take(&mut problems),
                 down: *down,
+                unreached: None,
                 cannot_start: std::mem::take(&mut cannot_start),
                 avoid: trial.take().or_else(|| escalation.is_avoided(now).then(|| avoided_for.clone())),
                 exhausted: escalation.is_exhausted(now, limit) && hosted.contains(&name),

@@ -22,6 +22,13 @@ pub struct KnownStore {
 /// The store that a node reaches, or the reason why it reaches none.
 pub type StoreReach = Result<KnownStore, String>;
 
+impl KnownStore {
+    /// Returns whether the store is a SQLite database, which nodes on other machines can't reach.
+    pub fn is_sqlite(&self) -> bool {
+        self.place.starts_with("sqlite:")
+    }
+}
+
 impl State {
     /// Returns why a node may host no module whose state is in the store.
     pub fn store_problem(&self, node: &Node) -> Option<String> {

@@ -35,7 +35,13 @@ pub(super) const AT_ONCE: usize = 8;
 impl<T: EntityState> Entities<T> {
     /// Evicts entities, and watches over a store that has failed, until the future is dropped.
     pub(super) async fn sweep(self: Arc<Self>) -> Result<(), BoxError> {
-        tokio::join!(self.evict_for_ever(), self.probe_for_ever(), self.end_doubts(), self.follow_store());
+        tokio::join!(
+            self.evict_for_ever(),
+            self.probe_for_ever(),
+            self.end_doubts(),
+            self.follow_store(),
+            self.sizes.expire_refusals()
+        );
         Ok(())
     }
 

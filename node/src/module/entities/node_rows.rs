@@ -9,6 +9,7 @@ use super::{
     Entities, Entity, EntityState, Versions,
     own_store::StoredEntity,
     reminder::{SavedReminders, wanted_from},
+    sizes::Sizes,
 };
 use crate::{
     BoxError,
@@ -20,9 +21,6 @@ use crate::{
     },
     supervision::Problem,
 };
-
-/// The most bytes of a state with its reminders. All calls of a node wait for the batch that has it.
-const MAX_ROW: usize = 2 << 20;
 
 #[derive(Debug)]
 pub(super) struct NodeRows(pub(super) Arc<ShardStore>);
@@ -40,8 +38,10 @@ impl NodeRows {
         &self,
         key: &Key,
         versions: &Versions<T>,
+        sizes: &Sizes,
     ) -> Result<Option<StoredEntity<Decoded<T>>>, BoxError> {
         let Some(Row { version, state, reminders }) = self.0.load(key).await? else { return Ok(None) };
+        sizes.record(key, state.len() + reminders.len());
         Ok(Some(StoredEntity { state: versions.read(version, Format::Json, &state)?, reminders, answers: Vec::new() }))
     }
 
@@ -49,7 +49,7 @@ impl NodeRows {
     /// that the entity has sent.
     ///
     /// # Errors
-    /// The state would not be read back as it is, or is too large.
+    /// The state would not be read back as it is.
     pub(super) fn change<T: EntityState>(entity: &mut Entity<T>, versions: &Versions<T>) -> Result<Change, String> {
         let answer = entity.rare.as_mut().and_then(|rare| std::mem::take(&mut rare.answers).into_last());
         let taken = entity.rare.as_mut().and_then(|rare| rare.taken.take());
@@ -77,10 +77,7 @@ impl NodeRows {
 fn row<T: EntityState>(entity: &Entity<T>, versions: &Versions<T>) -> Result<Row, String> {
     let state = entity.with_unknown(Format::Json, json::encode_checked(&entity.state)?)?;
     let reminders = SavedReminders { reminders: entity.reminders().to_vec() }.encode_to_vec();
-    match state.len() + reminders.len() {
-        0..=MAX_ROW => Ok(Row { version: versions.current().into(), state, reminders }),
-        size => Err(format!("the entity has {size} bytes, and may have {MAX_ROW}; divide it among more keys")),
-    }
+    Ok(Row { version: versions.current().into(), state, reminders })
 }
 
 impl<T: EntityState> Entities<T> {

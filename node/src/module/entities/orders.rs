@@ -89,7 +89,8 @@ impl<T: EntityState> Entities<T> {
             let decoded = self.table.versions.read(stored.version, Format::Json, state.as_bytes()).map_err(failed)?;
             let reminders = SavedReminders::decode(&*stored.reminders).map_err(|error| failed(error.to_string()))?;
             entity.restore(decoded, reminders.reminders, Answers::default());
-            NodeRows::change(&mut entity, &self.table.versions).map_err(failed)?;
+            let change = NodeRows::change(&mut entity, &self.table.versions).map_err(failed)?;
+            super::sizes::check(&change).map_err(failed)?;
         }
         Ok(entity)
     }

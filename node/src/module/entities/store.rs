@@ -178,7 +178,7 @@ impl<T: EntityState> Entities<T> {
 
     async fn read(&self, store: &Backing<T>, key: &Key) -> Result<Option<StoredEntity<Decoded<T>>>, String> {
         let load = match store {
-            Backing::Node(rows) => caught(rows.load(key, &self.table.versions)),
+            Backing::Node(rows) => caught(rows.load(key, &self.table.versions, &self.sizes)),
             Backing::Own(store) => store.load(key),
         };
         self.bounded(|| info_span!("store.load"), load).await
@@ -221,6 +221,7 @@ impl<T: EntityState> Entities<T> {
             None => return Ok(()),
             Some(Backing::Node(rows)) => {
                 let change = NodeRows::change(entity, &self.table.versions).map_err(Unsaved::State)?;
+                self.sizes.admit(&change).map_err(Unsaved::State)?;
                 let calls = entity.take_sent();
                 let courier = self.courier.as_ref().filter(|_| !calls.is_empty());
                 let staged = courier.map(|courier| courier.stage(entity.key(), calls));

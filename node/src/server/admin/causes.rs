@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use outpost_placement::{Node, State};
+use outpost_placement::{Hosting, Node, State};
 use outpost_proto::{
     admin::v1::ClusterModule,
     external::TARGET,
@@ -14,7 +14,7 @@ use outpost_proto::{
 };
 
 use crate::{
-    membership::{Member, Members, Symptom},
+    membership::{LeaseHealth, Member, Members, Symptom},
     supervision::Problem,
 };
 
@@ -29,8 +29,9 @@ pub(super) fn lines(state: &State, members: &Members, modules: &[ClusterModule])
     let mut store_problems = Vec::new();
     for (node, member) in members.iter().filter(|(_, member)| member.alive) {
         let Some(record) = record(state, node, member) else { continue };
+        causes.add_lease(state, node, member.lease);
         if let Some(problem) = state.store_problem(record) {
-            let text = format!("durable modules can't run: {problem}");
+            let text = separate_files(state, record).unwrap_or_else(|| format!("durable modules can't run: {problem}"));
             for (module, _) in record.modules.iter().filter(|(_, declared)| declared.uses_store) {
                 causes.add(Some(module.as_str()), Some(node), Identity::text(&text), &text);
             }
@@ -46,12 +47,28 @@ pub(super) fn lines(state: &State, members: &Members, modules: &[ClusterModule])
         }
         causes.add_placement(module, &store_problems);
     }
+    causes.add_unreached(members, modules);
     causes.found.iter().map(Cause::line).collect()
 }
 
 /// Returns the log's record of a member, unless it has left or the record is of another process.
 fn record<'a>(state: &'a State, node: &NodeId, member: &Member) -> Option<&'a Node> {
     state.nodes.get(node).filter(|record| !record.left && record.generation == member.generation)
+}
+
+/// Describes a node that has its own SQLite database, while another node has the cluster's.
+fn separate_files(state: &State, record: &Node) -> Option<String> {
+    let own = record.store.as_ref()?.as_ref().ok()?;
+    let recorded = state.store.as_ref()?;
+    let is_recorded = |other: &Node| matches!(&other.store, Some(Ok(store)) if store.id == recorded.id);
+    let is_in_use = state.nodes.values().any(|other| !other.left && is_recorded(other));
+    (own.is_sqlite() && recorded.is_sqlite() && is_in_use).then(|| {
+        format!(
+            "durable modules can't run: each node has its own SQLite file, and the data is in {}, so there is no \
+             failover; set `store.url` to a PostgreSQL database that all nodes reach",
+            recorded.place
+        )
+    })
 }
 
 /// Reports with the same identity have the same cause.
@@ -140,6 +157,39 @@ impl<'a> Causes<'a> {
         cause.modules.extend(module);
         let nodes = if cause.text == text { &mut cause.nodes } else { &mut cause.others };
         nodes.extend(node.map(NodeId::as_str));
+    }
+
+    fn add_lease(&mut self, state: &'a State, node: &'a NodeId, lease: LeaseHealth) {
+        let what = match lease {
+            LeaseHealth::Held => return,
+            LeaseHealth::Missing => "the lease is not renewed, so exclusive modules and shards are not served",
+            LeaseHealth::Unstable => "the lease keeps expiring, which interrupts exclusive modules and shards",
+        };
+        let text = format!("{what}; check for CPU starvation, and the network and disks of the voters");
+        self.add(None, Some(node), Identity::text(&text), &text);
+        for (module, assignment) in &state.assignments {
+            if matches!(assignment.hosting, Hosting::Exclusive { .. }) && assignment.hosts().contains(&node) {
+                self.add(Some(module.module()), Some(node), Identity::text(&text), &text);
+            }
+        }
+    }
+
+    /// Adds the modules that calls do not reach, for a reason that no line explains yet.
+    fn add_unreached(&mut self, members: &'a Members, modules: &[ClusterModule]) {
+        let named = self.found.iter().flat_map(|cause| &cause.modules);
+        let mut explained: BTreeSet<&str> = named.filter_map(|name| name.split('/').next()).collect();
+        // A line about a module that serves, such as one for a large entity, does not explain missed calls.
+        for module in modules.iter().filter(|module| matches!(module.state.as_str(), "serving" | "impaired")) {
+            explained.remove(module.name.as_str());
+        }
+        for (node, member) in members.iter().filter(|(_, member)| member.alive) {
+            for (module, trouble) in member.troubles.iter().filter(|(module, _)| !explained.contains(module.as_str())) {
+                if let Some(reason) = &trouble.unreached {
+                    let text = format!("calls fail before they reach the module: {reason}; see `outpost why MODULE`");
+                    self.add(Some(module.as_str()), Some(node), Identity::text(&text), &text);
+                }
+            }
+        }
     }
 
     /// Adds what a node reports about its modules.

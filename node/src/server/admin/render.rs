@@ -14,7 +14,7 @@ use outpost_proto::{
 use super::{causes, external, summary};
 use crate::{
     consensus::{Forecast, Leadership, view},
-    membership::{CallsInside, Lifecycle, Member, Members, Stage, protocol_problems},
+    membership::{CallsInside, LeaseHealth, Lifecycle, Member, Members, Stage, protocol_problems},
     server::view::View,
 };
 
@@ -249,6 +249,7 @@ fn node<'a>(
         (_, Some(member)) if !member.alive => "dead",
         (_, Some(member)) => match member.lifecycle {
             Lifecycle::Joining => "joining",
+            Lifecycle::Ready if member.lease == LeaseHealth::Missing => "no-lease",
             Lifecycle::Ready => "ready",
             Lifecycle::Draining => "draining",
             Lifecycle::Leaving => "leaving",
@@ -298,7 +299,9 @@ fn hosts(module: &ModuleName, assignment: &Assignment, members: &Members) -> Vec
         let member = members.get(node).filter(|member| !has_replaced_owner(member, node, assignment));
         let hosted = member.filter(|member| member.alive).and_then(|member| member.hosting.get(module));
         let down = member.and_then(|member| member.troubles.get(module)).filter(|trouble| trouble.down);
+        let lacks_lease = member.is_some_and(|member| member.alive && member.lease == LeaseHealth::Missing);
         let state = match hosted.map(|hosted| hosted.state) {
+            _ if is_exclusive && lacks_lease => "no-lease",
             Some(Stage::Starting) | None if down.is_some() => "restarting",
             Some(Stage::Starting) => "starting",
             Some(Stage::Failed) => "failed",
@@ -387,6 +390,7 @@ fn module_state(
     let Some(assignment) = assignment else { return "unplaced" };
     let runs = |node| members.get(node).is_some_and(|it| it.alive && !has_replaced_owner(it, node, assignment));
     match &assignment.hosting {
+        _ if hosts.iter().any(|host| host.state == "no-lease") => "degraded",
         Hosting::Exclusive { .. } if assignment.movement().is_some() => "moving",
         Hosting::Exclusive { owner, .. } if !runs(&owner.node) => "degraded",
         _ if hosts.iter().any(|host| host.state == "restarting") => "degraded",

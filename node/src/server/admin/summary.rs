@@ -8,8 +8,8 @@ use outpost_proto::{
 };
 
 /// The states of modules and of hosts, the worst first.
-const STATES: [&str; 9] =
-    ["unplaced", "failed", "restarting", "degraded", "unknown", "starting", "ready", "moving", "draining"];
+const STATES: [&str; 10] =
+    ["unplaced", "failed", "no-lease", "restarting", "degraded", "unknown", "starting", "ready", "moving", "draining"];
 /// The most problems that are listed for the shards of one module.
 const MAX_PROBLEMS: usize = 20;
 

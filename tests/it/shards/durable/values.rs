@@ -48,7 +48,7 @@ async fn value_is_read_back_equal_or_refused_and_sql_sees_it(engine: Engine) {
     let unsavable = wallets.change("ada", |it| it.rates.push(f64::NAN)).await.unwrap_err();
     assert!(unsavable.message().contains("in field `rates[3]`"), "{unsavable}");
     let too_large = wallets.change("ada", |it| it.note = "x".repeat(2 << 20)).await.unwrap_err();
-    assert!(too_large.message().contains("may have 2097152"), "{too_large}");
+    assert!(too_large.message().contains("the limit is 2097152"), "{too_large}");
     let regret = |it: &mut Money| {
         it.free = 0;
         Err::<(), _>(Status::aborted("no"))
