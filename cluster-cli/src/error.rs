@@ -69,6 +69,9 @@ pub(crate) enum CliError {
     /// The result of `plan` if there are changes. Not a failure.
     #[error("something would change")]
     WouldChange,
+    /// The result of `status --check`.
+    #[error("the cluster is not healthy: {0}")]
+    Unhealthy(String),
     #[error("{0}")]
     Dev(#[from] BadDev),
     #[error("{0}")]
@@ -127,6 +130,7 @@ impl CliError {
             Self::WaitTimedOut { .. } => exit::TIMED_OUT,
             Self::Changed(_) => exit::CHANGED,
             Self::WouldChange => exit::WOULD_CHANGE,
+            Self::Unhealthy(_) => exit::UNHEALTHY,
             Self::Interrupted { .. } => exit::INTERRUPTED,
             Self::Dev(error) => error.exit_code(),
             Self::New(error) => error.exit_code(),

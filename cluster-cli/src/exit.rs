@@ -10,6 +10,8 @@ pub(crate) const UNREACHABLE: u8 = 4;
 pub(crate) const CHANGED: u8 = 5;
 /// The code of `plan` if something would change. An error must never pass for that.
 pub(crate) const WOULD_CHANGE: u8 = 6;
+/// The code of `status --check` if the cluster has a problem.
+pub(crate) const UNHEALTHY: u8 = 7;
 /// The code after Ctrl-C: 128 and the number of the signal, as shells do it.
 pub(crate) const INTERRUPTED: u8 = 130;
 
@@ -23,4 +25,5 @@ Exit codes:
   4    the server can't be reached
   5    refused: something changed since --check-index
   6    of `plan`: something would change
+  7    of `status --check`: the cluster has a problem
   130  ended by Ctrl-C; a change that was begun goes on";

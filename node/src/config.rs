@@ -426,11 +426,19 @@ pub(crate) struct AdminSettings {
 }
 
 /// Settings of the listener for an orchestrator's probes.
-#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct HealthSettings {
     /// Address for `/livez` and `/readyz`, plain HTTP and read-only. Without it, the node answers no probes.
     pub(crate) listen: Option<Listen>,
+    /// Whether a starting node runs the factory of each module that it may host, before `/readyz` reports it as ready.
+    pub(crate) check_modules: bool,
+}
+
+impl Default for HealthSettings {
+    fn default() -> Self {
+        Self { listen: None, check_modules: true }
+    }
 }
 
 /// Settings of the listener for Prometheus.

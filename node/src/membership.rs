@@ -66,6 +66,7 @@ pub(crate) struct Member {
     /// The reason why the node does not trust its wall clock; empty if it does.
     pub(crate) clock_problem: String,
     pub(crate) lease: LeaseHealth,
+    pub(crate) unready: Option<Unready>,
     pub(crate) labels: BTreeMap<String, String>,
     /// The modules that the node hosts, each with the state of its instance. A shard is listed only if it has an error, or
     /// if its move takes long. Only a few exclusive modules that serve are listed. The log knows the others.
@@ -100,6 +101,7 @@ impl Member {
             cluster: String::new(),
             clock_problem: String::new(),
             lease: LeaseHealth::default(),
+            unready: None,
             labels: BTreeMap::new(),
             hosting: BTreeMap::new(),
             troubles: BTreeMap::new(),
@@ -162,6 +164,16 @@ pub(crate) enum LeaseHealth {
     #[default]
     #[serde(other)] // has to be the last
     Held,
+}
+
+/// The reason why a starting node could not replace the nodes that run.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Unready {
+    /// The module that does not start; `None` if the node can't use the store.
+    pub(crate) module: Option<ModuleName>,
+    /// The error; empty while the first attempt is in progress.
+    pub(crate) error: String,
 }
 
 /// The trouble that a node has with a module.

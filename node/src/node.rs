@@ -9,6 +9,7 @@ mod load;
 pub(crate) mod modules;
 mod monitor;
 mod pools;
+mod readiness;
 mod start;
 mod store;
 mod stuck;

@@ -29,6 +29,8 @@ pub mod gossip {
     pub const CLOCK: &str = "clock";
     /// The health of the node's lease: a JSON string.
     pub const LEASE: &str = "lease";
+    /// The reason why a starting node is not ready: a JSON object, or `null`.
+    pub const UNREADY: &str = "unready";
     /// The node's labels: a JSON object.
     pub const LABELS: &str = "labels";
     /// The modules that the node hosts: a JSON object, from module to instance.

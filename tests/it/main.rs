@@ -24,6 +24,7 @@ mod parity;
 mod pools;
 mod private;
 mod process;
+mod readiness;
 mod releases;
 mod resources;
 mod rollouts;

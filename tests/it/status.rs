@@ -7,8 +7,9 @@ use std::{
 
 use outpost::{App, BoxError, Durable, DurableMap, Module, Shards, testing::Nothing};
 use outpost_proto::admin::v1::Cluster;
+use outpost_testkit::nodes;
 use outpost_tests::{
-    cluster::{TestCluster, module, nodes},
+    cluster::{TestCluster, module},
     keyed::{
         Rig, Tune, counter,
         v1::{CounterHandle, Step},
@@ -16,18 +17,24 @@ use outpost_tests::{
     processes::{Fleet, START},
 };
 
+pub(crate) const UNREACHABLE_STORE: &str = "postgres://shop@127.0.0.1:1/shop?sslmode=disable";
+
 fn counters(rig: &Arc<Rig>) -> Module {
     counter(rig, Tune::Plain(|it| it)).sharded(Shards::new(6))
 }
 
+pub(crate) fn idle() -> App {
+    App::new("shop", "1").add(Module::new("idle", || async { Ok::<_, BoxError>(Nothing) }).stateless())
+}
+
 /// Returns a program with two durable modules.
-fn durable() -> App {
+pub(crate) fn durable() -> App {
     let limits = Module::new("limits", |_: Durable<u64>| async { Ok::<_, BoxError>(Nothing) });
     App::new("shop", "1").add(counters(&Arc::default()).durable()).add(limits)
 }
 
 /// Waits until a node lists exactly one problem, which contains `part`. Returns the problem.
-async fn only_problem(cluster: &TestCluster, node: &str, part: &str) -> String {
+pub(crate) async fn only_problem(cluster: &TestCluster, node: &str, part: &str) -> String {
     let look = |view: &Cluster| match view.problems.as_slice() {
         [problem] if problem.contains(part) => Ok(problem.clone()),
         problems => Err(format!("{problems:#?}")),
@@ -35,7 +42,7 @@ async fn only_problem(cluster: &TestCluster, node: &str, part: &str) -> String {
     cluster.wait_until_at(node, part, look).await
 }
 
-async fn no_problem(cluster: &TestCluster) {
+pub(crate) async fn no_problem(cluster: &TestCluster) {
     let look = |view: &Cluster| {
         let all_serve = view.modules.iter().all(|module| module.state == "serving");
         if all_serve && view.problems.is_empty() { Ok(()) } else { Err(format!("{:#?}", view.problems)) }
@@ -45,7 +52,7 @@ async fn no_problem(cluster: &TestCluster) {
 
 #[tokio::test]
 async fn wrong_store_is_one_line() {
-    let cluster = nodes(3).set("store.url", "postgres://shop@127.0.0.1:1/shop?sslmode=disable").start(durable).await;
+    let cluster = nodes(3).set("store.url", UNREACHABLE_STORE).start(durable).await;
     let problem = only_problem(&cluster, "n1", "counter, limits: on n1, n2, n3, durable modules can't run").await;
     assert!(problem.ends_with("check `store.url` and the database"), "{problem}");
 }
@@ -66,8 +73,10 @@ async fn store_outage_is_one_line() {
 async fn factory_that_fails_everywhere_is_one_line() {
     let rig = Arc::new(Rig::default());
     rig.refuses_to_start.store(true, std::sync::atomic::Ordering::SeqCst);
-    let cluster = nodes(3).start(move || App::new("shop", "1").add(counters(&rig))).await;
-    only_problem(&cluster, "n1", "no licence (also on n2, n3)").await;
+    // A lone node whose factory fails does not start, so the first node lacks the module.
+    let program = move |node: &str| if node == "n1" { idle() } else { idle().add(counters(&rig)) };
+    let cluster = nodes(3).voters(1).start_each(program).await;
+    only_problem(&cluster, "n1", "no licence").await;
 }
 
 #[tokio::test]
@@ -111,7 +120,7 @@ async fn node_without_a_lease_is_a_problem() {
     let setup = nodes(3).voters(1).set("cluster.lease", "2s");
     let cluster = setup.start(|| App::new("shop", "1").add(counters(&Arc::default()))).await;
     cluster.move_module("counter", "n2").await;
-    cluster.apply("[module.counter]\npin = \"n2\"").await;
+    cluster.apply("[module.counter]\npin = { node = \"n2\", reason = \"a test\" }").await;
     cluster.cut("n1", "n2");
     let look = |view: &Cluster| {
         let is_listed = view.problems.iter().any(|it| it.starts_with("counter: on n2, the lease is not renewed"));

@@ -15,6 +15,7 @@ Examples:
   outpost status
   outpost status --node 127.0.0.1:7011                 as another node sees it
   outpost status --local                               only the node that is asked: uptime, pid, connections
+  outpost status --check --wait 1m                     exits with 7 unless the cluster is healthy within a minute
   outpost status -o json | jq -r '.problems[]'";
 
 #[derive(Debug, Args)]
@@ -24,6 +25,12 @@ pub(crate) struct StatusArgs {
     /// Shows only the node that is asked.
     #[arg(long)]
     pub(crate) local: bool,
+    /// Exits with 7 if the cluster has a problem, or a module does not serve.
+    #[arg(long, conflicts_with = "local")]
+    pub(crate) check: bool,
+    /// With --check: waits this long for the cluster to get healthy.
+    #[arg(long, requires = "check", value_name = "DURATION", value_parser = super::common::duration)]
+    pub(crate) wait: Option<std::time::Duration>,
     /// How to print it.
     #[arg(short, long, value_enum, default_value_t)]
     pub(crate) output: DataOutput,

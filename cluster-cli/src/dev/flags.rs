@@ -51,6 +51,8 @@ impl Flags<'_> {
         let mut set = |setting: String| arguments.extend(["--set".to_owned(), setting]);
         set(format!("cluster.listen={}", ports.cluster()));
         set(format!("health.listen={}", ports.health()));
+        // A build whose module fails must get ready, so that the failure is reported and the next build can replace it.
+        set("health.check_modules=false".to_owned());
         set(format!("node.name={}", name(self.node)));
         set(format!("node.data_dir={}", quoted(&data_dir(self.dir, self.node))));
         set(format!("cluster.seeds={}", array(others.map(|(_, ports)| ports.cluster().to_string()))));
@@ -109,6 +111,8 @@ mod tests {
                 "cluster.listen=127.0.0.1:7012",
                 "--set",
                 "health.listen=127.0.0.1:7013",
+                "--set",
+                "health.check_modules=false",
                 "--set",
                 "node.name=node-2",
                 "--set",

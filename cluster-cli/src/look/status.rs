@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use outpost_proto::admin::v1::Cluster;
 use serde_json::json;
+use tokio::time::{Instant, timeout_at};
 
 use super::nodes;
 use crate::{
@@ -20,11 +21,34 @@ pub(crate) async fn run(args: &StatusArgs, out: &mut Output) -> Result<(), CliEr
     if args.local {
         return describe::status(args, out).await;
     }
-    let cluster = Admin::connect(&args.node).await?.cluster().await?;
-    match args.output {
+    let admin = Admin::connect(&args.node).await?;
+    let (mut cluster, mut views) = admin.watch().await?;
+    if let Some(wait) = args.wait {
+        let deadline = Instant::now() + wait;
+        while ailment(&cluster).is_some() {
+            // If the node stops, its last view decides.
+            let Ok(Ok(Some(view))) = timeout_at(deadline, views.message()).await else { break };
+            cluster = view;
+        }
+    }
+    let printed = match args.output {
         DataOutput::Table => out.print_told(&text(&cluster)).await,
         DataOutput::Json => out.print_json(&json!(cluster)).await,
+    };
+    // A closed stdout counts as a success, and must not hide the verdict.
+    match ailment(&cluster) {
+        Some(ailment) if args.check => Err(CliError::Unhealthy(ailment)),
+        _ => printed,
     }
+}
+
+/// Returns why a cluster fails `--check`.
+fn ailment(cluster: &Cluster) -> Option<String> {
+    if !cluster.problems.is_empty() {
+        return Some(count(cluster.problems.len(), "problem"));
+    }
+    let module = cluster.placed().find(|module| !matches!(module.state.as_str(), "serving" | "moving"))?;
+    Some(format!("`{}` is {}", module.name, module.state))
 }
 
 fn text(cluster: &Cluster) -> String {

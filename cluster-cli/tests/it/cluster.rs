@@ -83,6 +83,28 @@ async fn where_explains_why_a_module_has_no_host() {
 }
 
 #[tokio::test]
+async fn status_check_fails_while_the_cluster_has_a_problem() {
+    let fake = Fake::start().await;
+    fake.run(&["status", "--check"]).await.ok();
+    fake.change(|cluster| cluster.problems = vec!["cart: on node-1, no store".to_owned()]);
+    fake.run(&["status"]).await.ok();
+    let checked = fake.run(&["status", "--check", "--wait", "50ms"]).await;
+    assert_eq!((checked.code, checked.err.as_str()), (Some(7), "error: the cluster is not healthy: 1 problem\n"));
+    assert!(checked.out.contains("  cart: on node-1, no store\n"), "{}", checked.out);
+
+    fake.change(|cluster| cluster.problems.clear());
+    fake.change_module("cart", |cart| cart.state = "starting".to_owned());
+    assert_eq!(fake.run(&["status", "--check", "-o", "json"]).await.code, Some(7));
+    let recover = async {
+        // The result is the same if the command is slower than this.
+        tokio::time::sleep(std::time::Duration::from_millis(300)).await;
+        fake.change_module("cart", |cart| cart.state = "serving".to_owned());
+    };
+    let (waited, ()) = tokio::join!(fake.run(&["status", "--check", "--wait", "30s"]), recover);
+    waited.ok();
+}
+
+#[tokio::test]
 async fn plan_exit_code_tells_whether_anything_changes() {
     let fake = Fake::start().await;
     let (_dir, path) = document("pin");

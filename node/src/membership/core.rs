@@ -76,6 +76,7 @@ pub(crate) fn encode(member: &Member) -> Result<Words, SizeError> {
         (keys::CLUSTER, member.cluster.clone()),
         (keys::CLOCK, member.clock_problem.clone()),
         (keys::LEASE, json(&member.lease)),
+        (keys::UNREADY, json(&member.unready)),
     ]
     .map(|(key, value)| (key.to_owned(), value))
     .into();
@@ -244,6 +245,7 @@ pub(crate) fn decode<'a>(
             keys::CLUSTER => value.clone_into(&mut member.cluster),
             keys::CLOCK => value.clone_into(&mut member.clock_problem),
             keys::LEASE => member.lease = read_json(key, value)?,
+            keys::UNREADY => member.unready = read_json(key, value)?,
             keys::TRUST => member.trust = read_json(key, value)?,
             keys::LOAD => member.load = read_json::<Load>(key, value)?,
             key if part(key, keys::LABELS) => member.labels.extend(read_json::<BTreeMap<_, _>>(key, value)?),

@@ -310,6 +310,14 @@ impl Membership {
         self.inner.own.send_if_modified(|own| std::mem::replace(&mut own.lease, lease) != lease);
     }
 
+    /// Reports why this node is not ready.
+    ///
+    /// # Errors
+    /// [`SizeError`]. Other nodes keep the old value then.
+    pub(crate) fn set_unready(&self, unready: Option<super::Unready>) -> Result<(), SizeError> {
+        self.change(|own| own.unready = unready)
+    }
+
     /// Reports the calls a second and the KiB of this node's shards.
     pub(crate) fn set_shard_loads(&self, loads: BTreeMap<ModuleName, (u32, u32)>) {
         self.inner.own.send_if_modified(|own| std::mem::replace(&mut own.shard_loads, loads) != own.shard_loads);

@@ -238,6 +238,8 @@ enum JobResult {
 pub(crate) enum Order {
     /// Tells modules that they will end, so that they end calls which never end by themselves.
     Drain,
+    /// Runs the factory of a module and discards the instance, unless the node has one. `done` is dropped at the end.
+    TryFactory { module: ModuleName, done: oneshot::Sender<()> },
     /// Ends every instance. The answer is the number of tasks that had to be dropped.
     Stop { grace: Duration, done: oneshot::Sender<usize> },
 }
@@ -361,6 +363,10 @@ impl Driver {
             instance.running.tasks.drain();
             }
                                     MoveEvent::Look
+                                }
+                                Some(Order::TryFactory { module, done }) => {
+                                    self.try_factory(&module, done);
+                                    continue;
                                 }
                                 Some(Order::Stop { grace, done }) => {
                                     // The node may have stopped waiting for the answer.

@@ -27,6 +27,7 @@ use super::{
     modules::{self, Modules},
     monitor::{self, Monitor},
     pools,
+    readiness::Readiness,
     store::{self, Storage},
     stuck::Evacuation,
     topics,
@@ -98,6 +99,7 @@ pub(super) async fn wire(
     let orders = startup.run_modules(&cluster, deps, workload.runnables).await?;
     let ingress = startup.serve_clients(listeners.ingress, front, &served).await?;
     startup.announce(&cluster, &ingress)?;
+    startup.check_readiness(&cluster, &orders);
     startup.become_ready(&cluster, trial);
 
     let Startup { runtimes, modules, storage, phase, admin, tasks, topics, sockets, .. } = startup;
@@ -437,6 +439,27 @@ impl<'a> Startup<'a> {
         };
         self.tasks.spawn(cluster.announce(announcement).boxed());
         Ok(())
+    }
+
+    /// Holds the node back while it could not replace the nodes that run. Only an orchestrator's probe would ask.
+    fn check_readiness(&mut self, cluster: &Cluster, orders: &mpsc::Sender<Order>) {
+        if self.settings.health.listen.is_none() {
+            return;
+        }
+        let readiness = Readiness {
+            me: cluster.me.clone(),
+            view: cluster.view.clone(),
+            membership: cluster.membership.clone(),
+            facts: self.facts(),
+            store: self.storage.store.clone(),
+            has_default_store: self.settings.store.url.expose().is_empty(),
+            driver: self.settings.health.check_modules.then(|| orders.clone()),
+        };
+        let mut checks = readiness.run().boxed();
+        // The first poll decides before the node's phase lets it be ready.
+        if (&mut checks).now_or_never().is_none() {
+            self.tasks.spawn(checks);
+        }
     }
 
     /// Lets the node be ready: at once if it can be, or else by tasks that wait for the trial and for the voters.

@@ -62,10 +62,13 @@ pub(crate) async fn serve(listener: TcpListener, phase: watch::Receiver<Phase>, 
     plain_http::serve(listener, "health.listen", REQUEST_TIMEOUT, answer).await;
 }
 
-/// Returns why a rollout must not go on to the next node. The module's error is left out, since it may quote the state.
+/// Returns why a rollout must not go on to the next node. Errors are left out, since anyone can read the response.
 fn doubt(facts: &Facts) -> Option<String> {
     if facts.reads_state.get().is_some() {
-        return None;
+        return facts.unready.lock().as_ref().map(|unready| match &unready.module {
+            Some(module) => format!("module `{module}` has not started on this node: see `outpost status`\n"),
+            None => "this node can't use the cluster's store: see `outpost status`\n".to_owned(),
+        });
     }
     let modules = names(facts.unreadable().map(|supervisor| supervisor.module()));
     Some(match facts.unreadable().next() {

@@ -397,7 +397,7 @@ impl ClusterSources {
             Description("cluster_nodes", "Nodes of the cluster, as this node sees them."),
             count_by(
                 "state",
-                ["joining", "ready", "no-lease", "draining", "leaving", "left", "dead"],
+                ["joining", "ready", "unready", "no-lease", "draining", "leaving", "left", "dead"],
                 listed(&cluster).map(|node| &*node.state),
             ),
         )?;

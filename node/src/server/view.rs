@@ -14,6 +14,7 @@ use outpost_proto::{
     admin::v1::{self as admin, DescribeResponse},
     id::{ModuleName, NodeId, Timestamp},
 };
+use parking_lot::Mutex;
 use tokio::{sync::watch, time::Instant};
 use tokio_util::task::TaskTracker;
 
@@ -23,7 +24,7 @@ use crate::{
     consensus::{LeaseView, Log, leader},
     host::census::Catalog,
     machine::clock,
-    membership::{InstanceReport, Members, Stage},
+    membership::{InstanceReport, Members, Stage, Unready},
     supervision::{Problem, Supervisor},
 };
 
@@ -44,6 +45,8 @@ pub(crate) struct Facts {
     pub(crate) stopping: OnceLock<()>,
     /// Set once this version of the program has read the state of the other versions in the cluster.
     pub(crate) reads_state: OnceLock<()>,
+    /// The reason why this node could not yet replace the nodes that run.
+    pub(crate) unready: Mutex<Option<Unready>>,
 }
 
 /// A module of the program, as operators see it.
@@ -90,6 +93,7 @@ impl Facts {
             hosting: OnceLock::new(),
             stopping: OnceLock::new(),
             reads_state: OnceLock::new(),
+            unready: Mutex::default(),
         }
     }
 

@@ -117,6 +117,11 @@ impl NodeStore {
         }
     }
 
+    /// Returns whether the store has taken a batch of this process. The node sends an empty one when it starts.
+    pub(crate) fn has_committed(&self) -> bool {
+        self.confirmed().is_some()
+    }
+
     fn confirmed(&self) -> Option<Mark> {
         self.committer.get()?.confirmed()
     }

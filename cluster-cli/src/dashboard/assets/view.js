@@ -56,7 +56,7 @@ export const href = (name) => (/^\w/.test(name) ? `#module/${name.split("/")[0]}
 export const link = (name) => (href(name) ? h("a", { href: href(name) }, name) : name);
 
 export function state(word, text = word) {
-  const isBad = ["dead", "failed", "unplaced", "degraded", "impaired", "unknown", "no-lease"].includes(word);
+  const isBad = ["dead", "failed", "unplaced", "degraded", "impaired", "unknown", "no-lease", "unready"].includes(word);
   return h("span", { class: ["serving", "ready", "running"].includes(word) ? "good" : isBad ? "bad" : "warn" }, text);
 }
 

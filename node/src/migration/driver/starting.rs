@@ -5,9 +5,15 @@
 use std::{pin::pin, sync::Arc};
 
 use futures_util::FutureExt as _;
-use outpost_placement::{Hosting, State, migration::InstanceId};
+use outpost_placement::{
+    Hosting, State,
+    migration::{InstanceId, MoveEvent},
+};
 use outpost_proto::id::{Incarnation, ModuleName};
-use tokio::time::{Instant, timeout};
+use tokio::{
+    sync::oneshot,
+    time::{Instant, timeout},
+};
 
 use super::{Driver, FactoryCall, FactoryRun, JobResult};
 use crate::module::{BuiltService, StartError, start};
@@ -40,6 +46,36 @@ impl Driver {
         let built = if module.is_shard() { self.watch_shard(&module, built).boxed() } else { built.boxed() };
         let start = self.jobs.spawn(built.map(move |built| JobResult::Started { module, id, built }).boxed());
         self.doing.entry(id).or_default().push(start);
+    }
+
+    /// Runs the factory of a module, or of one of its shards, only for the result. The instance never serves, like the target
+    /// of a move that is aborted.
+    pub(super) fn try_factory(&mut self, module: &ModuleName, done: oneshot::Sender<()>) {
+        if self.hosting.borrow().keys().any(|name| name.module() == module.as_str()) {
+            return;
+        }
+        let Some((name, runnable)) = self.modules.iter().find(|(name, _)| name.module() == module.as_str()) else {
+            return;
+        };
+        let supervisor = Arc::clone(&runnable.supervisor);
+        let mut built = self.run_factory(self.prepare(name)).boxed();
+        let grace = self.deps.seal_timeout;
+        self.jobs.spawn(async move {
+            let patience = supervisor.starts().patience();
+            let built = match timeout(patience, &mut built).await {
+                Ok(built) => built,
+                Err(_) => {
+                    supervisor.factory_is_overdue(patience);
+                    built.await
+                }
+            };
+            if let Ok((running, _services)) = built {
+                running.tasks.drain();
+                running.stop(grace).await;
+            }
+            drop(done);
+            JobResult::With(MoveEvent::Look)
+        });
     }
 
     /// Reports the start of a shard when it is overdue. Fails it at that point if callers wait for the shard and another

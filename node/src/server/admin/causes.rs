@@ -14,7 +14,7 @@ use outpost_proto::{
 };
 
 use crate::{
-    membership::{LeaseHealth, Member, Members, Symptom},
+    membership::{LeaseHealth, Member, Members, Symptom, Unready},
     supervision::Problem,
 };
 
@@ -36,6 +36,8 @@ pub(super) fn lines(state: &State, members: &Members, modules: &[ClusterModule])
                 causes.add(Some(module.as_str()), Some(node), Identity::text(&text), &text);
             }
             store_problems.push(problem);
+        } else if let Some(unready) = &member.unready {
+            causes.add_unready(node, unready);
         }
     }
     for (node, member) in members.iter().filter(|(_, member)| member.alive) {
@@ -170,6 +172,23 @@ impl<'a> Causes<'a> {
         for (module, assignment) in &state.assignments {
             if matches!(assignment.hosting, Hosting::Exclusive { .. }) && assignment.hosts().contains(&node) {
                 self.add(Some(module.module()), Some(node), Identity::text(&text), &text);
+            }
+        }
+    }
+
+    fn add_unready(&mut self, node: &'a NodeId, unready: &'a Unready) {
+        let error = if unready.error.is_empty() { "the first attempt has not ended" } else { &unready.error };
+        match &unready.module {
+            Some(module) => {
+                let text = format!(
+                    "the node is not ready, since the module does not start there: {error}; fix its settings, or roll back"
+                );
+                self.add(Some(module.as_str()), Some(node), Identity::kind(module.as_str(), Symptom::FAILED), &text);
+            }
+            None => {
+                let text =
+                    format!("the node is not ready, since it can't write to the store: {error}; check `store.url`");
+                self.add(None, Some(node), Identity::text(&text), &text);
             }
         }
     }

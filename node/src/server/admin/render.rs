@@ -250,6 +250,7 @@ fn node<'a>(
         (_, Some(member)) => match member.lifecycle {
             Lifecycle::Joining => "joining",
             Lifecycle::Ready if member.lease == LeaseHealth::Missing => "no-lease",
+            Lifecycle::Ready if member.unready.is_some() => "unready",
             Lifecycle::Ready => "ready",
             Lifecycle::Draining => "draining",
             Lifecycle::Leaving => "leaving",

@@ -1,6 +1,6 @@
 {{- $operator := include "outpost.hasOperator" . }}
 {{- if and .Values.tool.image.repository (or $operator .Values.ingress.plaintext) }}
-# `helm test`: an operator sees the cluster; where none is set up, the ingress tells its methods.
+# `helm test`: fails if the cluster has a problem. Without an operator, it only checks that the ingress lists its methods.
 apiVersion: v1
 kind: Pod
 metadata:
@@ -20,6 +20,8 @@ spec:
       args:
         {{- if $operator }}
         - status
+        - --check
+        - --wait=1m
         {{- else }}
         - call
         - --address=http://{{ include "outpost.fullname" . }}:{{ .Values.service.port }}
