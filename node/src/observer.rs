@@ -13,6 +13,7 @@ use crate::{
     context::{call_path::CallPath, origin::Origin},
     machine::lease_end::LeaseEnd,
     node::cluster::Cluster,
+    server::{View, admin},
 };
 
 /// Returns the module's state in a checkpoint, or `None` if the checkpoint is not whole.
@@ -29,6 +30,7 @@ pub struct Observer {
     state: watch::Receiver<Arc<State>>,
     lease_end: Arc<LeaseEnd>,
     table: Arc<Table>,
+    view: View,
 }
 
 /// A module's assignment in the placement log.
@@ -68,7 +70,8 @@ pub struct Placement {
 impl Observer {
     pub(crate) fn new(cluster: &Cluster, table: Arc<Table>) -> Self {
         let log = cluster.log.clone();
-        Self { me: cluster.me.clone(), state: log.state(), log, lease_end: Arc::clone(&cluster.lease.end), table }
+        let lease_end = Arc::clone(&cluster.lease.end);
+        Self { me: cluster.me.clone(), state: log.state(), log, lease_end, table, view: cluster.view.clone() }
     }
 
     /// Returns the node's name and generation.
@@ -133,6 +136,12 @@ impl Observer {
     #[must_use]
     pub fn term(&self) -> u64 {
         self.log.leadership().borrow().term
+    }
+
+    /// Returns the problems that `outpost status` lists at this node. It must be the machine's turn.
+    #[must_use]
+    pub fn problems(&self) -> Vec<String> {
+        admin::seen(&self.view).problems
     }
 
     /// Whether the lease of this node holds.

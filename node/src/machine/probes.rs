@@ -58,6 +58,8 @@ pub enum Rule {
     ReceiverTakesTheEntry,
     /// The later entries of a key wait for one that has failed.
     KeyKeepsItsOrder,
+    /// `outpost status` lists the problems of modules.
+    StatusNamesCauses,
 }
 
 #[cfg(not(outpost_simulation))]

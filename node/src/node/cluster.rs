@@ -108,7 +108,7 @@ pub(crate) struct Cluster {
     pub(super) address: SocketAddr,
     pub(super) membership: Membership,
     pub(crate) log: Log,
-    pub(super) view: View,
+    pub(crate) view: View,
     pub(crate) lease: Lease,
     /// The modules that move away from here. Their targets ask for them.
     pub(super) offers: Arc<Offers>,

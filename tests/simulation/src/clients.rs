@@ -12,7 +12,7 @@ use tonic::{
 };
 
 use crate::{
-    app::{CALL, REGISTER},
+    app::{CALL, DESK, REGISTER},
     book::{self, End},
     machine::Board,
     state::{LEDGER, PAD, SHELF},
@@ -224,6 +224,8 @@ pub async fn call(
         let limit = Duration::from_millis(if calm { 5000 } else { patience * rand::random_range(200..4000) });
         let outcome = make(whom, &id, node, channel, limit, &orders).await;
         let end = end_of(&outcome);
+        let module = if whom == Whom::Desk { DESK } else { whom.list().unwrap_or(REGISTER) };
+        crate::status::call_ended(node, module, limit, outcome.as_ref().err());
         // Of a call that was made before, nobody knows more when it has not run this time.
         if times == 0 || end == End::Acknowledged {
             book::ended(&id, end);

@@ -35,6 +35,7 @@ pub mod run;
 pub mod shards;
 pub mod site;
 pub mod state;
+pub mod status;
 
 /// The generated code.
 #[allow(

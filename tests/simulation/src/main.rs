@@ -132,6 +132,8 @@ enum Broken {
     DoubledEvent,
     /// Later events pass one that has failed.
     OvertakenEvent,
+    /// `status` lists no problem of a module.
+    SilentStatus,
 }
 
 #[derive(Debug, Clone, Copy, ValueEnum)]
@@ -164,6 +166,7 @@ impl Options {
             Broken::TwoClusters => Rule::FenceKnowsItsCluster,
             Broken::DoubledEvent => Rule::ReceiverTakesTheEntry,
             Broken::OvertakenEvent => Rule::KeyKeepsItsOrder,
+            Broken::SilentStatus => Rule::StatusNamesCauses,
         });
         let with = self.with.iter().map(|extra| match extra {
             Extra::Suspend => Fault::Suspend,
@@ -257,6 +260,7 @@ struct Sums {
     calls: Calls,
     hops: Hops,
     answers: u64,
+    outages: u64,
     waits: Waits,
     moves_asked: u64,
     given_up: (u64, u64),
@@ -294,6 +298,7 @@ impl Sums {
         sums.onwards += hops.onwards;
         sums.longest = sums.longest.max(hops.longest);
         self.answers += report.answers;
+        self.outages += report.outages;
         self.waits.most = self.waits.most.max(report.waits.most);
         self.waits.longest_ms = self.waits.longest_ms.max(report.waits.longest_ms);
         self.moves_asked += report.moves_asked;
@@ -333,6 +338,7 @@ impl fmt::Display for Sums {
             "              {made} hops between nodes, {onwards} of them onwards, {longest} in a row at the most"
         )?;
         writeln!(f, "              {} looks at an answer", self.answers)?;
+        writeln!(f, "              {} outages of more than a lease, each reported by status", self.outages)?;
         let Waits { most, longest_ms } = self.waits;
         writeln!(
             f,

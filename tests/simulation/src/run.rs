@@ -26,6 +26,7 @@ use crate::{
     paths::Hops,
     pulse, replicas, shards,
     site::{Ended, Seen, Site},
+    status,
 };
 
 /// A second, in nanoseconds.
@@ -87,6 +88,8 @@ pub struct Report {
     pub hops: Hops,
     /// Answers that were looked at.
     pub answers: u64,
+    /// Outages of more than a lease, each of which `status` has reported.
+    pub outages: u64,
     /// How calls waited.
     pub waits: Waits,
     /// Moves that an operator asked for.
@@ -128,6 +131,7 @@ struct World {
     leaders: BTreeMap<u64, usize>,
     /// How long a call may wait for a module.
     call_wait: Duration,
+    lease: Duration,
     waits: Waits,
 }
 
@@ -172,9 +176,10 @@ impl World {
         clients.start(std::future::pending::<()>);
         let random = StdRng::seed_from_u64(random.random());
         let call_wait = Duration::from_secs(call_wait);
+        let lease = Duration::from_secs(lease);
         let leaders = BTreeMap::new();
         let waits = Waits::default();
-        Self { now: 0, network, names, random, sites, clients, orders, starts: 0, leaders, call_wait, waits }
+        Self { now: 0, network, names, random, sites, clients, orders, starts: 0, leaders, call_wait, lease, waits }
     }
 
     fn call(&mut self, clients: usize, pause_ms: u64, favourite: &'static str) {
@@ -262,6 +267,7 @@ impl World {
             }
         }
         book::settle();
+        self.check_status();
         for (service, admit) in SERVICES.iter().zip(admit) {
             if admit.len() > 1 {
                 let names: Vec<&str> = admit.iter().map(|index| self.sites[*index].name.as_str()).collect();
@@ -280,6 +286,15 @@ impl World {
         if let Some(panic) = PANIC.lock().unwrap_or_else(PoisonError::into_inner).take() {
             book::violation("no panic", panic);
         }
+    }
+
+    fn check_status(&mut self) {
+        let running = self.sites.iter().filter(|site| site.serves() && site.standing.is_none() && !site.stops);
+        let running: Vec<_> = running.map(Site::ingress).collect();
+        status::check(&running, self.lease, |node| {
+            let site = self.sites.iter_mut().find(|site| site.ingress() == node);
+            site.and_then(|site| site.look(|seen| seen.problems())).unwrap_or_default()
+        });
     }
 
     /// What is missing for the cluster to be well. (I11, I12)
@@ -379,6 +394,7 @@ pub fn run(plan: &Plan, data: &Path) -> Report {
         calls,
         hops: book::ways(),
         answers: book::answers(),
+        outages: status::reported(),
         waits: world.waits,
         moves,
         take_overs,

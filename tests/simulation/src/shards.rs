@@ -196,6 +196,7 @@ pub async fn call(name: String, board: Arc<Board>, orders: Rc<RefCell<Orders>>) 
         orders.borrow_mut().under_way -= 1;
         let outcome = answer.map(|listed| answered(module, entry, listed.get_ref(), &earlier));
         book::ended(&id, clients::end_of(&outcome));
+        crate::status::call_ended(node, module, limit, outcome.as_ref().err());
         if let (Err(status), true) = (outcome, calm) {
             book::violation("I11", format!("{id} of `{module}` at {node} failed although no fault is left: {status}"));
         }

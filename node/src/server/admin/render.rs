@@ -14,6 +14,7 @@ use outpost_proto::{
 use super::{causes, external, summary};
 use crate::{
     consensus::{Forecast, Leadership, view},
+    machine::probes::{self, Rule},
     membership::{CallsInside, LeaseHealth, Lifecycle, Member, Members, Stage, protocol_problems},
     server::view::View,
 };
@@ -76,7 +77,9 @@ pub(crate) fn cluster(view: &View, state: &State, members: &Members, leadership:
     let wrong_clocks = alive.clone().filter(|(_, member)| !member.clock_problem.is_empty());
     faults.extend(wrong_clocks.map(|(name, member)| format!("on {name}, {}", member.clock_problem)));
     faults.extend(alive.flat_map(|(name, member)| member.trust.problems(name, now)));
-    faults.extend(causes::lines(state, members, &modules));
+    if !probes::is_broken(Rule::StatusNamesCauses) {
+        faults.extend(causes::lines(state, members, &modules));
+    }
     proto::Cluster {
         id: state.cluster.clone(),
         application: members.get(&view.me).map(|member| member.application.clone()).unwrap_or_default(),
