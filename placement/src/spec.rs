@@ -398,6 +398,7 @@ mod tests {
             interface: None,
             schema: None,
             retired_methods: Vec::new(),
+            subscribers: Vec::new(),
             sharding: None,
         }
     }

@@ -196,6 +196,9 @@ pub struct ModuleDeclaration {
     /// The paths of the methods that the next release may remove.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub retired_methods: Vec<String>,
+    /// The paths of the methods that subscribe to an event.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub subscribers: Vec<String>,
 }
 
 impl ModuleDeclaration {

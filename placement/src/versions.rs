@@ -203,16 +203,18 @@ fn one_way_changes(state: &State, node: &NodeId, record: &Node) -> Vec<Incompati
     found
 }
 
-/// A retired method that a joining node no longer has. Saved calls may still wait for it.
+/// A retired method or a subscriber that a joining node no longer has. Saved calls may still wait for it.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct RemovedMethod {
     pub module: ModuleName,
     pub path: String,
+    /// Whether running nodes still save events for the method, so that an empty backlog proves nothing.
+    pub is_in_use: bool,
     /// The override that gives those calls up.
     pub allowed_by: Override,
 }
 
-/// Returns the methods that are retired in the versions which a joining node would replace, and that the node lacks.
+/// Returns the retired methods and the subscribers that a joining node lacks, of the versions that it would replace.
 /// `interfaces` are the node's own.
 pub fn removed_methods(
     state: &State,
@@ -221,13 +223,15 @@ pub fn removed_methods(
     interfaces: &BTreeMap<String, Interface>,
 ) -> BTreeSet<RemovedMethod> {
     let mut removed = BTreeSet::new();
-    // The first node of the rollout has checked, and nobody saves a call of a retired method.
+    // The first node of the rollout has checked.
     if state.programs().any(|program| *program == record.modules) {
         return removed;
     }
     let declared = state.nodes.values().flat_map(|known| known.modules.iter());
-    let modules: BTreeSet<_> =
-        declared.filter(|(_, it)| !it.retired_methods.is_empty()).map(|(name, _)| name).collect();
+    let modules: BTreeSet<_> = declared
+        .filter(|(_, it)| !it.retired_methods.is_empty() || !it.subscribers.is_empty())
+        .map(|(name, _)| name)
+        .collect();
     if modules.is_empty() {
         return removed;
     }
@@ -237,9 +241,22 @@ pub fn removed_methods(
     }
     for module in modules {
         for before in predecessors(state, node, module, |_| false) {
-            for path in before.declared.retired_methods.iter().filter(|path| !own.contains(*path)) {
-                let allowed_by = Override::new(RolloutCheck::Backlog, module, &[path, before.version, &record.version]);
-                removed.insert(RemovedMethod { module: module.clone(), path: path.clone(), allowed_by });
+            let mut paths: Vec<(&String, bool)> =
+                before.declared.retired_methods.iter().map(|it| (it, false)).collect();
+            // A rollback must not be refused for the subscriber that the newer version has added. And if both versions run and
+            // have the module, the comparison of its interfaces reports the subscriber.
+            let is_compared = before.is_running && record.modules.contains_key(module);
+            if !is_older(&record.version, before.version) && !is_compared {
+                // With equal version numbers this may be a rollback too, so only a real backlog stops it.
+                let is_in_use = before.is_running && is_older(before.version, &record.version);
+                paths.extend(before.declared.subscribers.iter().map(|it| (it, is_in_use)));
+            }
+            for (path, is_in_use) in paths {
+                if !own.contains(path) {
+                    let allowed_by =
+                        Override::new(RolloutCheck::Backlog, module, &[path, before.version, &record.version]);
+                    removed.insert(RemovedMethod { module: module.clone(), path: path.clone(), is_in_use, allowed_by });
+                }
             }
         }
     }

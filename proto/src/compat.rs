@@ -91,7 +91,11 @@ pub fn compare(old: &[ServiceDescriptor], new: &[ServiceDescriptor]) -> Vec<Diff
         match new.get(service.full_name()) {
             Some(new) => comparison.service(service, new),
             None if service.methods().len() > 0 && service.methods().all(|method| has_option(&method, RETIRED)) => {}
-            None => comparison.find(service.full_name(), Rule::ServiceRemoved, "the service is gone"),
+            None => comparison.find(
+                service.full_name(),
+                Rule::ServiceRemoved,
+                "the service is gone; retire each of its methods first",
+            ),
         }
     }
     comparison.found.into_iter().collect()

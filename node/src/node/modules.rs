@@ -173,6 +173,7 @@ fn declared(app: &App, facts: &Facts, reflection: &Reflection, max_message: usiz
             sharding: None,
             schema: None,
             retired_methods: Vec::new(),
+            subscribers: Vec::new(),
         };
         if declared.state.travels() {
             declared.schema = module.states.first().and_then(StateMaker::schema).map(Arc::new);
@@ -181,6 +182,9 @@ fn declared(app: &App, facts: &Facts, reflection: &Reflection, max_message: usiz
         for (service, set) in &descriptors {
             // Descriptors that can't be read fail the start below.
             declared.retired_methods.extend(options::retired(set, service).unwrap_or_default());
+            for (_event, path) in options::subscriptions(set, service).unwrap_or_default() {
+                declared.subscribers.push(path);
+            }
         }
         if let Some(registration) = &module.sharding {
             let resolved = match module.kind {

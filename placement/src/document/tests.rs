@@ -314,6 +314,7 @@ impl Cluster {
                 interface: None,
                 schema: None,
                 retired_methods: Vec::new(),
+                subscribers: Vec::new(),
                 sharding: None,
             };
             (module(name), declared)

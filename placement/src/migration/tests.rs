@@ -55,6 +55,7 @@ impl World {
                 interface: None,
                 schema: None,
                 retired_methods: Vec::new(),
+                subscribers: Vec::new(),
                 sharding: Some(Sharding { count: 2, keys: Keys::default() }),
             };
             let record = Node {

@@ -34,6 +34,7 @@ pub fn declared(kind: Kind, stateful: bool) -> ModuleDeclaration {
         interface: None,
         schema: None,
         retired_methods: Vec::new(),
+        subscribers: Vec::new(),
         sharding: None,
     }
 }

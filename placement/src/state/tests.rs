@@ -32,6 +32,7 @@ impl World {
                 interface: None,
                 schema: None,
                 retired_methods: Vec::new(),
+                subscribers: Vec::new(),
                 sharding: None,
             };
             (module(name), declared)

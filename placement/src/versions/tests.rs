@@ -66,6 +66,7 @@ fn record(generation: u64, version: &str, descriptors: &[u8]) -> (Node, BTreeMap
         sharding: None,
         schema: None,
         retired_methods: Vec::new(),
+        subscribers: Vec::new(),
         kind: Kind::Exclusive,
         state: StateClass::None,
         services: vec!["a.S".to_owned()],

@@ -43,6 +43,7 @@ pub(super) struct Release {
     pub(super) on_added: Method,
     pub(super) has_job: bool,
     pub(super) has_extra: bool,
+    pub(super) lacks_audit: bool,
 }
 
 /// The facts that a test shares with all nodes.
@@ -223,9 +224,8 @@ fn app(shared: &Arc<Shared>) -> App {
     let release = *shared.release.lock().unwrap();
     let descriptors = descriptors(release);
     let accounts = if release.has_label { accounts::<Labelled>(release) } else { accounts::<Plain>(release) };
-    let app = App::new("bank", &format!("{}.0.0", release.number))
-        .add(accounts.descriptors(descriptors))
-        .add(audit(release, shared).descriptors(descriptors));
+    let app = App::new("bank", &format!("{}.0.0", release.number)).add(accounts.descriptors(descriptors));
+    let app = if release.lacks_audit { app } else { app.add(audit(release, shared).descriptors(descriptors)) };
     if !release.has_extra {
         return app;
     }

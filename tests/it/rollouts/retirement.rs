@@ -64,3 +64,18 @@ async fn lone_node_gives_up_waiting_events_only_with_an_override() {
     let refusal = add_with_override(&mut cluster, "n1").await;
     assert!(refusal.contains("[\"backlog:audit:"), "{refusal}");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn subscriber_cannot_skip_its_retirement_by_leaving_with_its_module() {
+    let (mut cluster, shared) = start(nodes(1), release(1, Method::Subscribed)).await;
+    *shared.release.lock().unwrap() = Release { lacks_audit: true, ..release(2, Method::Absent) };
+    let refusal = refusal_of(&mut cluster, "n2").await;
+    assert!(refusal.contains("removes /rollout.v1.Audit/OnAdded, which still gets events"), "{refusal}");
+
+    // Once no old node runs, only a backlog stands in the way.
+    shared.is_audit_failing.store(true, SeqCst);
+    cluster.handle::<AccountHandle>("n1").add(step("ada")).await.unwrap();
+    cluster.stop("n1").await;
+    let refusal = refusal_of(&mut cluster, "n1").await;
+    assert!(refusal.contains("saved calls of `accounts` wait for /rollout.v1.Audit/OnAdded"), "{refusal}");
+}

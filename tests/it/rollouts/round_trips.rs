@@ -115,6 +115,7 @@ const FIRST: Release = Release {
     on_added: Method::Absent,
     has_job: false,
     has_extra: false,
+    lacks_audit: false,
 };
 
 async fn field_survives_a_rollback(old: Release) {

@@ -384,12 +384,20 @@ impl Applicant<'_> {
         }
     }
 
-    /// Returns the retired methods that this version removes while saved calls wait for them.
+    /// Returns the methods that this version removes while saved calls wait for them.
     async fn stranded_calls(&self, state: &State, registration: &Registration) -> Vec<Incompatibility> {
         let Some(database) = &self.database else { return Vec::new() };
         let removed = removed_methods(state, &registration.node, &registration.record, &self.declaration.interfaces);
         let mut found = Vec::new();
-        for RemovedMethod { module, path, allowed_by } in removed {
+        for RemovedMethod { module, path, is_in_use, allowed_by } in removed {
+            if is_in_use {
+                let problem = format!(
+                    "{module}: this version removes {path}, which still gets events; release it with \
+                     `option (outpost.v1.retired) = true;` first"
+                );
+                found.push(Incompatibility { problem, allowed_by });
+                continue;
+            }
             let problem = match self.runtimes.workers.around(database.senders_of(&path)).await.as_deref() {
                 Ok([]) => continue,
                 Ok([(sender, count), ..]) => format!(

@@ -362,7 +362,8 @@ async fn new_subscriber_gets_later_events_and_the_backlog_of_a_removed_one_waits
     post.publish("ada", 3).await;
     post.cluster.kill("n1");
     version.store(true, SeqCst);
-    post.cluster.restart("n1").await;
+    let refusal = outpost_tests::cluster::add_with_override(&mut post.cluster, "n1").await;
+    assert!(refusal.contains("3 saved calls of `source` wait for"), "{refusal}");
     post.sources = post.cluster.handle("n1");
     post.publish("bob", 2).await;
     post.shown("are parked").await;
