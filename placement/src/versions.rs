@@ -56,8 +56,9 @@ impl Versions {
         node: &NodeId,
         record: &Node,
         brings: &BTreeMap<String, Interface>,
+        is_debug_build: bool,
     ) -> Vec<Incompatibility> {
-        let mut found = one_way_changes(state, node, record);
+        let mut found = one_way_changes(state, node, record, is_debug_build);
         for (other, theirs) in state.nodes.iter().filter(|(other, theirs)| *other != node && !theirs.left) {
             found.extend(second_states(record, other, theirs));
         }
@@ -175,22 +176,29 @@ fn predecessors<'a>(
 }
 
 /// Returns the modules whose state a joining node would change so that the earlier version could not go on with it (INV-18).
-fn one_way_changes(state: &State, node: &NodeId, record: &Node) -> Vec<Incompatibility> {
+fn one_way_changes(state: &State, node: &NodeId, record: &Node, is_debug_build: bool) -> Vec<Incompatibility> {
     let mut found = Vec::new();
     for (module, declared) in record.modules.iter() {
         let Some(own) = &declared.schema else { continue };
         for before in predecessors(state, node, module, |it| it.schema == declared.schema) {
             let Some(theirs) = &before.declared.schema else { continue };
-            // A developer who rebuilds a program and starts it again needs no way back, but does need the data.
-            let is_rebuild = !before.is_running && before.version == record.version;
+            // A developer who rebuilds a program and starts it again needs no way back, but does need the data. Many
+            // teams never change their version number, so that alone does not tell a rebuild from a release.
+            let is_rebuild = is_debug_build && !before.is_running && before.version == record.version;
             let changes = if is_rebuild { theirs.renames(own) } else { theirs.one_way_changes(own) };
             let is_state_gone = !before.is_running && before.declared.state == StateClass::Ephemeral;
             if changes.is_empty() || is_state_gone {
                 continue;
             }
+            let relation = if is_older(&record.version, before.version) {
+                "is older, and may be unable to use the state of"
+            } else {
+                "could not be rolled back to"
+            };
             found.push(Incompatibility {
                 problem: format!(
-                    "{module}: its version {} could not be rolled back to version {} on {}: {}",
+                    "{module}: its version {} {relation} version {} on {}: {} (with the override, an entity that one version \
+                     changes may be unavailable in the other)",
                     record.version,
                     before.version,
                     before.node,

@@ -11,6 +11,7 @@ use prost_reflect::{
 };
 
 use super::*;
+use crate::schema::{Definition, Shape, StateSchema};
 use crate::{
     assignment::AssignmentChange,
     scheduler::world::node_record,
@@ -171,7 +172,7 @@ fn joining_node_is_compared_with_all_that_have_not_left() {
     let state = state(&[("a", "1.0.0", &one)]);
     let misfit = |name: &str, version: &str, descriptors: &[u8]| {
         let (record, brings) = record(9, version, descriptors);
-        Versions::default().incompatibilities(&state, &node(name), &record, &brings).pop().map(|it| it.problem)
+        Versions::default().incompatibilities(&state, &node(name), &record, &brings, false).pop().map(|it| it.problem)
     };
     assert_eq!(misfit("b", "1.1.0", &one), None);
     let problem = misfit("b", "2.0.0", &two).unwrap();
@@ -184,7 +185,7 @@ fn override_is_the_same_for_all_nodes_of_a_rollout_and_for_no_other_rollout() {
     let [one, two, three] = [Type::String, Type::Bytes, Type::Float].map(|kind| descriptors(&["Do"], kind));
     let needed = |nodes: &[(&str, &str, &[u8])], descriptors: &[u8]| {
         let (record, brings) = record(9, "1.0.0", descriptors);
-        let found = Versions::default().incompatibilities(&state(nodes), &node("new"), &record, &brings);
+        let found = Versions::default().incompatibilities(&state(nodes), &node("new"), &record, &brings, false);
         found.into_iter().map(|it| it.allowed_by).collect::<Vec<_>>()
     };
     let first = needed(&[("a", "1.0.0", &one), ("b", "1.0.0", &one)], &two);
@@ -205,7 +206,10 @@ fn service_with_state_cannot_be_in_two_modules() {
     let mut state = State::default();
     state.nodes.insert(node("a"), program("counter", StateClass::Durable));
     let misfit = |state: &State, name, record| {
-        Versions::default().incompatibilities(state, &node(name), &record, &BTreeMap::new()).pop().map(|it| it.problem)
+        Versions::default()
+            .incompatibilities(state, &node(name), &record, &BTreeMap::new(), false)
+            .pop()
+            .map(|it| it.problem)
     };
     assert_eq!(
         misfit(&state, "b", program("tally", StateClass::Durable)).unwrap(),
@@ -216,6 +220,28 @@ fn service_with_state_cannot_be_in_two_modules() {
     assert_eq!(misfit(&state, "a", program("tally", StateClass::Durable)), None, "the old module is gone with it");
     leave(&mut state, "a");
     assert_eq!(misfit(&state, "b", program("tally", StateClass::Durable)), None);
+}
+
+#[test]
+fn only_a_debug_build_may_change_its_state_for_good_without_a_new_version_number() {
+    let program = |variants: &[&str]| {
+        let variants = variants.iter().map(|name| ((*name).to_owned(), Shape::Opaque)).collect();
+        let schema = StateSchema { version: 1, root: Shape::Defined(0), definitions: vec![Definition::Enum(variants)] };
+        let (mut record, _) = record(1, "1.0.0", &[]);
+        let mut declared = record.modules[&named("m")].clone();
+        declared.state = StateClass::Durable;
+        declared.interface = None;
+        declared.schema = Some(schema.into());
+        record.modules = BTreeMap::from([(named("m"), declared)]).into();
+        record
+    };
+    let mut state = State::default();
+    state.nodes.insert(node("a"), program(&["Open"]));
+    let new = program(&["Open", "Closed"]);
+    for (is_debug_build, refusals) in [(false, 1), (true, 0)] {
+        let found = Versions::default().incompatibilities(&state, &node("a"), &new, &BTreeMap::new(), is_debug_build);
+        assert_eq!(found.len(), refusals, "{found:?}");
+    }
 }
 
 #[test]

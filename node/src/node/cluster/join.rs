@@ -341,7 +341,13 @@ impl Applicant<'_> {
                 tracing::warn!(index = current, "still waiting for this entry of the placement log");
                 continue;
             };
-            let mut found = versions.incompatibilities(&state, &registration.node, &registration.record, interfaces);
+            let mut found = versions.incompatibilities(
+                &state,
+                &registration.node,
+                &registration.record,
+                interfaces,
+                cfg!(debug_assertions),
+            );
             found.extend(self.stranded_calls(&state, registration).await);
             let overrides = &registration.record.overrides;
             let (allowed, refused): (Vec<_>, Vec<_>) =
