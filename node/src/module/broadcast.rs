@@ -140,7 +140,8 @@ impl<M: Name + Default + 'static> Broadcast<M> {
     /// `read` is its last item.
     ///
     /// The first state always follows this stream's own `read`, so `read` can check that the visitor may see the key. After a
-    /// gap, the watchers of a key on one node share a single read. So `read` must not tailor the state to one visitor.
+    /// gap, the watchers of a key on one node share a single read. So `read` must not tailor the state to one visitor, and
+    /// it does not notice when access is revoked: check that in each state.
     ///
     /// ```
     /// use futures_util::StreamExt as _;
