@@ -24,8 +24,10 @@ pub enum Shape {
     Scalar(String),
     Optional(Box<Shape>),
     List(Box<Shape>),
-    /// A map, by the shape of its values.
-    Map(Box<Shape>),
+    Map {
+        keys: Box<Shape>,
+        values: Box<Shape>,
+    },
     /// An index into [`StateSchema::definitions`].
     Defined(usize),
     /// A value whose type does not say what it expects: a tuple, a tagged or untagged enum, a struct with `flatten`.
@@ -79,7 +81,7 @@ impl StateSchema {
             Shape::Scalar(name) => name,
             Shape::Optional(_) => "option",
             Shape::List(_) => "list",
-            Shape::Map(_) => "map",
+            Shape::Map { .. } => "map",
             Shape::Defined(index) if matches!(self.definitions.get(*index), Some(Definition::Enum(_))) => "enum",
             Shape::Defined(_) => "struct",
             Shape::Opaque => "unknown",
@@ -110,7 +112,10 @@ impl Comparison<'_> {
             }
             (Shape::Optional(old), Shape::Optional(new)) => self.shapes(old, new, path),
             (Shape::List(old), Shape::List(new)) => self.shapes(old, new, &format!("{path}{ELEMENT}")),
-            (Shape::Map(old), Shape::Map(new)) => self.shapes(old, new, &format!("{path}.*")),
+            (Shape::Map { keys: old_keys, values: old }, Shape::Map { keys: new_keys, values: new }) => {
+                self.shapes(old_keys, new_keys, &format!("{path}.<key>"));
+                self.shapes(old, new, &format!("{path}.*"));
+            }
             (Shape::Defined(old), Shape::Defined(new)) => self.definitions(*old, *new, path),
             _ => {}
         }

@@ -185,12 +185,15 @@ fn one_way_changes(state: &State, node: &NodeId, record: &Node, is_debug_build: 
             // A developer who rebuilds a program and starts it again needs no way back, but does need the data. Many
             // teams never change their version number, so that alone does not tell a rebuild from a release.
             let is_rebuild = is_debug_build && !before.is_running && before.version == record.version;
-            let changes = if is_rebuild { theirs.renames(own) } else { theirs.one_way_changes(own) };
+            // A rollback is judged as the upgrade that it undoes, so it passes if that one did.
+            let is_rollback = is_older(&record.version, before.version);
+            let (old, new) = if is_rollback { (own, theirs) } else { (theirs, own) };
+            let changes = if is_rebuild { old.renames(new) } else { old.one_way_changes(new) };
             let is_state_gone = !before.is_running && before.declared.state == StateClass::Ephemeral;
             if changes.is_empty() || is_state_gone {
                 continue;
             }
-            let relation = if is_older(&record.version, before.version) {
+            let relation = if is_rollback {
                 "is older, and may be unable to use the state of"
             } else {
                 "could not be rolled back to"

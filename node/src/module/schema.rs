@@ -12,7 +12,7 @@ use outpost_placement::schema::{Definition, Field, Shape, StateSchema};
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
-use probe::{Members, Names, Outcome, Probe, Request};
+use probe::{KEY, Members, Names, Outcome, Probe, Request};
 
 /// The most steps from the root to a value. Anything deeper is opaque.
 const MAX_DEPTH: usize = 48;
@@ -55,7 +55,7 @@ impl Tracer {
             Request::Map => match self.shape_at(path, INSIDE) {
                 // A struct with `flatten` asks for a map too.
                 Shape::Opaque => Shape::Opaque,
-                values => Shape::Map(Box::new(values)),
+                values => Shape::Map { keys: Box::new(self.shape_at(path, KEY)), values: Box::new(values) },
             },
             Request::Struct { type_name, fields } => self.define(type_name, fields, path, Self::define_struct),
             Request::Enum { type_name, variants } => self.define(Some(type_name), variants, path, Self::define_enum),
@@ -154,7 +154,7 @@ impl Tracer {
             },
             Shape::Optional(_) => vec![Value::Null],
             Shape::List(_) => vec![json!([])],
-            Shape::Map(_) => vec![json!({})],
+            Shape::Map { .. } => vec![json!({})],
             Shape::Defined(index) => self.examples.get(index).cloned().into_iter().collect(),
             Shape::Opaque => [Value::Null, json!({}), json!(1), json!([1, 1])].into_iter().chain(texts).collect(),
         }

@@ -208,7 +208,7 @@ impl<'a> Walker<'a> {
     /// Returns the shape of an object's member, and the name that this program writes it by.
     fn member(self, object: &'a Shape, name: &str) -> Option<(String, &'a Shape)> {
         let definition = match object {
-            Shape::Map(values) => return Some((name.to_owned(), values)),
+            Shape::Map { values, .. } => return Some((name.to_owned(), values)),
             Shape::Defined(index) => &self.schema.definitions[*index],
             _ => return None,
         };
@@ -230,9 +230,9 @@ impl<'a> Walker<'a> {
         let mut level = Level::default();
         match shape {
             Shape::Scalar(_) | Shape::List(_) | Shape::Opaque => {}
-            Shape::Map(values) if matches!(**values, Shape::Scalar(_) | Shape::List(_)) => {}
+            Shape::Map { values, .. } if matches!(**values, Shape::Scalar(_) | Shape::List(_)) => {}
             Shape::Optional(inner) => level = self.find_unknown(inner, encoded, can_vanish),
-            Shape::Map(_) | Shape::Defined(_) => {
+            Shape::Map { .. } | Shape::Defined(_) => {
                 for member in self.format.members(encoded).unwrap_or_default() {
                     let name = self.format.name(&member);
                     if let Some((name, inner)) = self.member(shape, &name) {
@@ -261,7 +261,7 @@ impl<'a> Walker<'a> {
                     self.list_opaque(inner, element, &format!("{path}[]"), found);
                 }
             }
-            Shape::Map(_) | Shape::Defined(_) => {
+            Shape::Map { .. } | Shape::Defined(_) => {
                 for member in self.format.members(encoded).unwrap_or_default() {
                     if let Some((name, inner)) = self.member(shape, &self.format.name(&member)) {
                         self.list_opaque(inner, &member.value, &format!("{path}.{name}"), found);

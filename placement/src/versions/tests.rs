@@ -11,7 +11,7 @@ use prost_reflect::{
 };
 
 use super::*;
-use crate::schema::{Definition, Shape, StateSchema};
+use crate::schema::{Definition, Field, Shape, StateSchema};
 use crate::{
     assignment::AssignmentChange,
     scheduler::world::node_record,
@@ -222,24 +222,43 @@ fn service_with_state_cannot_be_in_two_modules() {
     assert_eq!(misfit(&state, "b", program("tally", StateClass::Durable)), None);
 }
 
+/// Returns a node whose durable module has a state of this form.
+fn with_schema(version: &str, definition: Definition) -> Node {
+    let (mut record, _) = record(1, version, &[]);
+    let mut declared = record.modules[&named("m")].clone();
+    declared.state = StateClass::Durable;
+    declared.interface = None;
+    declared.schema = Some(StateSchema { version: 1, root: Shape::Defined(0), definitions: vec![definition] }.into());
+    record.modules = BTreeMap::from([(named("m"), declared)]).into();
+    record
+}
+
 #[test]
 fn only_a_debug_build_may_change_its_state_for_good_without_a_new_version_number() {
     let program = |variants: &[&str]| {
         let variants = variants.iter().map(|name| ((*name).to_owned(), Shape::Opaque)).collect();
-        let schema = StateSchema { version: 1, root: Shape::Defined(0), definitions: vec![Definition::Enum(variants)] };
-        let (mut record, _) = record(1, "1.0.0", &[]);
-        let mut declared = record.modules[&named("m")].clone();
-        declared.state = StateClass::Durable;
-        declared.interface = None;
-        declared.schema = Some(schema.into());
-        record.modules = BTreeMap::from([(named("m"), declared)]).into();
-        record
+        with_schema("1.0.0", Definition::Enum(variants))
     };
     let mut state = State::default();
     state.nodes.insert(node("a"), program(&["Open"]));
     let new = program(&["Open", "Closed"]);
     for (is_debug_build, refusals) in [(false, 1), (true, 0)] {
         let found = Versions::default().incompatibilities(&state, &node("a"), &new, &BTreeMap::new(), is_debug_build);
+        assert_eq!(found.len(), refusals, "{found:?}");
+    }
+}
+
+#[test]
+fn release_that_adds_an_alias_can_be_rolled_back() {
+    let program = |version: &str, aliases: Vec<String>| {
+        let fields = BTreeMap::from([("a".to_owned(), Field { shape: Shape::Opaque, is_required: false, aliases })]);
+        with_schema(version, Definition::Struct { fields, denies_unknown: false })
+    };
+    let mut state = State::default();
+    state.nodes.insert(node("a"), program("2.0.0", vec!["b".to_owned()]));
+    for (version, refusals) in [("1.0.0", 0), ("3.0.0", 1)] {
+        let joining = program(version, Vec::new());
+        let found = Versions::default().incompatibilities(&state, &node("b"), &joining, &BTreeMap::new(), false);
         assert_eq!(found.len(), refusals, "{found:?}");
     }
 }

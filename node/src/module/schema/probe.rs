@@ -13,6 +13,9 @@ pub(super) type Names = &'static [&'static str];
 /// The fields that a struct is offered, with their values.
 pub(super) type Members<'a> = &'a [(&'static str, Value)];
 
+/// The step into the key of a map. Any other step leads into its value.
+pub(super) const KEY: &str = "key";
+
 /// The kind of value that a type has asked its deserializer for.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Request {
@@ -211,7 +214,7 @@ impl<'de> VariantAccess<'de> for Probe<'_> {
     }
 }
 
-/// The only entry of a map. Its value comes first, since no key is valid for every type.
+/// The only entry of a map. It shows either its key or its value, since no key is valid for every type.
 struct Entry<'a>(Part<'a>);
 
 impl<'de> MapAccess<'de> for Entry<'_> {
@@ -227,9 +230,12 @@ impl<'de> MapAccess<'de> for Entry<'_> {
 
     fn next_entry_seed<K: DeserializeSeed<'de>, V: DeserializeSeed<'de>>(
         &mut self,
-        _: K,
+        key: K,
         value: V,
     ) -> Result<Option<(K::Value, V::Value)>, Outcome> {
+        if self.0.name == KEY {
+            return self.0.next_element_seed(key).map(|_| None);
+        }
         self.0.next_element_seed(value).map(|_| None)
     }
 }

@@ -159,3 +159,24 @@ fn endless_type_has_a_schema_that_the_log_can_read() {
     let text = serde_json::to_string(&of::<Endless>()).unwrap();
     assert_eq!(serde_json::from_str::<StateSchema>(&text).unwrap(), of::<Endless>());
 }
+
+#[test]
+fn keys_of_a_map_are_compared() {
+    #[derive(Deserialize, PartialEq, Eq, Hash)]
+    enum Before {
+        Open,
+    }
+    #[derive(Deserialize, PartialEq, Eq, Hash)]
+    enum After {
+        Open,
+        Closed,
+    }
+    assert_eq!(
+        changes::<HashMap<Before, u32>, HashMap<After, u32>>(),
+        ["only one version can read the variant `Closed` of `state.<key>`"]
+    );
+    assert_eq!(
+        changes::<HashMap<u64, u32>, HashMap<String, u32>>(),
+        ["`state.<key>` changes its type from u64 to string"]
+    );
+}
