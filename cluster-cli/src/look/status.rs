@@ -47,6 +47,9 @@ fn ailment(cluster: &Cluster) -> Option<String> {
     if !cluster.problems.is_empty() {
         return Some(count(cluster.problems.len(), "problem"));
     }
+    if cluster.modules.is_empty() {
+        return Some("no node runs any module".to_owned());
+    }
     let module = cluster.placed().find(|module| !matches!(module.state.as_str(), "serving" | "moving"))?;
     Some(format!("`{}` is {}", module.name, module.state))
 }
@@ -111,6 +114,11 @@ mod tests {
     use outpost_proto::admin::v1::{ClusterModule, ClusterNode, Loss, Voter};
 
     use super::*;
+
+    #[test]
+    fn cluster_without_a_running_node_is_not_healthy() {
+        assert_eq!(ailment(&Cluster::default()).unwrap(), "no node runs any module");
+    }
 
     #[test]
     fn status_shows_leader_modules_and_problems() {

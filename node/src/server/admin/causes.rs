@@ -48,6 +48,7 @@ pub(super) fn lines(state: &State, members: &Members, modules: &[ClusterModule])
             causes.add_external(module, members);
         }
         causes.add_placement(module, &store_problems);
+        causes.add_dead_owners(module, members);
     }
     causes.add_unreached(members, modules);
     causes.found.iter().map(Cause::line).collect()
@@ -240,6 +241,21 @@ impl<'a> Causes<'a> {
         }
     }
 
+    /// Adds the shards whose owner is dead, unless the scheduler has given a reason for them.
+    fn add_dead_owners(&mut self, module: &'a ClusterModule, members: &Members) {
+        for shard in module.shards.iter().filter(|shard| shard.problems.is_empty()) {
+            for host in &shard.hosts {
+                if members.iter().any(|(node, member)| node.as_str() == host.node && !member.alive) {
+                    let text = format!(
+                        "{} does not respond, so its shards are unavailable until they fail over; check that node",
+                        host.node
+                    );
+                    self.add(Some(&module.name), None, Identity::text(&text), &text);
+                }
+            }
+        }
+    }
+
     /// Adds the reasons why a module or its shards are not where they belong.
     fn add_placement(&mut self, module: &'a ClusterModule, store_problems: &[String]) {
         let has_failed = self.positions.contains_key(&Identity::kind(&module.name, Symptom::FAILED));
@@ -260,6 +276,8 @@ impl<'a> Causes<'a> {
 #[cfg(test)]
 mod tests {
     use std::sync::Arc;
+
+    use outpost_proto::admin::v1::ModuleHost;
 
     use super::*;
     use crate::membership::Trouble;
@@ -291,6 +309,19 @@ mod tests {
         let reports =
             [["a", "cart", "fence", "in cart/0"], ["b", "cart", "fence", "in cart/1"], ["b", "orders", "fence", "off"]];
         assert_eq!(merged(&reports), ["cart: on a, in cart/0 (also on b)", "orders: on b, off"]);
+    }
+
+    #[test]
+    fn dead_owner_is_a_problem_even_if_the_scheduler_names_none() {
+        let dead = Member { alive: false, ..Member::new(1, "127.0.0.1:1".parse().unwrap()) };
+        let members = Members::from([(NodeId::parse("b").unwrap(), Arc::new(dead))]);
+        let hosts = vec![ModuleHost { node: "b".to_owned(), ..ModuleHost::default() }];
+        let shards = vec![ClusterModule { hosts, ..ClusterModule::default() }; 2];
+        let cart = ClusterModule { name: "cart".to_owned(), shards, ..ClusterModule::default() };
+        assert_eq!(
+            lines(&State::default(), &members, &[cart]),
+            ["cart: b does not respond, so its shards are unavailable until they fail over; check that node"]
+        );
     }
 
     #[test]
