@@ -8,7 +8,7 @@ use std::sync::{
 use outpost::{App, BoxError, Module, testing::Nothing};
 use outpost_testkit::{nodes, until};
 use outpost_tests::{
-    cluster::{Setup, TestCluster},
+    cluster::{Setup, TestCluster, settled},
     scrape::probe,
 };
 
@@ -107,4 +107,22 @@ async fn nodes_get_ready_if_none_reaches_the_store_or_starts_the_module() {
 async fn nodes_without_a_shared_store_get_ready() {
     let cluster = probed(2).unset("store.url").start(durable).await;
     responds(&cluster, "n2", "ok").await;
+}
+
+#[tokio::test]
+#[ignore = "slow"]
+async fn failover_of_a_module_does_not_excuse_a_node_that_cannot_start_it() {
+    let program = |node: &str| ledger(Arc::new(AtomicBool::new(node == "n3")));
+    let mut cluster = probed(2).voters(1).set("cluster.lease", "8s").start_each(program).await;
+    cluster.move_module("ledger", "n2").await;
+    cluster.add("n3").await;
+    only_problem(&cluster, "n1", "ledger: on n3, the node is not ready").await;
+    cluster.kill("n2");
+    cluster
+        .wait_until_at("n1", "the failover", |view| match settled(view, "ledger")? {
+            (host, _) if host == "n1" => Ok(()),
+            (host, _) => Err(host),
+        })
+        .await;
+    responds(&cluster, "n3", "module `ledger` has not started on this node").await;
 }

@@ -179,7 +179,8 @@ impl Readiness {
         let mut parts = state.assignments.iter().filter(|(name, _)| name.module() == module.as_str());
         parts.any(|(_, assignment)| match &assignment.hosting {
             Hosting::Exclusive { from: Some(source), .. } => self.runs_elsewhere(members, &source.who),
-            Hosting::Exclusive { owner, active, .. } => *active && self.runs_elsewhere(members, owner),
+            // An owner that has crashed still counts until its failover, which takes longer than `EXCUSED_AFTER`.
+            Hosting::Exclusive { owner, active, .. } => *active && owner.node != self.me.node,
             _ => members.iter().any(|(node, member)| *node != self.me.node && member.alive && member.serves(module)),
         })
     }
