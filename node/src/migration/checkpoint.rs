@@ -120,6 +120,16 @@ impl Checkpoints {
         Self { shelf, cluster, limit, timeout, numbers: Arc::default(), foreign: Arc::default() }
     }
 
+    /// Writes a small file and deletes it again, to learn whether this node could write checkpoints.
+    pub(crate) async fn probe(&self) -> Result<(), BoxError> {
+        // No module's name begins with an underscore.
+        let folder = format!("{}/_probe", *self.cluster.borrow());
+        let name = format!("{:016x}", rand::random::<u64>());
+        self.bounded("writing a test checkpoint", self.shelf.write(&folder, &name, vec![Bytes::from_static(MAGIC)]))
+            .await?;
+        self.bounded("deleting a test checkpoint", self.shelf.delete(&folder, &name)).await
+    }
+
     /// Returns the folder of a module.
     fn of(&self, module: &ModuleName) -> String {
         format!("{}/{}", *self.cluster.borrow(), module.as_str().replace('/', "."))

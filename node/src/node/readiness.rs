@@ -1,7 +1,8 @@
 //! Keeps a starting node unready while it could not replace the nodes that run (INV-17).
 //!
 //! An orchestrator stops the next old node once a new one is ready. A new node usually hosts little, so nothing would reveal
-//! a wrong password until the last old node is gone. So the node first writes to the store, and runs each factory once.
+//! a wrong password until the last old node is gone. So the node first writes to the store and the checkpoints, and
+//! runs each factory once.
 //!
 //! **Invariant:** only what another running node can do holds a node back. So a first start, a restart of all nodes, and a
 //! rollout that fixes a broken module all get ready. A node that has been ready is never held back again.
@@ -9,11 +10,14 @@
 use std::{sync::Arc, time::Duration};
 
 use futures_util::future::join_all;
-use outpost_placement::{Hosting, Kind, KnownStore, Node as Record, State, peer::Peer as _, scheduler::missing_label};
+use outpost_placement::{
+    Hosting, Kind, KnownStore, Node as Record, State, StateClass, peer::Peer as _, scheduler::missing_label,
+};
 use outpost_proto::{
     id::{Incarnation, ModuleName},
     keys::labels,
 };
+use parking_lot::Mutex;
 use tokio::{
     sync::{mpsc, oneshot},
     time::{Instant, sleep},
@@ -21,7 +25,7 @@ use tokio::{
 
 use crate::{
     membership::{Members, Membership, Unready},
-    migration::Order,
+    migration::{Checkpoints, Order},
     server::{Facts, View},
     store::node_store::NodeStore,
     supervision::Supervisor,
@@ -43,6 +47,10 @@ pub(super) struct Readiness {
     pub(super) membership: Membership,
     pub(super) facts: Arc<Facts>,
     pub(super) store: Option<Arc<NodeStore>>,
+    pub(super) checkpoints: Checkpoints,
+    /// Why the node could not write checkpoints. The text is empty until the first attempt has ended. `None` once one has
+    /// succeeded, and in a program without checkpoints.
+    pub(super) checkpoint_error: Mutex<Option<String>>,
     /// Whether `store.url` is empty, so that the node's store is a file in its data directory.
     pub(super) has_default_store: bool,
     /// The driver that tries factories; `None` if modules are not checked.
@@ -60,7 +68,8 @@ impl Readiness {
     /// Holds the node back from the first poll, until it has passed all checks.
     pub(super) async fn run(self) {
         let tries = async {
-            join_all(self.facts.supervisors().map(|supervisor| self.try_until_started(supervisor))).await;
+            let factories = join_all(self.facts.supervisors().map(|supervisor| self.try_until_started(supervisor)));
+            tokio::join!(factories, self.try_checkpoints());
             std::future::pending().await
         };
         tokio::select! {
@@ -127,9 +136,16 @@ impl Readiness {
             let module = supervisor.module();
             needs_store |= own.modules.get(module).is_some_and(|declared| declared.uses_store);
             let starts = supervisor.starts();
-            if self.driver.is_some() && !starts.has_succeeded {
+            let error = if self.driver.is_some() && !starts.has_succeeded {
+                Some(starts.failure.unwrap_or_default())
+            } else if own.modules.get(module).is_some_and(|declared| declared.state == StateClass::Checkpointed) {
+                self.checkpoint_error.lock().clone()
+            } else {
+                None
+            };
+            if let Some(error) = error {
                 shortcomings.push(Shortcoming {
-                    reason: Unready { module: Some(module.clone()), error: starts.failure.unwrap_or_default() },
+                    reason: Unready { module: Some(module.clone()), error },
                     is_binding: self.is_served_elsewhere(&state, &members, module),
                 });
             }
@@ -188,6 +204,20 @@ impl Readiness {
     fn runs_elsewhere(&self, members: &Members, process: &Incarnation) -> bool {
         let member = members.get(&process.node);
         process.node != self.me.node && member.is_some_and(|it| it.alive && it.generation == process.generation)
+    }
+
+    /// Tries to write a checkpoint with exponential backoff, until that has succeeded.
+    async fn try_checkpoints(&self) {
+        if self.checkpoint_error.lock().is_none() {
+            return;
+        }
+        let mut delay = FIRST_DELAY;
+        while let Err(error) = self.checkpoints.probe().await {
+            *self.checkpoint_error.lock() = Some(format!("{error} (see `checkpoints.url` and `store.url`)"));
+            sleep(delay).await;
+            delay = (delay * 2).min(MAX_DELAY);
+        }
+        *self.checkpoint_error.lock() = None;
     }
 
     /// Tries the factory of a module with exponential backoff, until it has succeeded.

@@ -10,6 +10,7 @@ use std::{
 use futures_util::FutureExt as _;
 use outpost_placement::Notice;
 use outpost_proto::id::ModuleName;
+use parking_lot::Mutex;
 use tokio::{
     sync::{mpsc, oneshot, watch},
     task::JoinSet,
@@ -293,8 +294,6 @@ impl<'a> Startup<'a> {
     fn driver_deps(&self, cluster: &Cluster, resources: Resources) -> Deps {
         let Self { settings, modules, .. } = self;
         let max_state = settings.cluster.max_state_size.bytes();
-        let shelf = self.storage.checkpoints.clone();
-        let checkpoints = Checkpoints::new(shelf, cluster.log.cluster(), max_state, settings.checkpoints.timeout.get());
         Deps {
             me: cluster.me.clone(),
             trust: self.credentials.for_nodes.clone(),
@@ -303,7 +302,7 @@ impl<'a> Startup<'a> {
             lease: cluster.lease.term.clone(),
             lease_end: Arc::clone(&cluster.lease.end),
             offers: Arc::clone(&cluster.offers),
-            checkpoints,
+            checkpoints: self.checkpoints(cluster),
             resources,
             topics: Arc::clone(&self.topics),
             externals: Arc::clone(&modules.externals),
@@ -441,17 +440,31 @@ impl<'a> Startup<'a> {
         Ok(())
     }
 
+    fn checkpoints(&self, cluster: &Cluster) -> Checkpoints {
+        let settings = &self.settings;
+        let max_state = settings.cluster.max_state_size.bytes();
+        Checkpoints::new(
+            self.storage.checkpoints.clone(),
+            cluster.log.cluster(),
+            max_state,
+            settings.checkpoints.timeout.get(),
+        )
+    }
+
     /// Holds the node back while it could not replace the nodes that run. Only an orchestrator's probe would ask.
     fn check_readiness(&mut self, cluster: &Cluster, orders: &mpsc::Sender<Order>) {
         if self.settings.health.listen.is_none() {
             return;
         }
+        let has_checkpoints = self.app.modules.iter().any(|module| !module.checkpoint_every().is_zero());
         let readiness = Readiness {
             me: cluster.me.clone(),
             view: cluster.view.clone(),
             membership: cluster.membership.clone(),
             facts: self.facts(),
             store: self.storage.store.clone(),
+            checkpoints: self.checkpoints(cluster),
+            checkpoint_error: Mutex::new(has_checkpoints.then(String::new)),
             has_default_store: self.settings.store.url.expose().is_empty(),
             driver: self.settings.health.check_modules.then(|| orders.clone()),
         };
