@@ -533,6 +533,11 @@ async fn failed_retry_never_claims_the_call_was_not_executed() {
     let (answer, ()) = within("the end", async { tokio::join!(call, crash) }).await;
     let status = answer.unwrap_err();
     assert_eq!((told(&status, keys::OUTCOME), told(&status, keys::REASON)), (Some("unknown"), Some("broken")));
+    // Any client may get this text, so it has neither the node's name nor the transport's error.
+    assert_eq!(
+        status.message(),
+        "lost the connection to the node that serves module `deliveries` before the call finished"
+    );
 }
 
 #[tokio::test]

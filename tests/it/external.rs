@@ -218,7 +218,8 @@ async fn node_shows_its_certificate_and_the_current_token() {
     explains(&cluster, "kinds", "see the settings `authorities`").await;
     let status = cluster.handle::<KindsHandle>("n1").unary(Ask::default()).await.unwrap_err();
     assert_eq!(verdict(&status), (Code::Unavailable, "nowhere", "not-executed"));
-    assert!(status.message().contains("TLS failed"), "{status}");
+    // Any client may get this text, so it has neither the server's address nor the transport's error.
+    assert_eq!(status.message(), "module `kinds` is unavailable; `outpost status` shows why");
 
     let own = authority.issue_files(&authority::node("n1"), authority::Kind::Good);
     let token = authority.write("token", "one\n");

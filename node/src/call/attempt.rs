@@ -124,9 +124,10 @@ impl Responder {
     /// Returns the error for an answer that breaks off.
     pub(crate) fn broken(&self, slot: &Slot, error: String) -> CallError {
         let module = slot.module().clone();
+        tracing::debug!(%module, host = ?self.host(), error, "lost the connection during a call");
         match self {
-            Self::Node(link, epoch) => CallError::Broken { module, node: link.node.clone(), epoch: *epoch, error },
-            Self::External(server) => CallError::ExternalBroken { module, server: *server, error },
+            Self::Node(link, epoch) => CallError::Broken { module, node: link.node.clone(), epoch: *epoch },
+            Self::External(server) => CallError::ExternalBroken { module, server: *server },
         }
     }
 }

@@ -139,15 +139,15 @@ impl<'a> Dispatch<'a> {
                 Err(retry) => retry,
             };
             if gives_up.is_some_and(|gives_up| gives_up <= Instant::now()) {
-                return Err(self.nowhere(&search).into());
+                return Err(self.nowhere().into());
             }
-            let Search { request, nodes, why, wait } = &mut search;
+            let Search { request, nodes, wait, .. } = &mut search;
             let wait = match wait {
                 Some(wait) => wait,
                 None => wait.insert(ModuleWait::begin(self.slot, self.context, self.began)?),
             };
             let wakes = if retry == Retry::AfterPause { Some(Instant::now() + RETRY_PAUSE) } else { gives_up };
-            wait.wait(changed, wakes, retry == Retry::AfterStart, request.remember(), || why.to_string()).await?;
+            wait.wait(changed, wakes, retry == Retry::AfterStart, request.remember()).await?;
             nodes.clear();
         }
     }
@@ -237,10 +237,10 @@ impl<'a> Dispatch<'a> {
     /// # Errors
     /// A part of the request was sent, and is not remembered.
     fn take(&self, search: &mut Search<'_>) -> Result<Request, CallError> {
-        search.request.take().ok_or_else(|| self.nowhere(search))
+        search.request.take().ok_or_else(|| self.nowhere())
     }
 
-    fn nowhere(&self, search: &Search<'_>) -> CallError {
-        CallError::Nowhere { module: self.slot.module().clone(), epoch: self.slot.epoch(), why: search.why.to_string() }
+    fn nowhere(&self) -> CallError {
+        CallError::Nowhere { module: self.slot.module().clone(), epoch: self.slot.epoch() }
     }
 }

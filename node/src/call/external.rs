@@ -82,7 +82,7 @@ impl ExternalAttempt<'_> {
     fn prepare(&self, request: &mut Request) -> Result<(), Status> {
         let Self { slot, upstream, context, location, .. } = *self;
         if request.headers().get_all(VIA).iter().any(|via| via == upstream.via) {
-            return Err(CallError::Loop { module: slot.module().clone(), address: upstream.address.clone() }.into());
+            return Err(CallError::Loop { module: slot.module().clone() }.into());
         }
         request.headers_mut().append(VIA, upstream.via.clone());
         let place = Place { route: "external", ..slot.shard().place(Locality::Remote) };

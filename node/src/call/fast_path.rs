@@ -193,7 +193,7 @@ impl<'a> FastPath<'a> {
                     && message_of(&answer.body).is_some()
                 {
                     slot.shard().fence_off(Epoch(owner.fence));
-                    remote_answer::fenced(slot, link, Some(Epoch(owner.epoch)))?;
+                    remote_answer::fenced(slot, Some(Epoch(owner.epoch)))?;
                     probes::passes(slot.module(), Epoch(owner.epoch), Some(&link.node), Some(&answer.body));
                     let fields = frame::headers(answer.headers).map_err(|malformed| broken(malformed.to_string()))?;
                     if self.delivery != Delivery::Once {

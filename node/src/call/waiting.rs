@@ -48,6 +48,7 @@ impl<'a> ModuleWait<'a> {
 
     /// Records that the call has ended without reaching the module.
     pub(crate) fn was_in_vain(&self, why: &str) {
+        tracing::debug!(module = %self.slot.module(), reason = why, "a call did not reach its module");
         self.slot.facts().unreached.record(self.since, Instant::now(), why);
     }
 
@@ -56,22 +57,17 @@ impl<'a> ModuleWait<'a> {
     /// `starts` says that the module starts on this node. Such a wait has no limit, since the start has one.
     ///
     /// # Errors
-    /// The wait has taken too long, for the reason that `why` returns. Or the waiting requests have too many bytes.
+    /// The wait has taken too long, or the waiting requests have too many bytes.
     pub(crate) async fn wait(
         &mut self,
         changed: Notified<'_>,
         wakes: Option<Instant>,
         starts: bool,
         request: &RememberedRequest,
-        why: impl FnOnce() -> String,
     ) -> Result<(), CallError> {
         let until = self.until.filter(|_| !starts);
         if until.is_some_and(|until| until <= Instant::now()) {
-            return Err(CallError::Nowhere {
-                module: self.slot.module().clone(),
-                epoch: self.slot.epoch(),
-                why: why(),
-            });
+            return Err(CallError::Nowhere { module: self.slot.module().clone(), epoch: self.slot.epoch() });
         }
         #[cfg(outpost_simulation)]
         let _noted = self.slot.facts().waits.note(self.since, starts);

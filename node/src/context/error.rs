@@ -13,6 +13,9 @@ use super::{headers, message::Response};
 use crate::security::CallDenial;
 
 /// The reason why the framework, not a module, ended a call.
+///
+/// Any client may get these messages, so they contain no node names, addresses or transport errors (INV-16). Those go to
+/// the log and to `outpost status`.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum CallError {
     #[error("the call's deadline has passed")]
@@ -42,8 +45,8 @@ pub(crate) enum CallError {
     ErrorWithoutCode,
     #[error("a service of module `{module}` failed: {error}")]
     Service { module: ModuleName, error: String },
-    #[error("module `{module}` is on no node now: {why}")]
-    Nowhere { module: ModuleName, epoch: Option<Epoch>, why: String },
+    #[error("module `{module}` is unavailable; `outpost status` shows why")]
+    Nowhere { module: ModuleName, epoch: Option<Epoch> },
     #[error("module `{module}` is unavailable and its queue is full ({most} calls, `cluster.max_waiting_calls`)")]
     TooManyWaiting { module: ModuleName, most: usize },
     #[error("module `{module}` is unavailable and its queue is full ({most} bytes, `cluster.max_waiting_bytes`)")]
@@ -68,20 +71,19 @@ pub(crate) enum CallError {
     Moved { module: ModuleName, epoch: Epoch },
     #[error("this node has lost its lease, and another node may own module `{module}` by now")]
     LeaseLost { module: ModuleName, epoch: Epoch },
-    #[error("node `{node}` answered for module `{module}`, but another node owns the module now")]
-    Fenced { module: ModuleName, node: NodeId, epoch: Epoch },
-    #[error("lost the connection to node `{node}`, which serves module `{module}`, before the call finished: {error}")]
-    Broken { module: ModuleName, node: NodeId, epoch: Option<Epoch>, error: String },
-    #[error("lost the connection to {server}, which serves module `{module}`, before the call finished: {error}")]
-    ExternalBroken { module: ModuleName, server: std::net::SocketAddr, error: String },
+    #[error("a former owner of module `{module}` responded, and another node owns the module now")]
+    Fenced { module: ModuleName, epoch: Epoch },
+    #[error("lost the connection to the node that serves module `{module}` before the call finished")]
+    Broken { module: ModuleName, node: NodeId, epoch: Option<Epoch> },
+    #[error("lost the connection to the server of module `{module}` before the call finished")]
+    ExternalBroken { module: ModuleName, server: std::net::SocketAddr },
     #[error(
-        "a call of {method} was under way at two hosts of module `{module}` when they were lost, {} and {}, and is not sent \
-         to a third: it may have ended their processes; see their logs",
-        .hosts[0], .hosts[1]
+        "two hosts of module `{module}` were lost while they ran this call to {method}; it may have crashed them, so it is \
+         not sent to a third"
     )]
-    HostsLost { module: ModuleName, method: String, hosts: [String; 2] },
-    #[error("module `{module}` is external at {address}, which leads back to this cluster; give it another address")]
-    Loop { module: ModuleName, address: String },
+    HostsLost { module: ModuleName, method: String },
+    #[error("the address of external module `{module}` leads back to this cluster; give it another address")]
+    Loop { module: ModuleName },
     #[error("pool `{module}` has no free host (hosts: {hosts}), and {exceeded}; see `outpost why {module}`")]
     PoolFull { module: ModuleName, hosts: usize, exceeded: BudgetLimit },
     #[error("`outpost-call-id` is not one value of 1 to {most} printable ASCII characters")]
@@ -352,21 +354,16 @@ mod tests {
             CallError::ErrorWithoutCode,
             CallError::TooManySockets { most: 1 },
             CallError::Service { module: module(), error: String::new() },
-            CallError::Nowhere { module: module(), epoch: Some(epoch), why: String::new() },
+            CallError::Nowhere { module: module(), epoch: Some(epoch) },
             CallError::TooManyWaiting { module: module(), most: 1 },
             CallError::TooMuchWaiting { module: module(), most: 1 },
             CallError::NotHere { module: module(), epoch: None },
-            CallError::Broken {
-                module: module(),
-                node: NodeId::parse("n1").unwrap(),
-                epoch: Some(epoch),
-                error: String::new(),
-            },
-            CallError::HostsLost { module: module(), method: String::new(), hosts: Default::default() },
+            CallError::Broken { module: module(), node: NodeId::parse("n1").unwrap(), epoch: Some(epoch) },
+            CallError::HostsLost { module: module(), method: String::new() },
             CallError::Cut { module: module(), epoch },
             CallError::Moved { module: module(), epoch },
             CallError::LeaseLost { module: module(), epoch },
-            CallError::Fenced { module: module(), node: NodeId::parse("n1").unwrap(), epoch },
+            CallError::Fenced { module: module(), epoch },
             CallError::BadCallId { most: 64 },
             CallError::HeadersTooLarge { size: 2, most: 1 },
             CallError::TooLarge { most: 1 },

@@ -35,7 +35,7 @@ pub(crate) fn judge(
     if let Some(fence) = headers::fence_of(headers) {
         slot.shard().fence_off(fence);
     }
-    fenced(slot, link, epoch)?;
+    fenced(slot, epoch)?;
     if hops == 0 && !headers::is_of_a_node(headers) {
         headers::remove_epoch(headers);
     }
@@ -56,10 +56,10 @@ pub(crate) fn judge(
 
 /// Checks whether the answer of another node counts. An owner that was cut off or stood still may not know that it was
 /// replaced, and still answer.
-pub(crate) fn fenced(slot: &Slot, from: &Link, epoch: Option<Epoch>) -> Result<(), CallError> {
+pub(crate) fn fenced(slot: &Slot, epoch: Option<Epoch>) -> Result<(), CallError> {
     match epoch {
         Some(epoch) if slot.shard().is_fenced_off(epoch) => {
-            Err(CallError::Fenced { module: slot.module().clone(), node: from.node.clone(), epoch })
+            Err(CallError::Fenced { module: slot.module().clone(), epoch })
         }
         _ => Ok(()),
     }

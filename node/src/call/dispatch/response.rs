@@ -168,7 +168,7 @@ impl CallBody {
             Ok(Poll::Ready(Some(Ok(mut frame)))) => {
                 let counts = match (&self.pass, &self.from) {
                     (Some(pass), _) => self.slot.shard().may_answer(pass),
-                    (None, Some(Responder::Node(link, epoch))) => fenced(&self.slot, link, *epoch),
+                    (None, Some(Responder::Node(_, epoch))) => fenced(&self.slot, *epoch),
                     (None, _) => Ok(()),
                 };
                 if let Err(error) = counts {

@@ -29,10 +29,12 @@ impl LostHosts {
             self.0 = Some(host);
             return Ok(());
         };
-        let hosts = [first.name.clone(), host.name];
-        let error = CallError::HostsLost { module: slot.module().clone(), method: method.to_owned(), hosts };
-        slot.facts().suspect.set(Suspicion { method: method.to_owned(), text: error.to_string() });
-        Err(error)
+        let text = format!(
+            "{} and {} were lost while they ran a call to {method}, which may have crashed them; see their logs",
+            first.name, host.name
+        );
+        slot.facts().suspect.set(Suspicion { method: method.to_owned(), text });
+        Err(CallError::HostsLost { module: slot.module().clone(), method: method.to_owned() })
     }
 }
 
