@@ -1,16 +1,22 @@
 //! Live topics, and the watchers of entities. Each test here stands for INV-15.
 
-use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicBool, AtomicU64, Ordering::SeqCst},
+    },
+    time::Duration,
+};
 
 use futures_util::{FutureExt as _, Stream, StreamExt as _, future::join_all};
-use outpost::{Broadcast, Subscription};
-use outpost_proto::admin::v1::{PutEntitiesRequest, StoredEntity};
+use outpost::{App, BoxError, Broadcast, Context, Module, SerdeState, State, StateClass, Subscription};
+use outpost_proto::admin::v1::{MoveRequest, PutEntitiesRequest, StoredEntity};
 use outpost_testkit::{until, within};
 use outpost_tests::{
     cluster::{TestCluster, nodes},
     scrape::scrape,
 };
-use tokio::{sync::watch, time::Instant};
+use tokio::sync::watch;
 use tonic::{Code, Response, Status};
 use wallets::v1::{Balance, DepositRequest, GetRequest, WalletHandle};
 
@@ -131,7 +137,7 @@ async fn import(cluster: &TestCluster, free: Option<u64>) {
 }
 
 /// Reads states until one is `expected`.
-async fn wait_for(mut states: impl Stream<Item = Result<std::sync::Arc<Balance>, Status>> + Unpin, expected: u64) {
+async fn wait_for(mut states: impl Stream<Item = Result<Arc<Balance>, Status>> + Unpin, expected: u64) {
     within("a state", async { while states.next().await.unwrap().unwrap().free != expected {} }).await;
 }
 
@@ -168,7 +174,7 @@ impl Counted {
 }
 
 #[tokio::test]
-async fn watchers_of_a_key_share_the_read_after_a_gap_and_keys_take_turns() {
+async fn watchers_of_a_key_share_the_read_after_a_gap() {
     const KEYS: u64 = 200;
     let cluster = start(1).await;
     let topic: Broadcast<Balance> = cluster.node("n1").broadcast();
@@ -178,10 +184,63 @@ async fn watchers_of_a_key_share_the_read_after_a_gap_and_keys_take_turns() {
     assert_eq!(state.reads.swap(0, SeqCst), 5 * KEYS, "each first read is the watcher's own");
 
     state.free.store(1, SeqCst);
-    let began = Instant::now();
     tokio::join!(join_all(watchers.iter_mut().map(|states| wait_for(states, 1))), import(&cluster, Some(1)));
     assert_eq!(state.reads.load(SeqCst), KEYS);
-    assert!(began.elapsed().as_micros() >= u128::from(KEYS) * 500, "the reads were not spread out");
+}
+
+#[tokio::test]
+async fn restart_of_a_node_costs_fewer_reads_than_there_are_watchers() {
+    const WATCHERS: u64 = 100;
+    let mut cluster = start(3).await;
+    working(&cluster, "n1", "n3").await;
+    let topic: Broadcast<Balance> = cluster.node("n1").broadcast();
+    let state = Counted::default();
+    let mut watchers: Vec<_> = (0..WATCHERS).map(|number| topic.watch(&(number % 5), || state.read())).collect();
+    join_all(watchers.iter_mut().map(|states| wait_for(states, 0))).await;
+    state.reads.store(0, SeqCst);
+
+    let restart = async {
+        cluster.stop("n3").await;
+        cluster.restart("n3").await;
+        working(&cluster, "n1", "n3").await;
+        // One more gap ends the wait of the watchers.
+        state.free.store(1, SeqCst);
+        import(&cluster, Some(1)).await;
+    };
+    tokio::join!(join_all(watchers.iter_mut().map(|states| wait_for(states, 1))), restart);
+    let reads = state.reads.load(SeqCst);
+    assert!(reads < WATCHERS, "{reads} reads");
+}
+
+#[tokio::test]
+async fn restart_of_a_module_with_state_is_a_gap() {
+    static IS_BROKEN: AtomicBool = AtomicBool::new(false);
+    async fn cache(ctx: Context, _: State<SerdeState<u64>>) -> Result<(), BoxError> {
+        IS_BROKEN.store(false, SeqCst);
+        ctx.health_check(Duration::from_millis(20), async || {
+            if IS_BROKEN.load(SeqCst) { Err("the test asks for it".into()) } else { Ok(()) }
+        });
+        Ok(())
+    }
+    let cluster = nodes(1).start(|| App::new("cache", "1.0.0").add(Module::worker("cache", cache))).await;
+    let mut subscription = cluster.node("n1").broadcast::<Balance>().subscribe("ada").await;
+    IS_BROKEN.store(true, SeqCst);
+    within("the gap", subscription.recv()).await.unwrap_err();
+    assert!(!IS_BROKEN.load(SeqCst), "the gap came before the restart");
+}
+
+#[tokio::test]
+async fn loss_of_state_is_a_gap_although_all_nodes_stay_connected() {
+    fn app() -> App {
+        let cache = Module::worker("cache", async || Ok::<_, BoxError>(()));
+        App::new("cache", "1.0.0").add(cache.state(StateClass::Fixed))
+    }
+    let cluster = nodes(2).start(app).await;
+    let node = cluster.node_without("cache").await;
+    let mut subscription = working(&cluster, "n1", "n2").await;
+    let request = MoveRequest { module: "cache".into(), node, lose_state: true, ..MoveRequest::default() };
+    cluster.any_admin().r#move(request).await.unwrap();
+    within("the gap", subscription.recv()).await.unwrap_err();
 }
 
 #[tokio::test]
@@ -216,7 +275,7 @@ async fn watcher_is_not_admitted_ended_or_blocked_by_another_one() {
 }
 
 /// Reads states until one has `last`. None may be older than the one before.
-async fn follow(mut states: impl Stream<Item = Result<std::sync::Arc<Balance>, Status>> + Unpin, last: u64) {
+async fn follow(mut states: impl Stream<Item = Result<Arc<Balance>, Status>> + Unpin, last: u64) {
     let mut seen = 0;
     while seen < last {
         let free = states.next().await.unwrap().unwrap().free;

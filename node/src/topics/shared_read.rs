@@ -79,3 +79,20 @@ impl ReadPacer {
         start
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn reads_of_different_keys_are_spread_out() {
+        let pacer = ReadPacer::default();
+        let first = Instant::now() + SETTLE;
+        for key in 0..1000 {
+            let ReadRole::Reader { start, .. } = SharedRead::default().join(&pacer) else {
+                panic!("nobody else reads")
+            };
+            assert_eq!(start, first + READ_INTERVAL * key);
+        }
+    }
+}
