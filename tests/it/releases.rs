@@ -68,7 +68,7 @@ async fn check(engine: Engine) {
     data.pack(&present);
 
     let releases = fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/releases")).unwrap();
-    let releases = releases.map(|entry| entry.unwrap().path()).filter(|path| path.join("commit").exists());
+    let releases = releases.map(|entry| entry.unwrap().path()).filter(|path| path.is_dir());
     for archive in releases.map(|release| release.join(name)).chain([present]) {
         eprintln!("reading {}", archive.display());
         let data = Data::empty(engine).await.unwrap();
