@@ -48,6 +48,9 @@ pub mod v1;
 ///
 /// Clients can browse, fill a cart, check out and follow their orders. Payment, shipping and `Orders/Create` are private, so
 /// the checkout is the only way to reach them.
+///
+/// This demo has no accounts, so its public methods trust the `user_id` of a request: any client can read any buyer's cart and
+/// orders. A real shop keeps `Cart` and `Orders` private, or requires a token and compares its subject with `user_id`.
 #[must_use]
 pub fn app() -> App {
     App::new("shop", env!("CARGO_PKG_VERSION"))
