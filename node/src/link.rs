@@ -250,6 +250,13 @@ impl Link {
         takes.max(1)
     }
 
+    /// Returns whether the node has left a probe unanswered while a call waited for `waited`. A slow method does not cause that.
+    pub(crate) fn was_silent_for(&self, waited: Duration) -> bool {
+        let last_sign = self.answered.load(Ordering::Relaxed).max(self.heard.load(Ordering::Relaxed));
+        let silent = self.age().saturating_sub(last_sign);
+        silent.min(waited.as_millis() as u64) >= ASKED_AGAIN
+    }
+
     /// Sends a request and returns the answer; of a large answer or a stream, the head. `way` tells the peer how the
     /// request came here. `unary` says that each side sends a single message.
     ///

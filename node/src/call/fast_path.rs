@@ -44,6 +44,7 @@ use super::{
     outliers::Host,
     slot::Slot,
     target::Target,
+    unreached::InTransit,
 };
 use crate::{
     context::{
@@ -187,7 +188,10 @@ impl<'a> FastPath<'a> {
         let Self { slot, epoch, link, among, .. } = *self;
         let broken = |error| Status::from(Responder::Node(Arc::clone(link), Some(epoch)).broken(slot, error));
         location.elsewhere(slot.shard().place(Locality::Remote));
-        let response = match link.call(&slot.facts().name, call).await {
+        let in_transit = InTransit::new(slot, link);
+        let sent = link.call(&slot.facts().name, call).await;
+        in_transit.end();
+        let response = match sent {
             Some(Ok(MuxResponse::Answer(answer))) => {
                 if let (Some(Trailers::Ok(_)), Some(owner)) = (&answer.trailers, &answer.owner)
                     && message_of(&answer.body).is_some()

@@ -8,6 +8,9 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
+use super::slot::Slot;
+use crate::link::Link;
+
 /// Calls must have missed the module for this long. A call that is cancelled during a move is not a problem.
 const MIN_DURATION: Duration = Duration::from_secs(1);
 /// The report ends after this time without a failure.
@@ -39,6 +42,37 @@ impl Unreached {
         let burst = self.0.lock();
         let burst = burst.as_ref()?;
         (burst.last - burst.began >= MIN_DURATION && now - burst.last < QUIET).then(|| burst.reason.clone())
+    }
+}
+
+/// A call that is on its way to another node. If it is dropped while that node is silent, it has not reached its module.
+///
+/// A link closes only after five seconds of silence, and calls with shorter deadlines fail long before that.
+pub(super) struct InTransit<'a> {
+    slot: &'a Slot,
+    link: &'a Link,
+    /// `None` once the link has returned a result.
+    since: Option<Instant>,
+}
+
+impl<'a> InTransit<'a> {
+    pub(super) fn new(slot: &'a Slot, link: &'a Link) -> Self {
+        Self { slot, link, since: Some(Instant::now()) }
+    }
+
+    pub(super) fn end(mut self) {
+        self.since = None;
+    }
+}
+
+impl Drop for InTransit<'_> {
+    fn drop(&mut self) {
+        if let Some(since) = self.since
+            && self.link.was_silent_for(since.elapsed())
+        {
+            let reason = format!("node `{}` does not respond", self.link.node);
+            self.slot.facts().unreached.record(since, Instant::now(), &reason);
+        }
     }
 }
 

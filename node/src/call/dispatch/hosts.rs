@@ -10,6 +10,7 @@ use crate::{
         attempt::{Attempt, Responder, Retry},
         balance::{Choice, Hosts},
         shard::Address,
+        unreached::InTransit,
     },
     context::{arrival::Arrival, deadline, headers, message::prepared},
     link::{Link, SendError},
@@ -59,7 +60,10 @@ impl<'a> Dispatch<'a> {
         self.location.elsewhere(slot.shard().place(Locality::Remote));
         probes::hops(slot.module(), &link.node, self.arrival.leg(), way.leg(), request.headers());
         let node = &link.node;
-        let reason = match link.send(&slot.facts().name, prepared(request), way, self.method.unary).await {
+        let in_transit = InTransit::new(slot, link);
+        let sent = link.send(&slot.facts().name, prepared(request), way, self.method.unary).await;
+        in_transit.end();
+        let reason = match sent {
             Ok(response) => {
                 return Ok(match remote_answer::judge(slot, link, hosts.epoch, self.arrival.hops, response)? {
                     // That node does not know yet that it serves the module, and has sent the call back.
