@@ -24,6 +24,7 @@ pub const STORE: &str = "simulated:";
 thread_local! {
     static DATABASE: Arc<Sqlite> = Arc::new(Sqlite::new(None));
     static IS_DISTURBED: Cell<bool> = const { Cell::new(false) };
+    static IS_DOWN: Cell<bool> = const { Cell::new(false) };
     /// The batches that are still on their way, although their nodes have given them up.
     static LATE: RefCell<Vec<Arc<Batch>>> = RefCell::default();
 }
@@ -31,6 +32,11 @@ thread_local! {
 /// Lets the store lose requests and answers, and take batches late, or ends that.
 pub fn disturb_store(is_disturbed: bool) {
     IS_DISTURBED.set(is_disturbed);
+}
+
+/// Makes the store unreachable for all nodes, or reachable again.
+pub fn take_store_down(is_down: bool) {
+    IS_DOWN.set(is_down);
 }
 
 /// Returns the state in JSON and the encoded reminders of an entity. No node may run meanwhile.
@@ -78,6 +84,9 @@ fn broken() -> StoreError {
 impl Distant {
     async fn send<T>(&self, request: impl Future<Output = Result<T, StoreError>>) -> Result<T, StoreError> {
         sleep(machine().disk()).await;
+        if IS_DOWN.get() {
+            return Err(broken());
+        }
         let arrived: Vec<Arc<Batch>> =
             LATE.with_borrow_mut(|late| late.extract_if(.., |_| rand::random_ratio(1, 4)).collect());
         for batch in arrived {

@@ -2,6 +2,7 @@
 
 use std::{collections::BTreeMap, net::IpAddr, ops::Range, time::Duration};
 
+use outpost::simulation;
 use rand::{RngExt as _, rngs::StdRng, seq::IndexedRandom as _};
 use serde::{Deserialize, Serialize};
 
@@ -58,6 +59,8 @@ pub enum Fault {
     Disk,
     /// A module's task fails, up to so often that the module restarts and moves. Its factory may fail too.
     Crash,
+    /// No node reaches the store.
+    StoreOutage,
     /// What a node says to all others is kept for longer than a short lease, and then delivered: its answers arrive when
     /// somebody else has taken over. Only where asked for, as it takes callers that wait for so long.
     Mute,
@@ -65,7 +68,7 @@ pub enum Fault {
 
 impl Fault {
     /// The usual ones.
-    pub const ALL: [Self; 18] = [
+    pub const ALL: [Self; 19] = [
         Self::Kill,
         Self::Wipe,
         Self::NewAddress,
@@ -84,6 +87,7 @@ impl Fault {
         Self::Wall,
         Self::Disk,
         Self::Crash,
+        Self::StoreOutage,
     ];
 
     /// Those that hit one node, as a trap does.
@@ -116,6 +120,7 @@ enum Undo {
     Rate(usize),
     Wall(usize),
     Disk(usize),
+    StoreOutage,
 }
 
 /// What an operator asks of a node.
@@ -448,6 +453,10 @@ impl Chaos {
                 sites[victim].machine.set_disk(most);
                 self.later(until, Undo::Disk(victim));
             }
+            Fault::StoreOutage => {
+                simulation::take_store_down(true);
+                self.later(until, Undo::StoreOutage);
+            }
         }
     }
 
@@ -583,5 +592,6 @@ fn undo(undo: Undo, sites: &mut [Site], network: &Shared) {
         Undo::Rate(index) => sites[index].machine.set_rate(1.0),
         Undo::Wall(index) => sites[index].machine.set_wrong(0),
         Undo::Disk(index) => sites[index].machine.set_disk(Duration::from_millis(1)),
+        Undo::StoreOutage => simulation::take_store_down(false),
     }
 }

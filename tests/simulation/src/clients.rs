@@ -16,6 +16,7 @@ use crate::{
     book::{self, End},
     machine::Board,
     state::{LEDGER, PAD, SHELF},
+    status::{self, Target},
     v1::{
         Appended, Entry, desk_client::DeskClient, ledger_client::LedgerClient, pad_client::PadClient,
         register_client::RegisterClient, shelf_client::ShelfClient,
@@ -191,9 +192,19 @@ pub async fn crowd(board: Arc<Board>, orders: Rc<RefCell<Orders>>, favourite: &'
     }
 }
 
+/// How a client chooses its next call.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Habit {
+    /// At random.
+    Roams,
+    /// After a failure, it calls the same target until that succeeds. That shows how long an outage lasts (INV-17).
+    Insists,
+}
+
 /// Calls, one after the other.
 pub async fn call(
     name: String,
+    habit: Habit,
     board: Arc<Board>,
     orders: Rc<RefCell<Orders>>,
     pause_ms: u64,
@@ -202,6 +213,7 @@ pub async fn call(
     let mut channels: BTreeMap<SocketAddr, Channel> = BTreeMap::new();
     let mut was_calm = false;
     let mut again: Option<Again> = None;
+    let mut failing: Option<(SocketAddr, Whom)> = None;
     for number in 0_u64.. {
         sleep(Duration::from_millis(rand::random_range(0..=pause_ms))).await;
         let (node, calm, patience) = {
@@ -211,21 +223,29 @@ pub async fn call(
             }
             (orders.nodes[rand::random_range(0..orders.nodes.len())], orders.calm, 1 + u64::from(orders.patient))
         };
+        // A node may have come back under another address.
+        failing.take_if(|(node, _)| !orders.borrow().nodes.contains(node));
+        let node = failing.map_or(node, |(node, _)| node);
         if calm && !std::mem::replace(&mut was_calm, true) {
             // Nobody has told this client of connections that were lost while it did not use them.
             channels.clear();
         }
         let channel = channels.entry(node).or_insert_with(|| channel(&board, node)).clone();
         let Again { whom, id, times, began_calm } = again.take().unwrap_or_else(|| {
-            let whom = Whom::at_random(favourite);
+            let whom = failing.map_or_else(|| Whom::at_random(favourite), |(_, whom)| whom);
             let id = format!("{}-{name}-{number}", whom.list().unwrap_or("register"));
             Again { whom, id, times: 0, began_calm: calm }
         });
-        let limit = Duration::from_millis(if calm { 5000 } else { patience * rand::random_range(200..4000) });
+        let limit = match habit {
+            _ if calm => Duration::from_secs(5),
+            Habit::Roams => Duration::from_millis(patience * rand::random_range(200..4000)),
+            Habit::Insists => status::FAIR_DEADLINE,
+        };
         let outcome = make(whom, &id, node, channel, limit, &orders).await;
         let end = end_of(&outcome);
         let module = if whom == Whom::Desk { DESK } else { whom.list().unwrap_or(REGISTER) };
-        crate::status::call_ended(node, module, limit, outcome.as_ref().err());
+        let is_outage = status::call_ended(Target { node, module, key: None }, limit, outcome.as_ref().err());
+        failing = (habit == Habit::Insists && is_outage).then_some((node, whom));
         // Of a call that was made before, nobody knows more when it has not run this time.
         if times == 0 || end == End::Acknowledged {
             book::ended(&id, end);

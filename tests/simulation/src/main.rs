@@ -17,6 +17,7 @@ use outpost_simulation::{
     machine::turn,
     paths::Hops,
     run::{Plan, Report, Waits, run},
+    status::Reported,
 };
 use tracing_subscriber::fmt::{format::Writer, time::FormatTime};
 
@@ -260,7 +261,7 @@ struct Sums {
     calls: Calls,
     hops: Hops,
     answers: u64,
-    outages: u64,
+    outages: Reported,
     waits: Waits,
     moves_asked: u64,
     given_up: (u64, u64),
@@ -298,7 +299,8 @@ impl Sums {
         sums.onwards += hops.onwards;
         sums.longest = sums.longest.max(hops.longest);
         self.answers += report.answers;
-        self.outages += report.outages;
+        self.outages.by_module += report.outages.by_module;
+        self.outages.by_leader += report.outages.by_leader;
         self.waits.most = self.waits.most.max(report.waits.most);
         self.waits.longest_ms = self.waits.longest_ms.max(report.waits.longest_ms);
         self.moves_asked += report.moves_asked;
@@ -338,7 +340,11 @@ impl fmt::Display for Sums {
             "              {made} hops between nodes, {onwards} of them onwards, {longest} in a row at the most"
         )?;
         writeln!(f, "              {} looks at an answer", self.answers)?;
-        writeln!(f, "              {} outages of more than a lease, each reported by status", self.outages)?;
+        let Reported { by_module, by_leader } = self.outages;
+        writeln!(
+            f,
+            "              outages over a lease: status named the module in {by_module}, no leader in {by_leader}"
+        )?;
         let Waits { most, longest_ms } = self.waits;
         writeln!(
             f,

@@ -19,7 +19,7 @@ use crate::{
     app::{MODULES, MOVED, SERVICES},
     book::{self, Calls, Violation},
     chaos::{Chaos, Fault},
-    clients::{self, MOST_WAITING, Orders},
+    clients::{self, Habit, MOST_WAITING, Orders},
     interpose,
     machine::{Machine, Names, set_right_time},
     network::{Counts, MS, Quality, Shared},
@@ -89,7 +89,7 @@ pub struct Report {
     /// Answers that were looked at.
     pub answers: u64,
     /// Outages of more than a lease, each of which `status` has reported.
-    pub outages: u64,
+    pub outages: status::Reported,
     /// How calls waited.
     pub waits: Waits,
     /// Moves that an operator asked for.
@@ -183,11 +183,12 @@ impl World {
     }
 
     fn call(&mut self, clients: usize, pause_ms: u64, favourite: &'static str) {
-        for client in 0..clients {
+        for client in 0..=clients {
+            let habit = if client < clients { Habit::Roams } else { Habit::Insists };
             let board = Arc::clone(&self.clients.board);
             let orders = Rc::clone(&self.orders);
-            self.clients.spawn(shards::call(format!("k{client}"), Arc::clone(&board), Rc::clone(&orders)));
-            self.clients.spawn(clients::call(format!("c{client}"), board, orders, pause_ms, favourite));
+            self.clients.spawn(shards::call(format!("k{client}"), habit, Arc::clone(&board), Rc::clone(&orders)));
+            self.clients.spawn(clients::call(format!("c{client}"), habit, board, orders, pause_ms, favourite));
         }
         for client in 0..replicas::CLIENTS {
             let board = Arc::clone(&self.clients.board);

@@ -7,6 +7,7 @@
 use std::{
     cell::RefCell,
     collections::{BTreeMap, BTreeSet},
+    net::SocketAddr,
     rc::Rc,
     sync::Arc,
     time::{Duration, UNIX_EPOCH},
@@ -20,8 +21,9 @@ use tonic::{Request, Status};
 use crate::{
     app::CALL,
     book,
-    clients::{self, Orders},
+    clients::{self, Habit, Orders},
     machine::{Board, turn},
+    status::{self, Target},
     v1::{
         KeyedEntry, Listed, Pushed,
         tally_client::TallyClient,
@@ -165,23 +167,31 @@ fn echo(entry: &KeyedEntry) -> KeyedEntry {
 }
 
 /// Calls random keys at random nodes. Each answer must have all calls that were answered before its own began (I3).
-pub async fn call(name: String, board: Arc<Board>, orders: Rc<RefCell<Orders>>) {
+pub async fn call(name: String, habit: Habit, board: Arc<Board>, orders: Rc<RefCell<Orders>>) {
     let mut channels = BTreeMap::new();
+    let mut failing: Option<(SocketAddr, &str, u32)> = None;
     for number in (0_u64..).take_while(|_| !orders.borrow().stop) {
         let nodes = orders.borrow().nodes.clone();
         let calm = orders.borrow().calm;
-        let node = nodes[rand::random_range(0..nodes.len())];
-        let module = if rand::random() { TALLY } else { VAULT };
+        // A node may have come back under another address.
+        failing.take_if(|(node, ..)| !nodes.contains(node));
+        let (node, module, key) = failing.unwrap_or_else(|| {
+            let module = if rand::random() { TALLY } else { VAULT };
+            (nodes[rand::random_range(0..nodes.len())], module, rand::random_range(0..KEYS))
+        });
         // A connection may have been lost unnoticed during the faults.
         let channel = channels.entry((node, calm)).or_insert_with(|| clients::channel(&board, node)).clone();
         let id = format!("{name}-{number}");
-        let key = rand::random_range(0..KEYS);
         let work_ms = if rand::random_ratio(1, 3) { rand::random_range(0..300) } else { 0 };
         let entry =
             KeyedEntry { key, id: id.clone(), work_ms, reminds: module == VAULT && !calm && rand::random_ratio(1, 4) };
         let mut request = Request::new(entry.clone());
         request.metadata_mut().insert(CALL, id.parse().expect("an id is ASCII"));
-        let limit = Duration::from_millis(if calm { 5000 } else { rand::random_range(50..900) });
+        let limit = match habit {
+            _ if calm => Duration::from_secs(5),
+            Habit::Roams => Duration::from_millis(rand::random_range(50..900)),
+            Habit::Insists => status::FAIR_DEADLINE,
+        };
         request.set_timeout(limit);
         let earlier = NOTES.with_borrow(|notes| notes.answered.get(&(module, key)).cloned()).unwrap_or_default();
         book::sent(&id, node.ip());
@@ -196,7 +206,8 @@ pub async fn call(name: String, board: Arc<Board>, orders: Rc<RefCell<Orders>>) 
         orders.borrow_mut().under_way -= 1;
         let outcome = answer.map(|listed| answered(module, entry, listed.get_ref(), &earlier));
         book::ended(&id, clients::end_of(&outcome));
-        crate::status::call_ended(node, module, limit, outcome.as_ref().err());
+        let is_outage = status::call_ended(Target { node, module, key: Some(key) }, limit, outcome.as_ref().err());
+        failing = (habit == Habit::Insists && is_outage).then_some((node, module, key));
         if let (Err(status), true) = (outcome, calm) {
             book::violation("I11", format!("{id} of `{module}` at {node} failed although no fault is left: {status}"));
         }

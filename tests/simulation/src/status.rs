@@ -1,9 +1,10 @@
 //! Checks INV-17: when the calls of a node to a module keep failing for longer than a lease, `status` at that node has a
-//! problem for the module.
+//! problem for the module. Each key of a sharded module is checked by itself, so a healthy shard does not hide a failing one.
 
 use std::{cell::RefCell, collections::BTreeMap, net::SocketAddr, time::Duration};
 
 use outpost_proto::keys::metadata as keys;
+use serde::{Deserialize, Serialize};
 use tonic::{Code, Status};
 
 use crate::{
@@ -16,13 +17,33 @@ const MIN_FAILURES: u32 = 3;
 /// After this long without a call, nobody knows whether the module has worked in between.
 const MAX_GAP_MS: u64 = 3000;
 /// A call with a shorter deadline may time out although nothing is wrong.
-const FAIR_DEADLINE: Duration = Duration::from_secs(1);
+pub const FAIR_DEADLINE: Duration = Duration::from_secs(1);
 /// The time that a node has to publish what it has seen.
 const REPORT_MS: u64 = 1000;
 /// The interval at which `status` is read while it owes a problem.
 const POLL_MS: u64 = 100;
 
-/// The calls to one module at one node that have failed since the last success.
+/// What a client calls.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Target {
+    /// The node that the client connects to.
+    pub node: SocketAddr,
+    /// The module's name.
+    pub module: &'static str,
+    /// The key, if the module has entities.
+    pub key: Option<u32>,
+}
+
+/// The outages of more than a lease that `status` has reported.
+#[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
+pub struct Reported {
+    /// Outages with a line that names the module.
+    pub by_module: u64,
+    /// Outages that only the lack of a leader explains.
+    pub by_leader: u64,
+}
+
+/// The calls to one target that have failed since the last success.
 #[derive(Debug)]
 struct Outage {
     first_ms: u64,
@@ -36,43 +57,44 @@ struct Outage {
 
 #[derive(Debug, Default)]
 struct Outages {
-    present: BTreeMap<(SocketAddr, &'static str), Outage>,
-    reported: u64,
+    present: BTreeMap<Target, Outage>,
+    reported: Reported,
 }
 
 thread_local! {
     static OUTAGES: RefCell<Outages> = RefCell::default();
 }
 
-/// Records the end of a client's call. `error` is `None` for a success.
-pub fn call_ended(node: SocketAddr, module: &'static str, deadline: Duration, error: Option<&Status>) {
+/// Records the end of a client's call. `error` is `None` for a success. Returns whether the cluster has failed the call.
+pub fn call_ended(target: Target, deadline: Duration, error: Option<&Status>) -> bool {
     let now = book::now_ms();
     OUTAGES.with_borrow_mut(|outages| {
         let Some(error) = error else {
-            outages.present.remove(&(node, module));
-            return;
+            outages.present.remove(&target);
+            return false;
         };
         let has_timed_out = matches!(error.code(), Code::Cancelled | Code::DeadlineExceeded);
         let counts =
             if has_timed_out { deadline >= FAIR_DEADLINE } else { error.metadata().contains_key(keys::REASON) };
         if !counts {
-            return;
+            return false;
         }
-        let earlier = outages.present.remove(&(node, module)).filter(|outage| now - outage.last_ms <= MAX_GAP_MS);
+        let earlier = outages.present.remove(&target).filter(|outage| now - outage.last_ms <= MAX_GAP_MS);
         let error = error.message().to_owned();
         let outage = match earlier {
             Some(earlier) => Outage { last_ms: now, failures: earlier.failures + 1, error, ..earlier },
             None => Outage { first_ms: now, last_ms: now, failures: 1, owed_since_ms: None, is_reported: false, error },
         };
-        outages.present.insert((node, module), outage);
-    });
+        outages.present.insert(target, outage);
+        true
+    })
 }
 
 /// Checks the outages of the `running` nodes. `status` returns the problems at a node. Must be called each millisecond.
 pub fn check(running: &[SocketAddr], lease: Duration, mut status: impl FnMut(SocketAddr) -> Vec<String>) {
     let now = book::now_ms();
     OUTAGES.with_borrow_mut(|Outages { present, reported }| {
-        present.retain(|(node, module), outage| {
+        present.retain(|Target { node, module, key }, outage| {
             // A node that is down, frozen or stopping fails calls by itself, and can't be asked.
             if !running.contains(node) {
                 return false;
@@ -86,13 +108,18 @@ pub fn check(running: &[SocketAddr], lease: Duration, mut status: impl FnMut(Soc
                 return true;
             }
             let problems = status(*node);
-            outage.is_reported = problems.iter().any(|problem| concerns(problem, module));
-            *reported += u64::from(outage.is_reported);
-            if !outage.is_reported && owed_ms >= REPORT_MS {
+            if problems.iter().any(|problem| names(problem, module)) {
+                outage.is_reported = true;
+                reported.by_module += 1;
+            } else if problems.iter().any(|problem| lacks_leader(problem)) {
+                // Without a leader, no node has a lease.
+                outage.is_reported = true;
+                reported.by_leader += 1;
+            } else if owed_ms >= REPORT_MS {
                 let Outage { first_ms, failures, error, .. } = outage;
                 let text = format!(
-                    "{failures} calls to `{module}` have failed at {node} since {first_ms} ms, the last with {error:?}; \
-                     status has {problems:?}"
+                    "{failures} calls to `{module}` (key: {key:?}) have failed at {node} since {first_ms} ms, the last \
+                     with {error:?}; status has {problems:?}"
                 );
                 book::violation("INV-17", text);
             }
@@ -103,13 +130,17 @@ pub fn check(running: &[SocketAddr], lease: Duration, mut status: impl FnMut(Soc
 
 /// Returns how many outages `status` has reported.
 #[must_use]
-pub fn reported() -> u64 {
+pub fn reported() -> Reported {
     OUTAGES.with_borrow(|outages| outages.reported)
 }
 
-/// Returns whether a line of `status` explains failing calls to a module. Without a leader, no node has a lease.
-fn concerns(problem: &str, module: &str) -> bool {
+/// Returns whether a line of `status` explains failing calls to a module.
+fn names(problem: &str, module: &str) -> bool {
     let (subjects, _) = problem.split_once(": ").unwrap_or_default();
     let mut named = subjects.split(", ").filter_map(|name| name.split('/').next());
-    problem.starts_with("nobody leads") || named.any(|name| name == module || (module == DESK && name == REGISTER))
+    named.any(|name| name == module || (module == DESK && name == REGISTER))
+}
+
+fn lacks_leader(problem: &str) -> bool {
+    problem.starts_with("nobody leads") || problem.contains("has not found the leader yet")
 }

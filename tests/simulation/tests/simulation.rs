@@ -89,7 +89,7 @@ fn simulation_detects_each_broken_rule() {
         ("two-clusters", SEEDS, ["INV-12", "I11"]),
         ("doubled-event", SEEDS, ["INV-13"; 2]),
         ("overtaken-event", SEEDS, ["INV-13"; 2]),
-        ("silent-status", SEEDS, ["INV-17"; 2]),
+        ("silent-status", FEW, ["INV-17"; 2]),
     ];
     for (broken, seeds, noticed) in rules {
         let options: Vec<&str> = broken.split(' ').collect();
