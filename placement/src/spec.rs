@@ -387,21 +387,7 @@ impl fmt::Display for Origin {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    fn declared(kind: Kind, stateful: bool) -> ModuleDeclaration {
-        let state = if stateful { StateClass::Fixed } else { StateClass::None };
-        ModuleDeclaration {
-            uses_store: false,
-            kind,
-            state,
-            services: Vec::new(),
-            interface: None,
-            schema: None,
-            retired_methods: Vec::new(),
-            subscribers: Vec::new(),
-            sharding: None,
-        }
-    }
+    use crate::scheduler::world::declared;
 
     fn module(name: &str) -> ModuleName {
         ModuleName::parse(name).unwrap()

@@ -202,6 +202,21 @@ pub struct ModuleDeclaration {
 }
 
 impl ModuleDeclaration {
+    /// Returns the declaration of a module without services or shards, whose state is not in the cluster's store.
+    pub fn new(kind: Kind, state: StateClass) -> Self {
+        Self {
+            kind,
+            state,
+            uses_store: false,
+            services: Vec::new(),
+            interface: None,
+            sharding: None,
+            schema: None,
+            retired_methods: Vec::new(),
+            subscribers: Vec::new(),
+        }
+    }
+
     /// Returns the place of the module's state. Returns `None` if it has none, or has it in a database of its own.
     pub(crate) fn keeping(&self) -> Option<Keeping> {
         match self.state {

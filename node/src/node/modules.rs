@@ -165,15 +165,9 @@ fn declared(app: &App, facts: &Facts, reflection: &Reflection, max_message: usiz
     for (entry, module) in facts.modules.iter().zip(&app.modules) {
         let name = entry.supervisor.module();
         let mut declared = ModuleDeclaration {
-            kind: module.kind,
-            state: module.class(),
             uses_store: module.uses_store(),
             services: entry.services.clone(),
-            interface: None,
-            sharding: None,
-            schema: None,
-            retired_methods: Vec::new(),
-            subscribers: Vec::new(),
+            ..ModuleDeclaration::new(module.kind, module.class())
         };
         if declared.state.travels() {
             declared.schema = module.states.first().and_then(StateMaker::schema).map(Arc::new);

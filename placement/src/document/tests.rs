@@ -306,18 +306,7 @@ impl Cluster {
         ];
         let declared = modules.iter().map(|name| {
             let state = if *name == "ledger" { StateClass::Fixed } else { StateClass::None };
-            let declared = ModuleDeclaration {
-                uses_store: false,
-                kind: Kind::Exclusive,
-                state,
-                services: Vec::new(),
-                interface: None,
-                schema: None,
-                retired_methods: Vec::new(),
-                subscribers: Vec::new(),
-                sharding: None,
-            };
-            (module(name), declared)
+            (module(name), ModuleDeclaration::new(Kind::Exclusive, state))
         });
         Self { nodes: nodes.into(), declared: declared.collect() }
     }

@@ -49,14 +49,8 @@ impl World {
         for (name, class) in [("a", on_a), ("b", on_b)] {
             let declared = ModuleDeclaration {
                 uses_store: class == StateClass::Durable,
-                kind: Kind::Exclusive,
-                state: class,
-                services: Vec::new(),
-                interface: None,
-                schema: None,
-                retired_methods: Vec::new(),
-                subscribers: Vec::new(),
                 sharding: Some(Sharding { count: 2, keys: Keys::default() }),
+                ..ModuleDeclaration::new(Kind::Exclusive, class)
             };
             let record = Node {
                 marker: name.to_owned(),

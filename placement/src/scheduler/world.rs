@@ -26,17 +26,7 @@ pub fn node(name: &str) -> NodeId {
 
 pub fn declared(kind: Kind, stateful: bool) -> ModuleDeclaration {
     let state = if stateful { StateClass::Fixed } else { StateClass::None };
-    ModuleDeclaration {
-        uses_store: false,
-        kind,
-        state,
-        services: Vec::new(),
-        interface: None,
-        schema: None,
-        retired_methods: Vec::new(),
-        subscribers: Vec::new(),
-        sharding: None,
-    }
+    ModuleDeclaration::new(kind, state)
 }
 
 /// Returns the record of a node that has nothing special.

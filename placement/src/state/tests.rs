@@ -23,20 +23,8 @@ impl World {
         modules: &[(&str, StateClass)],
         above: u64,
     ) -> Outcome {
-        let declared = |(name, state): &(&str, StateClass)| {
-            let declared = ModuleDeclaration {
-                uses_store: false,
-                kind: Kind::Exclusive,
-                state: *state,
-                services: Vec::new(),
-                interface: None,
-                schema: None,
-                retired_methods: Vec::new(),
-                subscribers: Vec::new(),
-                sharding: None,
-            };
-            (module(name), declared)
-        };
+        let declared =
+            |(name, state): &(&str, StateClass)| (module(name), ModuleDeclaration::new(Kind::Exclusive, *state));
         let record = Node {
             marker: name.to_owned(),
             raft_id: name.bytes().map(u64::from).sum(),

@@ -63,15 +63,9 @@ fn descriptors(methods: &[&str], kind: Type) -> Vec<u8> {
 fn record(generation: u64, version: &str, descriptors: &[u8]) -> (Node, BTreeMap<String, Interface>) {
     let (digest, interface) = Interface::pack(&BTreeMap::from([("a.S", descriptors)]));
     let declared = ModuleDeclaration {
-        uses_store: false,
-        sharding: None,
-        schema: None,
-        retired_methods: Vec::new(),
-        subscribers: Vec::new(),
-        kind: Kind::Exclusive,
-        state: StateClass::None,
         services: vec!["a.S".to_owned()],
         interface: Some(digest.clone()),
+        ..ModuleDeclaration::new(Kind::Exclusive, StateClass::None)
     };
     let record =
         Node { version: version.to_owned(), ..node_record(generation, BTreeMap::from([(named("m"), declared)])) };
