@@ -21,6 +21,8 @@ pub(crate) enum RolloutCheck {
     Backlog,
     /// A service with state must stay in its module.
     Rename,
+    /// A state must not enter the store, since the earlier version would not find it there.
+    Durable,
     /// A module whose state is in the store must stay durable.
     NotDurable,
     /// Each version must be able to read and to keep what the other one stores.
@@ -35,6 +37,7 @@ impl RolloutCheck {
             Self::Api => "api",
             Self::Backlog => "backlog",
             Self::Rename => "rename",
+            Self::Durable => "durable",
             Self::NotDurable => "not-durable",
             Self::Schema => "schema",
             Self::Trial => "trial",

@@ -227,9 +227,10 @@ impl ModuleDeclaration {
         }
     }
 
-    /// Returns whether the module has a state, and does not look for it in the cluster's store.
+    /// Returns whether Outpost manages a state for the module, and does not look for it in the cluster's store. Such a
+    /// version and one that uses the store can't take turns, so both directions of that rollout are refused (INV-18).
     pub(crate) fn ignores_store(&self) -> bool {
-        self.state.is_some() && !self.uses_store
+        self.state.travels() && !self.uses_store
     }
 }
 

@@ -59,6 +59,7 @@ impl Versions {
         is_debug_build: bool,
     ) -> Vec<Incompatibility> {
         let mut found = one_way_changes(state, node, record, is_debug_build);
+        found.extend(states_entering_store(state, node, record, is_debug_build));
         for (other, theirs) in state.nodes.iter().filter(|(other, theirs)| *other != node && !theirs.left) {
             found.extend(second_states(record, other, theirs));
         }
@@ -145,6 +146,14 @@ struct Predecessor<'a> {
     is_running: bool,
 }
 
+impl Predecessor<'_> {
+    /// Returns whether a developer has rebuilt this program and starts it again. That needs no way back, but does need the
+    /// data. Many teams never change their version number, so that alone does not tell a rebuild from a release.
+    fn is_rebuilt_as(&self, record: &Node, is_debug_build: bool) -> bool {
+        is_debug_build && !self.is_running && self.version == record.version
+    }
+}
+
 /// Returns the versions of a module that a joining node would replace: those of the other nodes, or else that of the last node
 /// that had the module. Returns none if the rollout has begun: `is_same` accepts the module of a node that has not left.
 fn predecessors<'a>(
@@ -182,9 +191,7 @@ fn one_way_changes(state: &State, node: &NodeId, record: &Node, is_debug_build: 
         let Some(own) = &declared.schema else { continue };
         for before in predecessors(state, node, module, |it| it.schema == declared.schema) {
             let Some(theirs) = &before.declared.schema else { continue };
-            // A developer who rebuilds a program and starts it again needs no way back, but does need the data. Many
-            // teams never change their version number, so that alone does not tell a rebuild from a release.
-            let is_rebuild = is_debug_build && !before.is_running && before.version == record.version;
+            let is_rebuild = before.is_rebuilt_as(record, is_debug_build);
             // A rollback is judged as the upgrade that it undoes, so it passes if that one did.
             let is_rollback = is_older(&record.version, before.version);
             let (old, new) = if is_rollback { (own, theirs) } else { (theirs, own) };
@@ -208,6 +215,29 @@ fn one_way_changes(state: &State, node: &NodeId, record: &Node, is_debug_build: 
                     changes.join(", and ")
                 ),
                 allowed_by: Override::new(RolloutCheck::Schema, module, &[&format!("{own:?}"), &format!("{theirs:?}")]),
+            });
+        }
+    }
+    found
+}
+
+/// Returns the modules whose state a joining node would take into the store. The log refuses the way back (INV-18).
+fn states_entering_store(state: &State, node: &NodeId, record: &Node, is_debug_build: bool) -> Vec<Incompatibility> {
+    let mut found = Vec::new();
+    for (module, _) in record.modules.iter().filter(|(_, declared)| declared.uses_store) {
+        for before in predecessors(state, node, module, |it| it.uses_store) {
+            if !before.declared.ignores_store() || before.is_rebuilt_as(record, is_debug_build) {
+                continue;
+            }
+            // A return to the store overwrites stored entities, so the override of the first rollout must not cover it.
+            let history = format!("{} {}", state.leaving_store.contains(module), state.returns_to_store);
+            found.push(Incompatibility {
+                problem: format!(
+                    "{module}: its version {} moves the state into the store, and could not be rolled back to version {} on \
+                     {}, which does not look there (with the override, the state moves into the store for good)",
+                    record.version, before.version, before.node
+                ),
+                allowed_by: Override::new(RolloutCheck::Durable, module, &[before.version, &record.version, &history]),
             });
         }
     }

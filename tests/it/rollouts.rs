@@ -322,7 +322,8 @@ async fn state_that_has_reached_the_store_waits_for_a_durable_version() {
     let setup = setup.set_on("durable", "node.stop_timeout", "2s");
     let mut cluster = partly_durable(setup, |node| node == "durable").await;
     add_seven(&cluster, "n1").await.unwrap();
-    cluster.add("durable").await;
+    let refusal = add_with_override(&mut cluster, "durable").await;
+    assert!(refusal.contains("moves the state into the store") && refusal.contains("[\"durable:counter:"), "{refusal}");
     cluster.move_module("counter", "durable").await;
     let refusal = cluster.begin_move("counter", "n1").await.unwrap_err();
     assert!(refusal.message().contains("the module is not durable in its version"), "{refusal}");

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use crate::args::dev::Setting;
 
-/// The overrides of the check `schema` that nodes have asked for.
+/// The overrides of the checks `schema` and `durable` that nodes have asked for.
 #[derive(Debug, Default)]
 pub(super) struct Overrides {
     /// Each value, with a node that has asked for it.
@@ -17,7 +17,9 @@ impl Overrides {
     /// Reads a line of a node's output.
     pub(super) fn read(&mut self, node: usize, line: &str) {
         let Some((_, values)) = line.split_once("`cluster.allow_incompatible = [") else { return };
-        for value in values.split(['"', '\\']).filter(|value| value.starts_with("schema:")) {
+        for value in
+            values.split(['"', '\\']).filter(|value| value.starts_with("schema:") || value.starts_with("durable:"))
+        {
             if self.values.insert((value.to_owned(), node)) {
                 self.refused.insert(node);
             }
@@ -38,6 +40,13 @@ impl Overrides {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn module_may_become_durable_but_not_lose_its_state() {
+        let mut overrides = Overrides::default();
+        overrides.read(0, r#"`cluster.allow_incompatible = ["not-durable:cart:01", "durable:cart:02"]`"#);
+        assert_eq!(overrides.setting().unwrap().0, r#"cluster.allow_incompatible=["durable:cart:02"]"#);
+    }
 
     #[test]
     fn node_starts_again_once_and_only_for_a_schema() {

@@ -15,6 +15,7 @@ use crate::schema::{Definition, Field, Shape, StateSchema};
 use crate::{
     assignment::AssignmentChange,
     scheduler::world::node_record,
+    shards::{Keys, Sharding},
     spec::{Kind, StateClass},
     state::{Command, ModuleDeclaration, Outcome, Proposal, Registration, Rejection},
 };
@@ -277,6 +278,61 @@ fn module_cannot_cease_to_be_durable_in_a_rollout() {
     assert!(matches!(join([true, true], false), Err(Rejection::NotDurable { module, .. }) if module == named("m")));
     assert_eq!(join([false, false], true), Ok(()));
     assert_eq!(join([true, false], false), Ok(()), "the rollout that makes it durable is not done");
+}
+
+/// Returns the registration of a node with one module. Its major version is also its generation.
+fn release(name: &str, major: u64, declared: &ModuleDeclaration) -> Registration {
+    let modules = BTreeMap::from([(named("m"), declared.clone())]);
+    let record = Node { version: format!("{major}.0.0"), ..node_record(major, modules) };
+    Registration { node: node(name), record, brings: BTreeMap::new(), compared: u64::MAX, before: Vec::new() }
+}
+
+/// Returns the override that a joining node needs, if the cluster has run only the node `first`.
+fn refusal(first: Registration, joining: Registration, stopped: bool) -> Option<String> {
+    let kept_in = first.record.modules[&named("m")].keeping();
+    let mut state = State::default();
+    apply(&mut state, Command::Register(first)).unwrap();
+    let change = AssignmentChange::Assign(state.incarnation(&node("a")).unwrap());
+    apply(&mut state, Command::Assignment { module: named("m"), expect: 0, change, why: String::new() }).unwrap();
+    state.assignments.get_mut(&named("m")).unwrap().kept_in = kept_in;
+    if stopped {
+        leave(&mut state, "a");
+    }
+    let mut found =
+        Versions::default().incompatibilities(&state, &joining.node, &joining.record, &joining.brings, false);
+    match apply(&mut state, Command::Register(joining)) {
+        Ok(_) => found.pop().map(|it| it.allowed_by.to_string()),
+        Err(Rejection::NotDurable { allowed_by, .. }) => Some(allowed_by.to_string()),
+        Err(other) => panic!("{other}"),
+    }
+}
+
+/// INV-18.
+#[test]
+fn change_of_the_state_class_is_accepted_only_if_its_rollback_is() {
+    use StateClass::{Checkpointed, Durable, Ephemeral, Fixed};
+    let mut forms = Vec::new();
+    for sharding in [None, Some(Sharding { count: 2, keys: Keys::default() })] {
+        for class in [StateClass::None, Fixed, Ephemeral, Checkpointed, Durable] {
+            let declared =
+                ModuleDeclaration { sharding: sharding.clone(), ..ModuleDeclaration::new(Kind::Exclusive, class) };
+            if class == Durable {
+                forms.push(ModuleDeclaration { uses_store: true, ..declared.clone() });
+            }
+            forms.push(declared);
+        }
+    }
+    for old in &forms {
+        for new in &forms {
+            for stopped in [false, true] {
+                let upgrade = refusal(release("a", 1, old), release("b", 2, new), stopped);
+                let rollback = refusal(release("a", 2, new), release("b", 1, old), stopped);
+                assert_eq!(upgrade.is_some(), rollback.is_some(), "{upgrade:?}, {rollback:?}: {old:?} to {new:?}");
+                let crosses = old.state.travels() && new.state.travels() && old.uses_store != new.uses_store;
+                assert_eq!(upgrade.is_some(), crosses, "{old:?} to {new:?}");
+            }
+        }
+    }
 }
 
 #[test]
