@@ -12,7 +12,7 @@ use std::{
 };
 
 use futures_util::FutureExt as _;
-use outpost_placement::{Command, Node as Record, State, StateClass};
+use outpost_placement::{Command, Kind, Node as Record, State, StateClass};
 use outpost_proto::id::{Incarnation, ModuleName, NodeId, RaftId};
 use tokio::{
     sync::watch,
@@ -371,11 +371,17 @@ impl Cluster {
         let (_, spec) = state.spec();
         let kept = state.assignments.iter().filter(move |(module, assignment)| {
             let pinned = spec.modules.get(module.module()).and_then(|rules| rules.pin.as_ref());
-            let stays = state.declaration(module).is_none() || pinned.is_some_and(|pin| pin.node == self.me.node);
+            let stays = !self.has_heir(state, module) || pinned.is_some_and(|pin| pin.node == self.me.node);
             let on_its_way = assignment.source().is_some() && assignment.names(&self.me.node);
             on_its_way || (assignment.hosts().contains(&&self.me.node) && !stays)
         });
         kept.map(|(module, _)| module)
+    }
+
+    /// Returns whether the program of another node has the code of a module.
+    fn has_heir(&self, state: &State, module: &ModuleName) -> bool {
+        let others = state.nodes.iter().filter(|(node, record)| **node != self.me.node && !record.left);
+        others.filter_map(|(_, record)| record.modules.get(module.module())).any(|it| it.kind != Kind::External)
     }
 
     /// Returns the modules that this node has not handed over.

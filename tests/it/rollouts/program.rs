@@ -236,8 +236,7 @@ fn app(shared: &Arc<Shared>) -> App {
 pub(super) async fn start(setup: Setup, release: Release) -> (TestCluster, Arc<Shared>) {
     let shared = Arc::new(Shared { release: Mutex::new(release), ..Shared::default() });
     let of_nodes = Arc::clone(&shared);
-    // The last node with a module waits half of this time for another one to take it.
-    let setup = setup.set("health.listen", "127.0.0.1:0").set("node.stop_timeout", "8s");
+    let setup = setup.set("health.listen", "127.0.0.1:0");
     (setup.start(move || app(&of_nodes)).await, shared)
 }
 

@@ -1,12 +1,13 @@
-//! A subscriber is removed in two releases, and loses no event.
+//! Removes subscribers, methods and modules. No event or reminder is lost.
 
-use std::sync::atomic::Ordering::SeqCst;
+use std::{sync::atomic::Ordering::SeqCst, time::Duration};
 
 use outpost_testkit::{nodes, until};
 use outpost_tests::{
     cluster::{add_with_override, refusal_of},
-    rollout::{AccountHandle, Added, audit_client::AuditClient},
+    rollout::{AccountHandle, Added, ExtraHandle, audit_client::AuditClient},
 };
+use tokio::time::timeout;
 use tonic::Code;
 
 use super::program::{Method, Release, backlog_drains, start, step};
@@ -78,4 +79,15 @@ async fn subscriber_cannot_skip_its_retirement_by_leaving_with_its_module() {
     cluster.stop("n1").await;
     let refusal = refusal_of(&mut cluster, "n1").await;
     assert!(refusal.contains("saved calls of `accounts` wait for /rollout.v1.Audit/OnAdded"), "{refusal}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn last_node_with_a_module_does_not_wait_to_hand_it_over() {
+    let setup = nodes(1).set("node.stop_timeout", "10m");
+    let (mut cluster, shared) = start(setup, Release { has_extra: true, ..release(1, Method::Absent) }).await;
+    cluster.handle::<ExtraHandle>("n1").count(step("")).await.unwrap();
+    *shared.release.lock().unwrap() = release(2, Method::Absent);
+    cluster.add("n2").await;
+    timeout(Duration::from_secs(30), cluster.stop("n1")).await.expect("no other node could take `extra`");
+    cluster.handle::<AccountHandle>("n2").add(step("ada")).await.unwrap();
 }
