@@ -76,6 +76,13 @@ impl Channel {
         self.may_call(self.table.find(path)?, path)
     }
 
+    /// Returns whether the program is known to lack a method. A service without descriptors may have any.
+    pub(crate) fn lacks(&self, path: &str) -> bool {
+        let Ok(slot) = self.table.find(path) else { return true };
+        let methods = &slot.service.deliveries;
+        !methods.knows(path) && !methods.paths().is_empty()
+    }
+
     /// Makes a call. It can take the fast path only if `upload` has its message.
     pub(crate) fn send(&self, request: Request, upload: Upload) -> BoxFuture<'static, Result<Response, Infallible>> {
         let path = request.uri().path();

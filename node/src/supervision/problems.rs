@@ -29,6 +29,8 @@ pub(crate) enum Problem {
     DamagedEntity,
     /// Reminders wait for an operator.
     ParkedReminders,
+    /// Reminders call a method that the program lacks.
+    ReminderMethod,
     /// One-way calls or events wait for an operator.
     ParkedCalls,
     /// One-way calls or events wait for too long, or are too many.
@@ -48,6 +50,7 @@ impl Problem {
         Self::Checkpoint,
         Self::DamagedEntity,
         Self::ParkedReminders,
+        Self::ReminderMethod,
         Self::ParkedCalls,
         Self::Backlog,
         Self::LargeEntity,
@@ -64,6 +67,7 @@ impl Problem {
             Self::Checkpoint => "checkpoint",
             Self::DamagedEntity => "damaged-entity",
             Self::ParkedReminders => "parked-reminders",
+            Self::ReminderMethod => "reminder-method",
             Self::ParkedCalls => "parked-calls",
             Self::Backlog => "backlog",
             Self::LargeEntity => "large-entity",

@@ -8,6 +8,7 @@ use std::{
         Arc, Mutex,
         atomic::{AtomicBool, AtomicU64, Ordering::SeqCst},
     },
+    time::Duration,
 };
 
 use outpost::{App, BoxError, Context, Cron, Durable, Entities, Entity, EntityState, Module, Shards, Topic};
@@ -15,12 +16,15 @@ use outpost_proto::admin::v1::TreeRequest;
 use outpost_testkit::{Setup, TestCluster, until};
 use outpost_tests::rollout::{
     Added, Step, Total,
-    account_server::{AccountServer, KeyedAccount},
+    account_server::{AccountCall, AccountServer, KeyedAccount},
     audit_server::{Audit, AuditServer},
     extra_server::{Extra, ExtraServer},
 };
 use serde::{Deserialize, Serialize};
 use tonic::{Request, Response, Status};
+
+/// The label that makes an account set a periodic reminder for `Peek`, each firing of which counts one more.
+pub(super) const REMIND: &str = "remind";
 
 /// The form of a method in a release.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -110,6 +114,10 @@ impl<T: Balance> KeyedAccount for Accounts<T> {
         if let Some(added) = &self.added {
             added.publish(account, &event)?;
         }
+        if step.label == REMIND {
+            let peek = AccountCall::peek(&self::step(&event.key));
+            account.remind("peek", peek.every(Duration::from_millis(50)))?;
+        }
         account.add(step.label);
         Ok(account.total())
     }
@@ -120,6 +128,9 @@ impl<T: Balance> KeyedAccount for Accounts<T> {
 
     async fn peek(&self, account: &mut Entity<T>, _: Step) -> Result<Total, Status> {
         check_presence(self.peek)?;
+        if account.firing().is_some() {
+            account.add(String::new());
+        }
         Ok(account.total())
     }
 }

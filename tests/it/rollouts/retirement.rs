@@ -2,15 +2,16 @@
 
 use std::{sync::atomic::Ordering::SeqCst, time::Duration};
 
+use outpost_proto::admin::v1::Cluster;
 use outpost_testkit::{nodes, until};
 use outpost_tests::{
-    cluster::{add_with_override, refusal_of},
-    rollout::{AccountHandle, Added, ExtraHandle, audit_client::AuditClient},
+    cluster::{add_with_override, module, refusal_of},
+    rollout::{AccountHandle, Added, ExtraHandle, Step, audit_client::AuditClient},
 };
 use tokio::time::timeout;
 use tonic::Code;
 
-use super::program::{Method, Release, backlog_drains, start, step};
+use super::program::{Method, REMIND, Release, backlog_drains, start, step};
 
 fn release(number: u32, on_added: Method) -> Release {
     Release { number, on_added, ..Release::default() }
@@ -90,4 +91,31 @@ async fn last_node_with_a_module_does_not_wait_to_hand_it_over() {
     cluster.add("n2").await;
     timeout(Duration::from_secs(30), cluster.stop("n1")).await.expect("no other node could take `extra`");
     cluster.handle::<AccountHandle>("n2").add(step("ada")).await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn reminder_of_a_removed_method_is_reported_and_fires_after_a_rollback() {
+    let with_peek = |number, peek| Release { number, peek, ..Release::default() };
+    let (mut cluster, shared) = start(nodes(1), with_peek(1, Method::Plain)).await;
+    cluster.handle::<AccountHandle>("n1").add(Step { label: REMIND.to_owned(), ..step("ada") }).await.unwrap();
+    for (number, peek) in [(2, Method::Retired), (3, Method::Absent), (2, Method::Retired)] {
+        *shared.release.lock().unwrap() = with_peek(number, peek);
+        cluster.stop("n1").await;
+        cluster.restart("n1").await;
+        let accounts: AccountHandle = cluster.handle("n1");
+        let before = accounts.get(step("ada")).await.unwrap().get_ref().count;
+        let is_reported = |view: &Cluster| {
+            let troubles = module(view, "accounts")?.troubles.join("\n");
+            let has_problem = troubles.contains("reminders call /rollout.v1.Account/Peek, which this version lacks");
+            if has_problem == (peek == Method::Absent) { Ok(()) } else { Err(troubles) }
+        };
+        if peek == Method::Retired {
+            until("a firing", async || {
+                let count = accounts.get(step("ada")).await.unwrap().get_ref().count;
+                if count > before { Ok(()) } else { Err(format!("the count is {count}")) }
+            })
+            .await;
+        }
+        cluster.wait_until("the status", is_reported).await;
+    }
 }

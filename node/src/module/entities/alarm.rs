@@ -19,7 +19,11 @@ use parking_lot::Mutex;
 use tokio::time::{Instant, sleep_until, timeout};
 use tonic::Status;
 
-use super::{Entities, EntityState, reminder::SavedReminder, schedule::Alarm};
+use super::{
+    Entities, EntityState,
+    reminder::{NO_METHOD, SavedReminder},
+    schedule::Alarm,
+};
 use crate::{
     BoxError,
     context::{error::CallError, headers::CALL_ID},
@@ -190,6 +194,7 @@ impl<T: EntityState> Attempt<T> {
             let Some(answer) = answer else { return reminder.attempts_mut().withdraw() };
             let error = match answer.code() {
                 tonic::Code::Ok => "the method has answered, and is not one that may change the entity".to_owned(),
+                _ if entities.context.channel().lacks(&reminder.method) => format!("{NO_METHOD} {}", reminder.method),
                 code => format!("{code:?}: {}", answer.message()),
             };
             reminder.attempts_mut().fail(&error, max_attempts);

@@ -1,4 +1,4 @@
-//! Reports the parked reminders of a shard, and retries or cancels them for operators.
+//! Reports the reminders of a shard that need an operator, and retries or cancels the parked ones.
 
 use std::{sync::Arc, time::Duration};
 
@@ -24,8 +24,25 @@ impl<T: EntityState> Entities<T> {
             if reported.replace(parked) != Some(parked) {
                 self.report_parked();
             }
+            self.report_lacking_method();
             sleep(INTERVAL).await;
         }
+    }
+
+    /// Reports such reminders long before they are parked. Until then, a version with the method needs no `unpark`.
+    fn report_lacking_method(&self) {
+        let supervisor = self.context.tasks.supervisor();
+        let shard = self.context.module();
+        let Some(first) = self.table.schedule.first_lacking_method() else {
+            return supervisor.problem_ends(Problem::ReminderMethod, shard);
+        };
+        let module = shard.module();
+        let text = format!(
+            "reminders call {}, which this version lacks; release a version with the method, or cancel them once they are \
+             parked (see `outpost reminders {module}`)",
+            first.method
+        );
+        supervisor.problem_begins(Problem::ReminderMethod, shard, &text);
     }
 
     fn report_parked(&self) {

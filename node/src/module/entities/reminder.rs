@@ -16,6 +16,8 @@ use crate::{
 const ID_PREFIX: &str = "outpost-reminder-";
 /// The mark in a call id between the id of a firing and the secret of its attempt.
 const ATTEMPT: char = '~';
+/// The start of the error of an attempt whose method is not in the program.
+pub(super) const NO_METHOD: &str = "this version of the program has no method";
 
 /// A later call of an entity's own method: `WalletCall::release(&request).after(minute)`. A [`Call`] without a time is due at
 /// once. [`Entity::remind`](super::Entity::remind) sets it.
@@ -195,6 +197,11 @@ impl SavedReminder {
 
     pub(super) fn is_parked(&self) -> bool {
         self.attempts.as_ref().is_some_and(|attempts| attempts.is_parked)
+    }
+
+    /// Returns whether the last attempt has failed because the program lacks the method.
+    pub(super) fn lacks_method(&self) -> bool {
+        self.attempts.as_ref().is_some_and(|attempts| attempts.error.starts_with(NO_METHOD))
     }
 
     /// Describes the reminder for operators, without its shard.

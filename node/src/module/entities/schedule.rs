@@ -27,6 +27,8 @@ struct Alarms {
     /// Each key that waits, by the time of its first alarm.
     queue: BTreeSet<(u64, Key)>,
     parked: usize,
+    /// The keys with a reminder whose method the program lacks.
+    lacking_method: BTreeSet<Key>,
     /// The latest time for which a page of the store was asked.
     kept_until_ms: u64,
 }
@@ -93,6 +95,11 @@ impl Alarms {
         self.parked -= parked(&alarms);
         let changed = change(&mut alarms);
         self.parked += parked(&alarms);
+        if alarms.iter().any(|alarm| alarm.reminder.lacks_method()) {
+            self.lacking_method.insert(key.clone());
+        } else {
+            self.lacking_method.remove(key);
+        }
         if let Some(at) = due(&alarms) {
             self.queue.insert((at, key.clone()));
         }
@@ -161,12 +168,21 @@ impl Schedule {
         let mut alarms = self.alarms.lock();
         alarms.by_key.retain(|key, _| keep(key));
         alarms.queue.retain(|(_, key)| keep(key));
+        alarms.lacking_method.retain(|key| keep(key));
         alarms.parked = alarms.by_key.values().map(|alarms| parked(alarms)).sum();
     }
 
     /// Returns the number of parked reminders.
     pub(super) fn parked(&self) -> usize {
         self.alarms.lock().parked
+    }
+
+    /// Returns a reminder whose method the program lacks, if there is one.
+    pub(super) fn first_lacking_method(&self) -> Option<admin::Reminder> {
+        let alarms = self.alarms.lock();
+        let key = alarms.lacking_method.first()?;
+        let alarm = alarms.by_key.get(key)?.iter().find(|alarm| alarm.reminder.lacks_method())?;
+        Some(alarm.reminder.describe(key))
     }
 
     /// Returns the keys that have a parked reminder.
