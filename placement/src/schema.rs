@@ -20,17 +20,22 @@ pub struct StateSchema {
 /// The form of one value.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Shape {
-    /// A value without parts, by serde's name for its type.
+    /// A value without parts, by serde's name for its type. The name of a string with a format lists samples that it accepts.
     Scalar(String),
     Optional(Box<Shape>),
     List(Box<Shape>),
+    /// An array or a tuple. Only its first element is known, since a probe can't get past it.
+    Tuple {
+        length: usize,
+        first: Box<Shape>,
+    },
     Map {
         keys: Box<Shape>,
         values: Box<Shape>,
     },
     /// An index into [`StateSchema::definitions`].
     Defined(usize),
-    /// A value whose type does not say what it expects: a tuple, a tagged or untagged enum, a struct with `flatten`.
+    /// A value whose type does not say what it expects: a tagged or untagged enum, a struct with `flatten`.
     Opaque,
 }
 
@@ -81,6 +86,7 @@ impl StateSchema {
             Shape::Scalar(name) => name,
             Shape::Optional(_) => "option",
             Shape::List(_) => "list",
+            Shape::Tuple { .. } => "array or tuple",
             Shape::Map { .. } => "map",
             Shape::Defined(index) if matches!(self.definitions.get(*index), Some(Definition::Enum(_))) => "enum",
             Shape::Defined(_) => "struct",
@@ -112,6 +118,12 @@ impl Comparison<'_> {
             }
             (Shape::Optional(old), Shape::Optional(new)) => self.shapes(old, new, path),
             (Shape::List(old), Shape::List(new)) => self.shapes(old, new, &format!("{path}{ELEMENT}")),
+            (Shape::Tuple { length: old_length, first: old }, Shape::Tuple { length: new_length, first: new }) => {
+                if old_length != new_length {
+                    self.found.push(format!("`{path}` changes its length from {old_length} to {new_length}"));
+                }
+                self.shapes(old, new, &format!("{path}{ELEMENT}"));
+            }
             (Shape::Map { keys: old_keys, values: old }, Shape::Map { keys: new_keys, values: new }) => {
                 self.shapes(old_keys, new_keys, &format!("{path}.<key>"));
                 self.shapes(old, new, &format!("{path}.*"));

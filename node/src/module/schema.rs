@@ -1,8 +1,8 @@
 //! Finds the [`StateSchema`] of a type by asking its `Deserialize` what it expects. Pure.
 //!
 //! serde's types have no schema, but each tells a deserializer its kind, and the names of its fields or variants. A probe leads
-//! the type down one path, and returns the request that it gets there as its error. No value of the type is ever built, so a
-//! type that rejects made-up values, such as a UUID, hides nothing beside itself.
+//! the type down one path, and returns the request that it gets there as its error. It needs no value of the type, so a
+//! type that rejects made-up values, such as a UUID, hides none of the fields beside it.
 
 mod probe;
 
@@ -12,7 +12,7 @@ use outpost_placement::schema::{Definition, Field, Shape, StateSchema};
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
-use probe::{KEY, Members, Names, Outcome, Probe, Request};
+use probe::{KEY, Members, Names, Outcome, Probe, Request, STRING};
 
 /// The most steps from the root to a value. Anything deeper is opaque.
 const MAX_DEPTH: usize = 48;
@@ -20,6 +20,19 @@ const MAX_DEPTH: usize = 48;
 const MAX_DEFINITIONS: usize = 256;
 /// The step into a value that has only one part.
 const INSIDE: &str = "";
+/// Samples of the common formats of strings. Two types that accept different ones can't read each other's values.
+const TEXTS: [&str; 10] = [
+    "1",
+    "a",
+    "any text",
+    "00000000-0000-0000-0000-000000000000",
+    "1970-01-01T00:00:00Z",
+    "1970-01-01",
+    "127.0.0.1",
+    "::1",
+    "ada@example.com",
+    "https://example.com/",
+];
 
 /// Returns the schema of a type, as version 1.
 pub(super) fn of<T: DeserializeOwned>() -> StateSchema {
@@ -31,7 +44,7 @@ pub(super) fn of<T: DeserializeOwned>() -> StateSchema {
 
 fn run<T: DeserializeOwned>(probe: Probe<'_>) -> Outcome {
     // A `Deserialize` that is written by hand may unwrap the probe's error.
-    catch_unwind(|| T::deserialize(probe).err()).ok().flatten().unwrap_or(Outcome::Other)
+    catch_unwind(|| T::deserialize(probe).err().unwrap_or(Outcome::Accepted)).unwrap_or(Outcome::Other)
 }
 
 struct Tracer {
@@ -45,13 +58,15 @@ struct Tracer {
 
 impl Tracer {
     fn shape(&mut self, path: &[&'static str]) -> Shape {
-        let Outcome::Request(request) = (self.run)(Probe { path, members: None }) else { return Shape::Opaque };
+        let Outcome::Request(request) = (self.run)(Probe::along(path)) else { return Shape::Opaque };
         match request {
             _ if path.len() >= MAX_DEPTH => Shape::Opaque,
+            Request::Scalar(STRING) => Shape::Scalar(self.string_name(path)),
             Request::Scalar(name) => Shape::Scalar(name.to_owned()),
             Request::Newtype => self.shape_at(path, INSIDE),
             Request::Option => Shape::Optional(Box::new(self.shape_at(path, INSIDE))),
             Request::List => Shape::List(Box::new(self.shape_at(path, INSIDE))),
+            Request::Tuple(length) => Shape::Tuple { length, first: Box::new(self.shape_at(path, INSIDE)) },
             Request::Map => match self.shape_at(path, INSIDE) {
                 // A struct with `flatten` asks for a map too.
                 Shape::Opaque => Shape::Opaque,
@@ -59,6 +74,18 @@ impl Tracer {
             },
             Request::Struct { type_name, fields } => self.define(type_name, fields, path, Self::define_struct),
             Request::Enum { type_name, variants } => self.define(Some(type_name), variants, path, Self::define_enum),
+        }
+    }
+
+    /// Names the string at a path by the samples that it accepts.
+    fn string_name(&self, path: &[&'static str]) -> String {
+        let mut accepted = TEXTS.to_vec();
+        accepted
+            .retain(|text| matches!((self.run)(Probe { text: Some(text), ..Probe::along(path) }), Outcome::Accepted));
+        match accepted.len() {
+            0 => format!("{STRING} with a format"),
+            count if count == TEXTS.len() => STRING.to_owned(),
+            _ => format!("{STRING} such as {accepted:?}"),
         }
     }
 
@@ -137,23 +164,25 @@ impl Tracer {
 
     /// Gives these members to the struct at a path.
     fn offer(&self, path: &[&'static str], members: Members<'_>) -> Outcome {
-        (self.run)(Probe { path, members: Some(members) })
+        (self.run)(Probe { members: Some(members), ..Probe::along(path) })
     }
 
     /// Returns values of which a type with this shape is likely to accept one.
     fn candidates(&self, shape: &Shape) -> Vec<Value> {
-        const TEXTS: [&str; 5] =
-            ["1", "00000000-0000-0000-0000-000000000000", "1970-01-01T00:00:00Z", "1970-01-01", "127.0.0.1"];
         let texts = TEXTS.map(Value::from);
         match shape {
             Shape::Scalar(name) => match name.as_str() {
                 "unit" => vec![Value::Null],
                 "bool" => vec![json!(false)],
-                "string" | "char" | "bytes" => texts.to_vec(),
+                "char" | "bytes" => texts.to_vec(),
+                name if name.starts_with(STRING) => texts.to_vec(),
                 _ => vec![json!(1)],
             },
             Shape::Optional(_) => vec![Value::Null],
             Shape::List(_) => vec![json!([])],
+            Shape::Tuple { length, first } => {
+                self.candidates(first).into_iter().map(|element| Value::from(vec![element; *length])).collect()
+            }
             Shape::Map { .. } => vec![json!({})],
             Shape::Defined(index) => self.examples.get(index).cloned().into_iter().collect(),
             Shape::Opaque => [Value::Null, json!({}), json!(1), json!([1, 1])].into_iter().chain(texts).collect(),

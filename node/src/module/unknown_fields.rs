@@ -229,7 +229,7 @@ impl<'a> Walker<'a> {
     fn find_unknown(self, shape: &'a Shape, encoded: &[u8], can_vanish: &mut bool) -> Level {
         let mut level = Level::default();
         match shape {
-            Shape::Scalar(_) | Shape::List(_) | Shape::Opaque => {}
+            Shape::Scalar(_) | Shape::List(_) | Shape::Tuple { .. } | Shape::Opaque => {}
             Shape::Map { values, .. } if matches!(**values, Shape::Scalar(_) | Shape::List(_)) => {}
             Shape::Optional(inner) => level = self.find_unknown(inner, encoded, can_vanish),
             Shape::Map { .. } | Shape::Defined(_) => {
@@ -253,7 +253,9 @@ impl<'a> Walker<'a> {
     fn list_opaque(self, shape: &'a Shape, encoded: &[u8], path: &str, found: &mut OpaqueFields) {
         match shape {
             Shape::Scalar(_) => {}
-            Shape::Opaque => self.list_all(encoded, path, found.entry(path.to_owned()).or_default()),
+            Shape::Tuple { .. } | Shape::Opaque => {
+                self.list_all(encoded, path, found.entry(path.to_owned()).or_default())
+            }
             Shape::Optional(inner) => self.list_opaque(inner, encoded, path, found),
             Shape::List(inner) => {
                 // A set has another order in each copy, so all elements share one path.

@@ -15,6 +15,8 @@ pub(super) type Members<'a> = &'a [(&'static str, Value)];
 
 /// The step into the key of a map. Any other step leads into its value.
 pub(super) const KEY: &str = "key";
+/// The name of the scalar that holds text.
+pub(super) const STRING: &str = "string";
 
 /// The kind of value that a type has asked its deserializer for.
 #[derive(Debug, Clone, Copy)]
@@ -23,6 +25,8 @@ pub(super) enum Request {
     Newtype,
     Option,
     List,
+    /// An array or a tuple, with its length.
+    Tuple(usize),
     Map,
     /// A struct, or a struct variant, which has no type of its own.
     Struct {
@@ -43,6 +47,8 @@ pub(super) enum Outcome {
     MissingField(&'static str),
     DuplicateField(&'static str),
     UnknownField,
+    /// The string at the end of the path has accepted the text.
+    Accepted,
     Other,
 }
 
@@ -70,9 +76,21 @@ pub(super) struct Probe<'a> {
     pub(super) path: &'a [&'static str],
     /// The members to offer the struct at the end of the path, instead of reporting its request.
     pub(super) members: Option<Members<'a>>,
+    /// The text to offer the string at the end of the path, instead of reporting its request.
+    pub(super) text: Option<&'a str>,
 }
 
 impl<'a> Probe<'a> {
+    pub(super) fn along(path: &'a [&'static str]) -> Self {
+        Self { path, members: None, text: None }
+    }
+
+    /// Lets a part of a value read from this probe. Even a success ends the probe: a type may validate its input after its
+    /// visitor has returned, so this is the first place where an offered text is known to be valid.
+    fn feed<'de, S: DeserializeSeed<'de>, T>(self, seed: S) -> Result<T, Outcome> {
+        seed.deserialize(self).and(Err(Outcome::Accepted))
+    }
+
     /// Takes the next step, or ends the probe with the request.
     fn step(self, request: Request) -> Result<Part<'a>, Outcome> {
         let (name, path) = self.path.split_first().ok_or(Outcome::Request(request))?;
@@ -114,14 +132,33 @@ impl<'de> Deserializer<'de> for Probe<'_> {
         deserialize_f32 => "f32",
         deserialize_f64 => "f64",
         deserialize_char => "char",
-        deserialize_str => "string",
-        deserialize_string => "string",
         deserialize_bytes => "bytes",
         deserialize_byte_buf => "bytes",
         deserialize_unit => "unit",
     }
 
-    serde::forward_to_deserialize_any! { unit_struct tuple tuple_struct identifier ignored_any }
+    serde::forward_to_deserialize_any! { unit_struct identifier ignored_any }
+
+    fn deserialize_str<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Outcome> {
+        visitor.visit_str(self.text.ok_or(Outcome::Request(Request::Scalar(STRING)))?)
+    }
+
+    fn deserialize_string<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Outcome> {
+        self.deserialize_str(visitor)
+    }
+
+    fn deserialize_tuple<V: Visitor<'de>>(self, length: usize, visitor: V) -> Result<V::Value, Outcome> {
+        visitor.visit_seq(self.step(Request::Tuple(length))?)
+    }
+
+    fn deserialize_tuple_struct<V: Visitor<'de>>(
+        self,
+        _: &str,
+        length: usize,
+        visitor: V,
+    ) -> Result<V::Value, Outcome> {
+        self.deserialize_tuple(length, visitor)
+    }
 
     fn deserialize_any<V: Visitor<'de>>(self, _: V) -> Result<V::Value, Outcome> {
         Err(Outcome::Other)
@@ -166,7 +203,7 @@ impl<'de> SeqAccess<'de> for Part<'_> {
         if std::mem::replace(&mut self.is_taken, true) {
             return Ok(None);
         }
-        seed.deserialize(self.probe).map(Some)
+        self.probe.feed(seed)
     }
 }
 
@@ -181,7 +218,7 @@ impl<'de> MapAccess<'de> for Part<'_> {
     }
 
     fn next_value_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<S::Value, Outcome> {
-        seed.deserialize(self.probe)
+        self.probe.feed(seed)
     }
 }
 
@@ -202,11 +239,11 @@ impl<'de> VariantAccess<'de> for Probe<'_> {
     }
 
     fn newtype_variant_seed<S: DeserializeSeed<'de>>(self, seed: S) -> Result<S::Value, Outcome> {
-        seed.deserialize(self)
+        self.feed(seed)
     }
 
-    fn tuple_variant<V: Visitor<'de>>(self, _: usize, _: V) -> Result<V::Value, Outcome> {
-        Err(Outcome::Other)
+    fn tuple_variant<V: Visitor<'de>>(self, length: usize, visitor: V) -> Result<V::Value, Outcome> {
+        self.deserialize_tuple(length, visitor)
     }
 
     fn struct_variant<V: Visitor<'de>>(self, fields: Names, visitor: V) -> Result<V::Value, Outcome> {
@@ -234,9 +271,9 @@ impl<'de> MapAccess<'de> for Entry<'_> {
         value: V,
     ) -> Result<Option<(K::Value, V::Value)>, Outcome> {
         if self.0.name == KEY {
-            return self.0.next_element_seed(key).map(|_| None);
+            return self.0.probe.feed(key);
         }
-        self.0.next_element_seed(value).map(|_| None)
+        self.0.probe.feed(value)
     }
 }
 

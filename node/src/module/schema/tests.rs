@@ -2,7 +2,7 @@
 
 use std::{
     collections::{BTreeMap, HashMap},
-    net::Ipv4Addr,
+    net::{IpAddr, Ipv4Addr},
     time::SystemTime,
 };
 
@@ -146,7 +146,7 @@ fn type_that_does_not_say_what_it_expects_is_opaque() {
     enum Tagged {
         One(Old),
     }
-    for schema in [of::<Flat>(), of::<Tagged>(), of::<(Old, Old)>(), of::<Value>()] {
+    for schema in [of::<Flat>(), of::<Tagged>(), of::<Value>()] {
         assert_eq!(schema.root, Shape::Opaque);
     }
 }
@@ -179,4 +179,55 @@ fn keys_of_a_map_are_compared() {
         changes::<HashMap<u64, u32>, HashMap<String, u32>>(),
         ["`state.<key>` changes its type from u64 to string"]
     );
+}
+
+/// A string that is validated after it was read.
+#[derive(Deserialize)]
+#[serde(try_from = "String")]
+struct Mail;
+
+impl TryFrom<String> for Mail {
+    type Error = &'static str;
+
+    fn try_from(text: String) -> Result<Self, Self::Error> {
+        if text.contains('@') { Ok(Self) } else { Err("not an email address") }
+    }
+}
+
+#[test]
+fn format_of_a_string_is_compared() {
+    assert_one_way::<Option<IpAddr>, Option<String>>(r#"from string such as ["127.0.0.1", "::1"] to string"#);
+    assert_one_way::<Vec<Ipv4Addr>, Vec<IpAddr>>("`state[]` changes its type");
+    assert_one_way::<HashMap<IpAddr, u8>, HashMap<String, u8>>("`state.<key>` changes its type");
+    assert_one_way::<Phase<Mail>, Mail>("from enum to string such as [\"ada@example.com\"]");
+    assert_one_way::<BTreeMap<u8, Mail>, BTreeMap<u8, String>>("`state.*` changes its type");
+
+    #[derive(Deserialize)]
+    struct Name(Box<str>);
+    assert_eq!(changes::<Everywhere<String>, Everywhere<Name>>(), [""; 0]);
+}
+
+#[test]
+fn field_without_a_default_is_found_behind_a_validated_one() {
+    #[derive(Deserialize)]
+    struct Before {
+        mail: Mail,
+        corners: [Old; 4],
+    }
+    #[derive(Deserialize)]
+    struct After {
+        mail: Mail,
+        corners: [Old; 4],
+        last: u8,
+    }
+    assert_one_way::<Option<Before>, Option<After>>("`state.last`, and it has no `#[serde(default)]`");
+}
+
+#[test]
+fn length_and_first_element_of_an_array_or_a_tuple_are_compared() {
+    assert_one_way::<[u32; 2], [u32; 3]>("`state` changes its length from 2 to 3");
+    assert_one_way::<(u8, bool), (u8, bool, u8)>("`state` changes its length from 2 to 3");
+    assert_one_way::<[Old; 2], [New; 2]>("`state[].note`, and the other one can't keep a field inside a list");
+    assert_one_way::<[u8; 2], Vec<u8>>("from array or tuple to list");
+    assert_eq!(changes::<[u8; 0], [u8; 0]>(), [""; 0]);
 }
