@@ -1,7 +1,9 @@
 //! Finds what a name refers to: services and methods of a server, modules and nodes of a cluster.
 
+use std::collections::BTreeSet;
+
 use outpost_proto::{
-    admin::v1::{Cluster, ClusterModule, ClusterNode, DescribeResponse},
+    admin::v1::{Cluster, ClusterModule, ClusterNode, DescribeResponse, TreeResponse},
     shard::abbreviate,
 };
 
@@ -117,23 +119,38 @@ pub(crate) fn courier(program: &DescribeResponse, module: &str) -> String {
     courier.map_or(module, |it| &it.courier).to_owned()
 }
 
-/// Returns the path of `SERVICE/METHOD`. The package may be left out, if the program has only one such service.
-pub(crate) fn method_path(program: &DescribeResponse, method: &str) -> String {
+/// Returns the path of `SERVICE/METHOD`. The package may be left out, if only one such service is in the program or has a
+/// backlog. A backlog can outlast its service.
+pub(crate) fn method_path(program: &DescribeResponse, tree: &TreeResponse, method: &str) -> String {
     let method = method.trim_start_matches('/');
     let (short, name) = method.split_once('/').unwrap_or((method, ""));
-    let services = program.modules.iter().flat_map(|module| &module.services);
-    match services.filter(|service| service.rsplit('.').next() == Some(short)).collect::<Vec<_>>().as_slice() {
-        [service] => format!("/{service}/{name}"),
+    let backlogs = tree.nodes.iter().flat_map(|node| &node.modules).flat_map(|module| &module.backlogs);
+    let mut services: BTreeSet<&str> = backlogs.filter_map(|backlog| backlog.method.split('/').nth(1)).collect();
+    services.extend(program.modules.iter().flat_map(|module| &module.services).map(String::as_str));
+    services.retain(|service| service.rsplit('.').next() == Some(short));
+    match services.first() {
+        Some(service) if services.len() == 1 => format!("/{service}/{name}"),
         _ => format!("/{method}"),
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use outpost_proto::admin::v1::Backlog;
+
     use super::*;
 
     fn services() -> Vec<String> {
         ["shop.v1.Cart", "shop.v1.Catalog", "grpc.a.v1.Reflection", "grpc.a.v2.Reflection"].map(str::to_owned).to_vec()
+    }
+
+    #[test]
+    fn short_name_finds_the_backlog_of_a_service_that_is_gone() {
+        let mut tree = TreeResponse { nodes: vec![Default::default()] };
+        tree.nodes[0].modules.push(Default::default());
+        let backlog = Backlog { method: "/mail.v1.Mail/OnSold".to_owned(), ..Backlog::default() };
+        tree.nodes[0].modules[0].backlogs = vec![backlog; 2];
+        assert_eq!(method_path(&DescribeResponse::default(), &tree, "Mail/OnSold"), "/mail.v1.Mail/OnSold");
     }
 
     #[test]

@@ -1,6 +1,6 @@
 //! `unpark`: retries or cancels parked reminders, events and one-way calls.
 
-use outpost_proto::admin::v1::{ClusterModule, UnparkRequest};
+use outpost_proto::admin::v1::{ClusterModule, TreeRequest, UnparkRequest};
 use serde_json::json;
 
 use super::by;
@@ -21,7 +21,11 @@ pub(crate) async fn run(args: &UnparkArgs, out: &mut Output) -> Result<(), CliEr
     let sender = names::courier(&program, &names::module(&cluster, &args.module)?.name);
     let ClusterModule { name: module, state, .. } = names::module(&cluster, &sender)?.clone();
     let look = format!("see `outpost reminders {module} --parked` and `outpost topics {module}`");
-    let method = args.method.as_ref().map(|method| names::method_path(&program, method));
+    let mut method = None;
+    if let Some(name) = &args.method {
+        let tree = admin.ask("the question for the backlogs", admin.client().tree(TreeRequest::default())).await?;
+        method = Some(names::method_path(&program, &tree, name));
+    }
     let request = UnparkRequest {
         module,
         key: args.key.clone().unwrap_or_default(),
@@ -39,6 +43,9 @@ pub(crate) async fn run(args: &UnparkArgs, out: &mut Output) -> Result<(), CliEr
     let calls = count(answer.count as usize, "call");
     match args.change.output {
         DataOutput::Json => out.print_json(&json!(answer)).await?,
+        DataOutput::Table if answer.count == 0 && args.discard => {
+            out.print("no saved call matches; `outpost topics` shows the senders and methods of all that wait").await?;
+        }
         DataOutput::Table if answer.count == 0 => out.print(&format!("no parked call was changed; {look}")).await?,
         DataOutput::Table if args.cancel || args.discard => out.print(&format!("cancelled {calls}")).await?,
         DataOutput::Table => out.print(&format!("{calls} will be made again")).await?,

@@ -513,6 +513,22 @@ mod tests {
     }
 
     #[test]
+    fn retired_method_has_no_saved_call_and_a_deprecated_handle_method() {
+        let folder = tempfile::tempdir().unwrap();
+        let file = folder.path().join("cart.proto");
+        let proto = "syntax = 'proto3'; package shop; import 'outpost/v1/options.proto'; message Ask {}\n\
+                     service Cart { rpc Add(Ask) returns (Ask);\n\
+                     rpc Gift(Ask) returns (Ask) { option (outpost.v1.retired) = true; } }";
+        fs::write(&file, proto).unwrap();
+        configure().out_dir(folder.path()).compile(&[file]).unwrap();
+        let code: String = fs::read_to_string(folder.path().join("shop.rs")).unwrap().split_whitespace().collect();
+        assert!(code.contains("pubfnadd(request:") && !code.contains("pubfngift(request:"), "{code}");
+        assert!(code.contains("#[deprecated]pubasyncfngift(&self,"), "{code}");
+        assert!(!code.contains("#[deprecated]pubasyncfnadd("), "{code}");
+        assert!(code.contains(r#""/shop.Cart/Gift"=>"#), "the server must still route saved calls: {code}");
+    }
+
+    #[test]
     fn default_include_is_the_proto_folder_or_the_files_own() {
         assert_eq!(default_includes(&["proto/shop/v1/cart.proto", "proto/a.proto"]), [Path::new("proto")]);
         assert_eq!(default_includes(&["api/cart.proto"]), [Path::new("api")]);
