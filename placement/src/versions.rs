@@ -244,10 +244,11 @@ fn states_entering_store(state: &State, node: &NodeId, record: &Node, is_debug_b
     found
 }
 
-/// A retired method or a subscriber that a joining node no longer has. Saved calls may still wait for it.
+/// A retired method, a subscriber or a whole service that a joining node no longer has. Saved calls may still wait for it.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct RemovedMethod {
     pub module: ModuleName,
+    /// The path of the method. That of a whole service ends after the slash: `/shop.v1.Cart/`.
     pub path: String,
     /// Whether running nodes still save events for the method, so that an empty backlog proves nothing.
     pub is_in_use: bool,
@@ -255,8 +256,16 @@ pub struct RemovedMethod {
     pub allowed_by: Override,
 }
 
-/// Returns the retired methods and the subscribers that a joining node lacks, of the versions that it would replace.
-/// `interfaces` are the node's own.
+impl RemovedMethod {
+    /// Returns the one of `removed` that a saved call of this method waits for: the method itself, or else its service.
+    pub fn of_call<'a>(removed: &'a BTreeSet<Self>, method: &str) -> Option<&'a Self> {
+        let service = &method[..=method.rfind('/')?];
+        removed.iter().find(|it| it.path == method).or_else(|| removed.iter().find(|it| it.path == service))
+    }
+}
+
+/// Returns the retired methods, the subscribers and the services that a joining node lacks, of the versions that it would
+/// replace. `interfaces` are the node's own.
 pub fn removed_methods(
     state: &State,
     node: &NodeId,
@@ -268,9 +277,14 @@ pub fn removed_methods(
     if state.programs().any(|program| *program == record.modules) {
         return removed;
     }
+    let services: BTreeSet<&String> = record.modules.values().flat_map(|declared| &declared.services).collect();
     let declared = state.nodes.values().flat_map(|known| known.modules.iter());
     let modules: BTreeSet<_> = declared
-        .filter(|(_, it)| !it.retired_methods.is_empty() || !it.subscribers.is_empty())
+        .filter(|(_, it)| {
+            !it.retired_methods.is_empty()
+                || !it.subscribers.is_empty()
+                || it.services.iter().any(|service| !services.contains(service))
+        })
         .map(|(name, _)| name)
         .collect();
     if modules.is_empty() {
@@ -282,21 +296,23 @@ pub fn removed_methods(
     }
     for module in modules {
         for before in predecessors(state, node, module, |_| false) {
-            let mut paths: Vec<(&String, bool)> =
-                before.declared.retired_methods.iter().map(|it| (it, false)).collect();
+            let mut paths: Vec<(String, bool)> =
+                before.declared.retired_methods.iter().map(|it| (it.clone(), false)).collect();
             // A rollback must not be refused for the subscriber that the newer version has added. And if both versions run and
             // have the module, the comparison of its interfaces reports the subscriber.
             let is_compared = before.is_running && record.modules.contains_key(module);
             if !is_older(&record.version, before.version) && !is_compared {
                 // With equal version numbers this may be a rollback too, so only a real backlog stops it.
                 let is_in_use = before.is_running && is_older(before.version, &record.version);
-                paths.extend(before.declared.subscribers.iter().map(|it| (it, is_in_use)));
+                paths.extend(before.declared.subscribers.iter().map(|it| (it.clone(), is_in_use)));
+                let gone = before.declared.services.iter().filter(|service| !services.contains(service));
+                paths.extend(gone.map(|service| (format!("/{service}/"), false)));
             }
             for (path, is_in_use) in paths {
-                if !own.contains(path) {
+                if !own.contains(&path) {
                     let allowed_by =
-                        Override::new(RolloutCheck::Backlog, module, &[path, before.version, &record.version]);
-                    removed.insert(RemovedMethod { module: module.clone(), path: path.clone(), is_in_use, allowed_by });
+                        Override::new(RolloutCheck::Backlog, module, &[&path, before.version, &record.version]);
+                    removed.insert(RemovedMethod { module: module.clone(), path, is_in_use, allowed_by });
                 }
             }
         }

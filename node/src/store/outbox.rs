@@ -109,12 +109,12 @@ impl Database {
         }
     }
 
-    /// Returns each module that has entries for a method, with their number. It reads the whole table.
-    pub(crate) async fn senders_of(&self, method: &str) -> Result<Vec<(String, u64)>, StoreError> {
+    /// Returns each method that saved calls wait for, with a module that has sent some, and their number.
+    pub(crate) async fn awaited_methods(&self) -> Result<Vec<(String, String, u64)>, StoreError> {
         const READ: &str =
-            "SELECT module, count(*) FROM outpost_outbox WHERE method = $1 GROUP BY module ORDER BY module";
-        let rows = self.query(READ, vec![method.into()]).await?;
-        Ok(rows.into_iter().map(|mut row| (row.text(), row.number().cast_unsigned())).collect())
+            "SELECT method, module, count(*) FROM outpost_outbox GROUP BY method, module ORDER BY method, module";
+        let rows = self.query(READ, Vec::new()).await?;
+        Ok(rows.into_iter().map(|mut row| (row.text(), row.text(), row.number().cast_unsigned())).collect())
     }
 
     /// Returns the first entries of a bucket whose keys come after `after`.

@@ -336,6 +336,22 @@ fn change_of_the_state_class_is_accepted_only_if_its_rollback_is() {
 }
 
 #[test]
+fn saved_calls_of_a_module_that_goes_are_checked_unless_it_is_a_rollback() {
+    let mut state = state(&[("a", "2.0.0", &descriptors(&["Do"], Type::String))]);
+    for is_stopped in [false, true] {
+        if is_stopped {
+            leave(&mut state, "a");
+        }
+        for (version, is_checked) in [("3.0.0", true), ("2.0.0", true), ("1.0.0", false)] {
+            let without = Node { version: version.to_owned(), ..node_record(9, BTreeMap::new()) };
+            let removed = removed_methods(&state, &node("b"), &without, &BTreeMap::new());
+            assert_eq!(RemovedMethod::of_call(&removed, "/a.S/Do").is_some(), is_checked, "{version}");
+            assert_eq!(RemovedMethod::of_call(&removed, "/a.Sibling/Do"), None);
+        }
+    }
+}
+
+#[test]
 fn registration_without_full_comparison_is_refused() {
     let one = descriptors(&["Do"], Type::String);
     let two = descriptors(&["Do"], Type::Bytes);

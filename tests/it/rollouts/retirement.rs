@@ -119,3 +119,12 @@ async fn reminder_of_a_removed_method_is_reported_and_fires_after_a_rollback() {
         cluster.wait_until("the status", is_reported).await;
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn unreachable_store_stops_the_removal_of_a_method_and_offers_no_override() {
+    let setup = nodes(1).set_on("n2", "store.url", "postgres://outpost@127.0.0.1:1/outpost");
+    let (mut cluster, shared) = start(setup, release(2, Method::Retired)).await;
+    *shared.release.lock().unwrap() = release(3, Method::Absent);
+    let refusal = refusal_of(&mut cluster, "n2").await;
+    assert!(refusal.contains("can't check that no saved call") && !refusal.contains("allow_incompatible"), "{refusal}");
+}

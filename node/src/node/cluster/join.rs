@@ -348,7 +348,13 @@ impl Applicant<'_> {
                 interfaces,
                 cfg!(debug_assertions),
             );
-            found.extend(self.stranded_calls(&state, registration).await);
+            let stranded = self.stranded_calls(&state, registration).await;
+            let is_checked = stranded.is_ok();
+            match stranded {
+                Ok(stranded) => found.extend(stranded),
+                Err(error) if current > 0 => return Err(error),
+                Err(_) => {}
+            }
             let overrides = &registration.record.overrides;
             let (allowed, refused): (Vec<_>, Vec<_>) =
                 found.into_iter().partition(|it| overrides.contains(&it.allowed_by));
@@ -356,7 +362,7 @@ impl Applicant<'_> {
                 return Err(incompatible(&refused));
             }
             // The log refuses index 0, and reports its current index.
-            let compared = if refused.is_empty() { state.index } else { 0 };
+            let compared = if refused.is_empty() && is_checked { state.index } else { 0 };
             let new = interfaces.iter().filter(|(digest, _)| !state.interfaces.contains_key(*digest));
             let brings = new.map(|(digest, interface)| (digest.clone(), interface.clone())).collect();
             let command = Command::Register(Registration { brings, compared, ..registration.clone() });
@@ -391,30 +397,45 @@ impl Applicant<'_> {
     }
 
     /// Returns the methods that this version removes while saved calls wait for them.
-    async fn stranded_calls(&self, state: &State, registration: &Registration) -> Vec<Incompatibility> {
-        let Some(database) = &self.database else { return Vec::new() };
-        let removed = removed_methods(state, &registration.node, &registration.record, &self.declaration.interfaces);
+    ///
+    /// # Errors
+    /// The store can't be asked. That has no override, since nobody knows what it would give up.
+    async fn stranded_calls(
+        &self,
+        state: &State,
+        registration: &Registration,
+    ) -> Result<Vec<Incompatibility>, StartError> {
         let mut found = Vec::new();
-        for RemovedMethod { module, path, is_in_use, allowed_by } in removed {
-            if is_in_use {
-                let problem = format!(
-                    "{module}: this version removes {path}, which still gets events; release it with \
-                     `option (outpost.v1.retired) = true;` first"
-                );
-                found.push(Incompatibility { problem, allowed_by });
-                continue;
-            }
-            let problem = match self.runtimes.workers.around(database.senders_of(&path)).await.as_deref() {
-                Ok([]) => continue,
-                Ok([(sender, count), ..]) => format!(
-                    "{module}: {count} saved calls of `{sender}` wait for {path}, which this version removes; wait until \
-                     `outpost topics` shows none"
-                ),
-                Err(error) => format!("{module}: can't check that no saved call waits for {path}: {error}"),
-            };
-            found.push(Incompatibility { problem, allowed_by });
+        let Some(database) = &self.database else { return Ok(found) };
+        let removed = removed_methods(state, &registration.node, &registration.record, &self.declaration.interfaces);
+        let Some(first) = removed.first() else { return Ok(found) };
+        for RemovedMethod { module, path, allowed_by, .. } in removed.iter().filter(|it| it.is_in_use) {
+            let problem = format!(
+                "{module}: this version removes {path}, which still gets events; release it with \
+                 `option (outpost.v1.retired) = true;` first"
+            );
+            found.push(Incompatibility { problem, allowed_by: allowed_by.clone() });
         }
-        found
+        let awaited = self.runtimes.workers.around(database.awaited_methods()).await.map_err(|error| {
+            StartError::Store(format!(
+                "can't check that no saved call waits for {}, which this version removes: {error}; start the node again \
+                 once the store is reachable",
+                first.path
+            ))
+        })?;
+        for (method, sender, count) in awaited {
+            let Some(RemovedMethod { module, allowed_by, .. }) = RemovedMethod::of_call(&removed, &method) else {
+                continue;
+            };
+            if found.iter().all(|it| it.allowed_by != *allowed_by) {
+                let problem = format!(
+                    "{module}: {count} saved calls of `{sender}` wait for {method}, which this version removes; wait until \
+                     `outpost topics` shows none"
+                );
+                found.push(Incompatibility { problem, allowed_by: allowed_by.clone() });
+            }
+        }
+        Ok(found)
     }
 
     /// Starts the tasks that renew the lease, and that end it in time.
