@@ -240,6 +240,9 @@ pub struct KnownInterface {
     /// The index of the entry with which the first of these nodes registered.
     pub since: u64,
     pub interface: Interface,
+    /// The digests of the interfaces that its module had at that time. A return to one of them may be a rollback.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub replaced: BTreeSet<String>,
 }
 
 /// A version of the spec.

@@ -66,9 +66,11 @@ impl Versions {
         let mut with = state.clone();
         with.nodes.insert(node.clone(), record.clone());
         for (digest, interface) in brings {
-            with.interfaces
-                .entry(digest.clone())
-                .or_insert_with(|| KnownInterface { since: u64::MAX, interface: interface.clone() });
+            with.interfaces.entry(digest.clone()).or_insert_with(|| KnownInterface {
+                since: u64::MAX,
+                interface: interface.clone(),
+                replaced: BTreeSet::new(),
+            });
         }
         for conflict in self.conflicts(&with, |_| true).into_iter().filter(|conflict| conflict.node == node) {
             found.push(Incompatibility {
@@ -108,6 +110,11 @@ impl Versions {
                         false => self.verdict(theirs, before, interface, own),
                     };
                     let Some(problem) = verdict else { continue };
+                    // If the numbers do not say which is newer, a return to a replaced interface is judged as its upgrade was.
+                    let may_be_rollback = !is_older(that, this) && before.replaced.contains(interface);
+                    if may_be_rollback && self.verdict(interface, own, theirs, before).is_none() {
+                        continue;
+                    }
                     let problem = format!("its version {this} does not fit with version {that} on {other}: {problem}");
                     conflicts.push(Conflict { node, module, problem, digests: [interface, theirs] });
                     reported.push(theirs);

@@ -133,7 +133,11 @@ impl State {
             self.interfaces_since = self.index;
         }
         for digest in unknown {
-            let known = KnownInterface { since: self.index, interface: brings[digest].clone() };
+            let mut replaced = BTreeSet::new();
+            for (module, _) in record.modules.iter().filter(|(_, own)| own.interface.as_ref() == Some(digest)) {
+                replaced.extend(self.nodes.values().filter_map(|known| known.modules.get(module)?.interface.clone()));
+            }
+            let known = KnownInterface { since: self.index, interface: brings[digest].clone(), replaced };
             self.interfaces.insert(digest.clone(), known);
             self.interfaces_since = self.index;
         }

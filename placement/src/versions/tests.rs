@@ -160,6 +160,23 @@ fn rollback_fits_where_the_upgrade_did() {
     assert!(matches!(&found[..], [(at, problem)] if at == "b" && problem.contains("a.S/More: the method is gone")));
 }
 
+/// INV-18.
+#[test]
+fn rollback_fits_without_a_new_version_number() {
+    let one = descriptors(&["Do"], Type::String);
+    let two = descriptors(&["Do", "More"], Type::String);
+    let mut state = state(&[("a", "1.0.0", &one), ("b", "1.0.0", &one)]);
+    for descriptors in [&two, &one, &two, &one] {
+        for name in ["a", "b"] {
+            let (record, brings) = record(99, "1.0.0", descriptors);
+            assert_eq!(Versions::default().incompatibilities(&state, &node(name), &record, &brings, false), []);
+            let compared = state.index;
+            register(&mut state, name, "1.0.0", descriptors, compared).unwrap();
+            assert_eq!(unfit(&state, &[]), []);
+        }
+    }
+}
+
 #[test]
 fn joining_node_is_compared_with_all_that_have_not_left() {
     let one = descriptors(&["Do"], Type::String);
