@@ -61,7 +61,7 @@ impl Override {
     pub fn of_trial(module: &ModuleName, own: &Node, owner: &Node) -> Self {
         let schemas = [own, owner].map(|node| format!("{:?}", node.modules.get(module).map(|it| &it.schema)));
         let mut rollout = vec![own.version.as_str(), owner.version.as_str(), &schemas[0], &schemas[1]];
-        // Copies of one release may have different build stamps, and must still share one value.
+        // One release may have several builds, such as one for each architecture, which must share one value.
         if own.version == owner.version {
             rollout.extend([own.build.as_str(), owner.build.as_str()]);
         }

@@ -1,5 +1,11 @@
 //! Runs work that waits for a disk, without holding up other tasks.
 
+use std::{
+    fs::File,
+    io::{self, Read},
+    sync::LazyLock,
+};
+
 use tokio::task::JoinError;
 
 /// Runs the work on a thread that may block.
@@ -24,18 +30,38 @@ pub(crate) async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send 
     Ok(done)
 }
 
-/// Returns the size and the time of this program's file, which change with each build. Returns an empty text if they say
-/// nothing: reproducible builds give all files a time around 1970.
+/// Returns a digest that is the same for all copies of this program's file, and differs for any other build. Returns an empty
+/// text if the file can't be read. The first call blocks.
 pub(crate) fn program_stamp() -> String {
-    /// The year 2001, in seconds since 1970.
-    const EARLIEST: u64 = 1_000_000_000;
-    if cfg!(outpost_simulation) {
-        return "simulated".to_owned();
+    static STAMP: LazyLock<String> =
+        LazyLock::new(|| std::env::current_exe().and_then(File::open).and_then(digest_of).unwrap_or_default());
+    if cfg!(outpost_simulation) { "simulated".to_owned() } else { STAMP.clone() }
+}
+
+fn digest_of(mut program: impl Read) -> io::Result<String> {
+    /// The type and the owner of the ELF note that holds the linker's digest of the whole program.
+    const BUILD_ID: &[u8] = b"\x03\0\0\0GNU\0";
+    let mut head = Vec::new();
+    program.by_ref().take(4096).read_to_end(&mut head)?;
+    let mut hasher = blake3::Hasher::new();
+    hasher.update(&head);
+    // A build id spares the start the time to read the whole file.
+    if !head.windows(BUILD_ID.len()).any(|bytes| bytes == BUILD_ID) {
+        hasher.update_reader(program)?;
     }
-    let stamp = || {
-        let file = std::env::current_exe().ok()?.metadata().ok()?;
-        let written = file.modified().ok()?.duration_since(std::time::UNIX_EPOCH).ok()?;
-        (written.as_secs() >= EARLIEST).then(|| format!("{}-{}", file.len(), written.as_millis()))
-    };
-    stamp().unwrap_or_default()
+    Ok(hasher.finalize().to_hex()[..16].to_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn stamp_depends_on_the_build_id_or_else_on_the_whole_file() {
+        let stamp = |head: &[u8], tail: &[u8]| digest_of(&*[head, &[0; 5000], tail].concat()).unwrap();
+        assert_eq!(stamp(b"", b"a"), stamp(b"", b"a"));
+        assert_ne!(stamp(b"", b"a"), stamp(b"", b"b"));
+        assert_ne!(stamp(b"\x03\0\0\0GNU\0a", b""), stamp(b"\x03\0\0\0GNU\0b", b""));
+        assert_eq!(stamp(b"\x03\0\0\0GNU\0a", b"a"), stamp(b"\x03\0\0\0GNU\0a", b"b"));
+    }
 }

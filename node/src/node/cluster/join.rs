@@ -110,11 +110,16 @@ impl Applicant<'_> {
     ) -> Result<Cluster, StartError> {
         let identity = self.in_data_dir(|dir| Identity::load(dir, clock::wall())).await?.map_err(cluster_error)?;
         let remembered = self.in_data_dir(|dir| dir.map(known_addresses::read).unwrap_or_default()).await?;
+        // The simulation's stamp needs no disk.
+        let build = match cfg!(outpost_simulation) {
+            true => disk::program_stamp(),
+            false => disk::blocking(disk::program_stamp).await.map_err(cluster_error)?,
+        };
         let listen = listener.local_addr().map_err(cluster_error)?;
         let address = self.advertised(listen).await?;
         let membership = self.start_gossip(&identity, listen, address, &remembered).await?;
         let me = Incarnation { node: self.settings.node.name.clone(), generation: identity.generation };
-        let registration = self.registration(&identity);
+        let registration = self.registration(&identity, build);
         let log = self.open_log(identity, &membership).await?;
         let offers = Arc::new(Offers::default());
         let (front, server) = self.serve_nodes(listener, &log, &offers);
@@ -292,7 +297,7 @@ impl Applicant<'_> {
     }
 
     /// Returns the parts of this node's registration that are the same in each attempt.
-    fn registration(&self, identity: &Identity) -> Registration {
+    fn registration(&self, identity: &Identity, build: String) -> Registration {
         let Settings { node, cluster, store, checkpoints, .. } = self.settings;
         let record = Record {
             generation: identity.generation,
@@ -316,7 +321,7 @@ impl Applicant<'_> {
             protocol: ProtocolLevel::CURRENT,
             keeps_checkpoints: node.data_dir.is_some() && checkpoints.url.is_empty() && store.url.expose().is_empty(),
             store: self.store.clone(),
-            build: disk::program_stamp(),
+            build,
             overrides: cluster.allow_incompatible.clone(),
             is_on_trial: false,
         };
