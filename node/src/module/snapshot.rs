@@ -286,6 +286,22 @@ impl<T> SerdeState<T> {
         }
         content
     }
+
+    /// Deletes the fields that only another version of the program knows.
+    ///
+    /// A field that a release removes is kept, so that a rollback finds its values. Inside a map, an option or an enum, that
+    /// makes each [`write`](Self::write) encode the state. Once you no longer need that rollback, release a version that calls
+    /// this while it serves. The factory is too early, since the state is restored after it has run.
+    ///
+    /// ```
+    /// # use std::collections::BTreeMap;
+    /// let carts = outpost::SerdeState::<BTreeMap<String, u32>>::default();
+    /// carts.forget_unknown_fields();
+    /// carts.write().insert("ada".into(), 1);
+    /// ```
+    pub fn forget_unknown_fields(&self) {
+        *self.unknown.lock() = None;
+    }
 }
 
 impl<T: Serialize> SerdeState<T> {
@@ -660,6 +676,8 @@ mod tests {
         carts.write().remove("bob");
         carts.write().insert("bob".to_owned(), Cart { items: 1 });
         assert_eq!(State::save(&carts).await.unwrap(), r#"{"ada":{"items":2,"coupon":5},"bob":{"items":1}}"#);
+        carts.forget_unknown_fields();
+        assert_eq!(State::save(&carts).await.unwrap(), r#"{"ada":{"items":2},"bob":{"items":1}}"#);
     }
 
     #[tokio::test]
