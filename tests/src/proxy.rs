@@ -52,6 +52,8 @@ enum Pace {
     AtOnce,
     /// Forwards one megabyte a second.
     Slowly,
+    /// Forwards everything after this delay.
+    Delayed(Duration),
     Never,
 }
 
@@ -87,6 +89,11 @@ impl Proxy {
     /// connection wait.
     pub async fn slow_answers(&self, bytes: usize) {
         self.held.wait(Pace::Slowly, bytes).await;
+    }
+
+    /// Delays what the node sends, so that each round trip takes at least `delay`.
+    pub fn delay_answers(&self, delay: Duration) {
+        self.held.pace.send_replace(Pace::Delayed(delay));
     }
 
     /// Forwards the waiting data, and all later data at once.
@@ -154,6 +161,11 @@ async fn pass_on(mut from: tcp::OwnedReadHalf, mut to: tcp::OwnedWriteHalf, held
         match now {
             Pace::AtOnce => {}
             Pace::Slowly => sleep(Duration::from_micros(waiting.len() as u64)).await,
+            Pace::Delayed(delay) => {
+                sleep(delay).await;
+                // The rest of the response has waited too. The next read reports an error again.
+                let _ = from.try_read_buf(&mut waiting);
+            }
             Pace::Never => continue,
         }
         if !loses() && to.write_all(&waiting).await.is_err() {

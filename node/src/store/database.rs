@@ -62,8 +62,12 @@ impl Database {
             }
             if is_down { Err(StoreError::Away("the test has taken it down".to_owned())) } else { request.await }
         };
-        let late = |_| Err(StoreError::Away(format!("no answer within {:?} (`store.timeout`)", self.timeout)));
-        timeout(self.timeout, disturbed).await.unwrap_or_else(late).inspect_err(|error| self.figures.count_error(error))
+        let result = if self.engine.has_own_timeouts() && delay < self.timeout {
+            disturbed.await
+        } else {
+            timeout(self.timeout, disturbed).await.unwrap_or_else(|_| Err(StoreError::timed_out(self.timeout)))
+        };
+        result.inspect_err(|error| self.figures.count_error(error))
     }
 
     pub(super) async fn query(&self, statement: &'static str, values: Vec<Value>) -> Result<Vec<Columns>, StoreError> {

@@ -1,6 +1,6 @@
 //! Defines [`Engine`]: the little that the store needs of a database.
 
-use std::{fmt, sync::Arc};
+use std::{fmt, sync::Arc, time::Duration};
 
 use outpost_proto::shard::Key;
 
@@ -24,6 +24,12 @@ pub(crate) enum StoreError {
     /// The shard's fence does not name this owner.
     #[error("another owner has raised the fence")]
     Fenced,
+}
+
+impl StoreError {
+    pub(super) fn timed_out(limit: Duration) -> Self {
+        Self::Away(format!("no answer within {limit:?} (`store.timeout`)"))
+    }
 }
 
 /// A parameter of a statement, or a column of its result. A result has texts as bytes.
@@ -105,6 +111,11 @@ pub(crate) struct Loaded {
 #[async_trait::async_trait]
 pub(crate) trait Engine: fmt::Debug + Send + Sync {
     fn dialect(&self) -> Dialect;
+
+    /// Returns whether the engine applies `store.timeout` itself, to each step of a request.
+    fn has_own_timeouts(&self) -> bool {
+        false
+    }
 
     /// Runs statements without parameters.
     async fn script(&self, statements: String) -> Result<(), StoreError>;

@@ -56,7 +56,10 @@ fn sqlite(_: Option<PathBuf>) -> Result<Location, String> {
 #[cfg(feature = "postgres")]
 fn postgres(settings: &Settings) -> Result<Location, String> {
     let server = super::postgres::Server::new(&settings.store)?;
-    Ok(Location { place: server.place(), engine: Arc::new(super::postgres::Postgres::new(server)) })
+    Ok(Location {
+        place: server.place(),
+        engine: Arc::new(super::postgres::Postgres::new(server, settings.store.timeout.get())),
+    })
 }
 
 #[cfg(not(feature = "postgres"))]

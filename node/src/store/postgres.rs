@@ -7,7 +7,7 @@ mod commit;
 mod server;
 mod session;
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use outpost_proto::shard::AsKey as _;
 use tokio_postgres::types::{ToSql, Type};
@@ -24,7 +24,6 @@ type Parameter<'a> = (&'a (dyn ToSql + Sync), Type);
 
 #[derive(Debug)]
 pub(super) struct Postgres {
-    server: Server,
     commits: Lane,
     loads: Lane,
     scripts: Lane,
@@ -32,13 +31,12 @@ pub(super) struct Postgres {
 }
 
 impl Postgres {
-    pub(super) fn new(server: Server) -> Self {
+    pub(super) fn new(server: Server, timeout: Duration) -> Self {
         Self {
-            server,
-            commits: Lane::default(),
-            loads: Lane::default(),
-            scripts: Lane::default(),
-            others: Lane::default(),
+            commits: Lane::new(server.clone(), timeout),
+            loads: Lane::new(server.clone(), timeout),
+            scripts: Lane::new(server.clone(), timeout),
+            others: Lane::new(server, timeout),
         }
     }
 }
@@ -73,26 +71,30 @@ impl Engine for Postgres {
         Dialect::Postgres
     }
 
+    fn has_own_timeouts(&self) -> bool {
+        true
+    }
+
     async fn script(&self, statements: String) -> Result<(), StoreError> {
-        let turn = self.scripts.turn(&self.server).await?;
-        let done = turn.client().batch_execute(&statements).await;
+        let turn = self.scripts.turn().await?;
+        let done = turn.response(turn.client().batch_execute(&statements)).await?;
         turn.end(done)
     }
 
     async fn query(&self, statement: &'static str, values: Vec<Value>) -> Result<Vec<Columns>, StoreError> {
-        let turn = self.others.turn(&self.server).await?;
-        let rows = turn.client().query_typed(statement, &parameters(&values)).await;
+        let turn = self.others.turn().await?;
+        let rows = turn.response(turn.client().query_typed(statement, &parameters(&values))).await?;
         turn.end(rows.and_then(|rows| rows.iter().map(columns).collect()))
     }
 
     async fn update(&self, statement: &'static str, values: Vec<Value>) -> Result<u64, StoreError> {
-        let turn = self.others.turn(&self.server).await?;
-        let changed = turn.client().execute_typed(statement, &parameters(&values)).await;
+        let turn = self.others.turn().await?;
+        let changed = turn.response(turn.client().execute_typed(statement, &parameters(&values))).await?;
         turn.end(changed)
     }
 
     async fn commit(&self, batch: Arc<Batch>) -> Result<Option<Committed>, StoreError> {
-        let turn = self.commits.turn(&self.server).await?;
+        let turn = self.commits.turn().await?;
         let client = turn.client();
         let committed = async {
             if turn.is_new() {
@@ -100,13 +102,13 @@ impl Engine for Postgres {
             }
             commit::run(client, &batch).await
         };
-        let committed = committed.await;
+        let committed = turn.response(committed).await?;
         turn.end(committed)
     }
 
     async fn load(&self, writer: String, lookups: Vec<Lookup>) -> Result<Loaded, StoreError> {
-        let turn = self.loads.turn(&self.server).await?;
-        let loaded = load(turn.client(), &writer, &lookups).await;
+        let turn = self.loads.turn().await?;
+        let loaded = turn.response(load(turn.client(), &writer, &lookups)).await?;
         turn.end(loaded)
     }
 }

@@ -1,17 +1,23 @@
 //! Keeps one connection to PostgreSQL, and judges the results of its statements.
+//!
+//! The wait for a turn, the handshake and the statement each have their own time limit. With one limit for all three, a slow
+//! server would never be reached: each timeout closes the connection, and the next request begins with a handshake again.
 
 use std::{
     future::poll_fn,
+    pin::pin,
     sync::{
         Arc,
         atomic::{AtomicBool, Ordering::SeqCst},
     },
+    time::Duration,
 };
 
 use outpost_proto::text::with_causes;
 use tokio::{
     runtime::Handle,
     sync::{Mutex, MutexGuard},
+    time::{Instant, timeout, timeout_at},
 };
 use tokio_postgres::{
     AsyncMessage, Client,
@@ -22,9 +28,29 @@ use tokio_util::task::AbortOnDropHandle;
 use super::server::Server;
 use crate::store::engine::StoreError;
 
+/// The time limit of a handshake, in multiples of `store.timeout`. With TLS and a password, it takes seven round trips.
+const HANDSHAKE_TIMEOUTS: u32 = 3;
+/// The longest wait for a turn on a lane that makes progress, in multiples of `store.timeout`.
+const QUEUE_TIMEOUTS: u32 = 12;
+
 /// A connection that is opened when it is needed, and that has one statement at a time.
+#[derive(Debug)]
+pub(super) struct Lane {
+    server: Server,
+    timeout: Duration,
+    connection: Mutex<Connection>,
+    /// The last time at which a handshake or a statement got its response.
+    last_progress: parking_lot::Mutex<Instant>,
+}
+
 #[derive(Debug, Default)]
-pub(super) struct Lane(Mutex<Option<Session>>);
+enum Connection {
+    #[default]
+    Closed,
+    /// The handshake outlives the request that began it, so that the next request can use the connection.
+    Opening(AbortOnDropHandle<Result<Session, StoreError>>),
+    Open(Session),
+}
 
 #[derive(Debug)]
 struct Session {
@@ -36,18 +62,65 @@ struct Session {
 
 /// The use of a lane. Dropping it closes the connection, since a statement goes on without its future.
 pub(super) struct Turn<'a> {
-    lane: MutexGuard<'a, Option<Session>>,
+    lane: &'a Lane,
+    connection: MutexGuard<'a, Connection>,
     session: Session,
     is_new: bool,
 }
 
 impl Lane {
-    pub(super) async fn turn(&self, server: &Server) -> Result<Turn<'_>, StoreError> {
-        let mut lane = self.0.lock().await;
-        match lane.take().filter(|session| !session.client.is_closed()) {
-            Some(session) => Ok(Turn { lane, session, is_new: false }),
-            None => Ok(Turn { lane, session: Session::open(server).await?, is_new: true }),
+    pub(super) fn new(server: Server, timeout: Duration) -> Self {
+        Self { server, timeout, connection: Mutex::default(), last_progress: Instant::now().into() }
+    }
+
+    /// Waits for the earlier requests and for a connection, until the lane has made no progress for `store.timeout`.
+    pub(super) async fn turn(&self) -> Result<Turn<'_>, StoreError> {
+        let limit = Instant::now() + self.timeout * QUEUE_TIMEOUTS;
+        let mut deadline = Instant::now() + self.timeout;
+        let mut turn = pin!(self.connected());
+        loop {
+            if let Ok(turn) = timeout_at(deadline, &mut turn).await {
+                return turn;
+            }
+            let extended = limit.min(*self.last_progress.lock() + self.timeout);
+            if extended <= deadline {
+                return Err(StoreError::timed_out(self.timeout));
+            }
+            deadline = extended;
         }
+    }
+
+    async fn connected(&self) -> Result<Turn<'_>, StoreError> {
+        let mut connection = self.connection.lock().await;
+        // The result of a handshake that nobody waited for may be out of date.
+        let mut is_stale = matches!(&*connection, Connection::Opening(handshake) if handshake.is_finished());
+        loop {
+            if let Connection::Opening(handshake) = &mut *connection {
+                let opened = handshake.await.unwrap_or_else(|error| Err(StoreError::Away(error.to_string())));
+                *connection = Connection::Closed;
+                if !is_stale || opened.as_ref().is_ok_and(|session| !session.client.is_closed()) {
+                    let session = opened?;
+                    *self.last_progress.lock() = Instant::now();
+                    return Ok(Turn { lane: self, connection, session, is_new: true });
+                }
+            }
+            if let Connection::Open(session) = std::mem::take(&mut *connection)
+                && !session.client.is_closed()
+            {
+                return Ok(Turn { lane: self, connection, session, is_new: false });
+            }
+            *connection = Connection::Opening(self.begin_handshake());
+            is_stale = false;
+        }
+    }
+
+    fn begin_handshake(&self) -> AbortOnDropHandle<Result<Session, StoreError>> {
+        let server = self.server.clone();
+        let limit = self.timeout;
+        AbortOnDropHandle::new(Handle::current().spawn(async move {
+            let opened = timeout(limit * HANDSHAKE_TIMEOUTS, Session::open(&server)).await;
+            opened.unwrap_or_else(|_| Err(StoreError::timed_out(limit)))
+        }))
     }
 }
 
@@ -79,6 +152,11 @@ impl Turn<'_> {
         self.is_new
     }
 
+    /// Waits for the response to a statement, for up to `store.timeout`.
+    pub(super) async fn response<T>(&self, statement: impl Future<Output = T>) -> Result<T, StoreError> {
+        timeout(self.lane.timeout, statement).await.map_err(|_| StoreError::timed_out(self.lane.timeout))
+    }
+
     /// Judges the result of the turn. The connection stays only if the server has given a clear answer.
     pub(super) fn end<T>(mut self, result: Result<T, tokio_postgres::Error>) -> Result<T, StoreError> {
         if self.session.is_unreplicated.load(SeqCst) {
@@ -93,7 +171,8 @@ impl Turn<'_> {
             None => StoreError::Away(with_causes(&error)),
         });
         if !matches!(result, Err(StoreError::Away(_))) {
-            *self.lane = Some(self.session);
+            *self.lane.last_progress.lock() = Instant::now();
+            *self.connection = Connection::Open(self.session);
         }
         result
     }

@@ -1,6 +1,6 @@
 //! The ways to a PostgreSQL server: TLS, a password, a pooler, and standbys.
 
-use outpost_tests::authority::Authority;
+use outpost_tests::{authority::Authority, proxy::Proxy};
 
 use super::*;
 
@@ -46,6 +46,26 @@ async fn node_checks_the_certificate_and_waits_for_the_right_password() {
     many_changes(&cluster.handle("n1")).await;
     let sessions = server.sql("SELECT pid FROM pg_stat_activity JOIN pg_stat_ssl USING (pid) WHERE ssl").await;
     assert!((2..=4).contains(&sessions.len()), "{sessions:?}");
+}
+
+/// One statement fits into `store.timeout`. A handshake and a statement do not, and neither do several statements in a row.
+#[tokio::test]
+async fn shards_start_on_a_distant_server() {
+    let Some(server) = Postgres::start().await else { return };
+    let proxy = Proxy::before(([127, 0, 0, 1], server.port).into()).await;
+    proxy.delay_answers(Duration::from_millis(120));
+    let setup = nodes(1).set("store.url", &Postgres::url_at(proxy.address.port())).set("store.timeout", "300ms");
+    let (cluster, counters, _) = start(setup, PLAIN, DURABLE).await;
+    assert_eq!(eventually(&counters, add("ada", 0)).await, 0);
+    until("concurrent queries to succeed", async || {
+        let request = EntitiesRequest { module: "counter".to_owned(), ..EntitiesRequest::default() };
+        let queries = (0..6).map(async |_| cluster.any_admin().entities(request.clone()).await);
+        for response in join_all(queries).await {
+            response.map_err(|status| status.to_string())?;
+        }
+        Ok(())
+    })
+    .await;
 }
 
 #[tokio::test]
