@@ -1,6 +1,8 @@
-//! A factory that hangs on one node takes no shard down for long.
+//! A factory that hangs on one node takes no shard or module down for long.
 
-use outpost::{BoxError, Entities};
+use std::sync::atomic::AtomicUsize;
+
+use outpost::{BoxError, Entities, testing::Nothing};
 use outpost_tests::keyed::v1::counter_server::CounterServer;
 
 use super::*;
@@ -44,4 +46,37 @@ async fn stopping_node_hands_its_shards_to_the_node_that_starts_them() {
     for key in 0..20 {
         assert_eq!(value(&counters, &key.to_string()).await, 1);
     }
+}
+
+/// Crashes the owner of an unsharded module, and waits until another node serves it. `delay` returns how long each later
+/// run of the factory takes, by its number. Returns the number of these runs.
+async fn fail_over(delay: fn(usize) -> Duration) -> usize {
+    let runs = Arc::new(AtomicUsize::new(0));
+    let shared = Arc::clone(&runs);
+    let (crashed, has_crashed) = watch::channel(false);
+    let factory = move || {
+        let delay = if *has_crashed.borrow() { delay(shared.fetch_add(1, SeqCst)) } else { Duration::ZERO };
+        async move {
+            tokio::time::sleep(delay).await;
+            Ok::<_, BoxError>(Nothing)
+        }
+    };
+    let setup = nodes(5).voters(1).set("cluster.lease", "2s");
+    let mut cluster = setup.start(move || app(Module::new("model", factory.clone()).stateless())).await;
+    cluster.move_module("model", "n2").await;
+    crashed.send_replace(true);
+    cluster.kill("n2");
+    at_rest(&cluster, "model", |it| it.state == "serving" && it.hosts[0].node != "n2").await;
+    runs.load(SeqCst)
+}
+
+#[tokio::test]
+async fn unsharded_module_leaves_the_node_where_its_start_hangs() {
+    assert_eq!(fail_over(|run| Duration::from_secs(if run == 0 { 3600 } else { 0 })).await, 2);
+}
+
+#[tokio::test]
+#[ignore = "slow"]
+async fn slow_factory_is_interrupted_on_two_nodes_at_most() {
+    assert_eq!(fail_over(|_| Duration::from_secs(5)).await, 3);
 }

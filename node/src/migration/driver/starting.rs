@@ -6,17 +6,25 @@ use std::{pin::pin, sync::Arc};
 
 use futures_util::FutureExt as _;
 use outpost_placement::{
-    Hosting, State,
+    Hosting, Limits, State, StateClass, Versions,
     migration::{InstanceId, MoveEvent},
+    scheduler,
 };
-use outpost_proto::id::{Incarnation, ModuleName};
+use outpost_proto::id::{Incarnation, ModuleName, Timestamp};
 use tokio::{
     sync::oneshot,
     time::{Instant, timeout},
 };
 
 use super::{Driver, FactoryCall, FactoryRun, JobResult};
-use crate::module::{BuiltService, StartError, start};
+use crate::{
+    consensus::view::{self, LeaseView},
+    membership::{Member, Members},
+    module::{BuiltService, StartError, start},
+};
+
+/// Once a factory has failed or been overdue on this many nodes, it is probably slow everywhere, and is not interrupted.
+const MAX_OVERDUE_NODES: usize = 2;
 
 type Built = Result<(FactoryRun, Vec<BuiltService>), StartError>;
 
@@ -42,8 +50,7 @@ impl Driver {
 
     pub(super) fn begin(&mut self, module: ModuleName, id: InstanceId) {
         let built = self.run_factory(self.prepare(&module));
-        // The factory of a whole module may never have run here, so nothing says how long it should take.
-        let built = if module.is_shard() { self.watch_shard(&module, built).boxed() } else { built.boxed() };
+        let built = self.watch(&module, built).boxed();
         let start = self.jobs.spawn(built.map(move |built| JobResult::Started { module, id, built }).boxed());
         self.doing.entry(id).or_default().push(start);
     }
@@ -78,33 +85,72 @@ impl Driver {
         });
     }
 
-    /// Reports the start of a shard when it is overdue. Fails it at that point if callers wait for the shard and another
-    /// node has shown that it can start the module.
-    fn watch_shard<F: Future<Output = Built>>(
-        &self,
-        shard: &ModuleName,
-        built: F,
-    ) -> impl Future<Output = Built> + use<F> {
-        let supervisor = self.modules.get(shard).map(|runnable| Arc::clone(&runnable.supervisor));
+    /// Fails a start that is overdue, if callers wait for it and another node may do better.
+    fn watch<F: Future<Output = Built>>(&self, name: &ModuleName, built: F) -> impl Future<Output = Built> + use<F> {
+        let supervisor = self.modules.get(name).map(|runnable| Arc::clone(&runnable.supervisor));
         let state = self.state.clone();
+        let members = self.members.clone();
+        let clock = self.deps.log.clock().clone();
         let me = self.deps.me.clone();
-        let shard = shard.clone();
+        let name = name.clone();
         async move {
             let Some(supervisor) = supervisor else { return built.await };
             let mut built = pin!(built);
-            let patience = supervisor.starts().patience();
-            if let Ok(built) = timeout(patience, &mut built).await {
+            let starts = supervisor.starts();
+            if let Ok(built) = timeout(starts.patience(), &mut built).await {
                 return built;
             }
-            let reason = supervisor.factory_is_overdue(patience);
-            if is_better_off_elsewhere(&state.borrow(), &me, &shard) {
-                let error =
-                    format!("{reason}, while other nodes serve the module; see what the factory waits for here");
-                return Err(StartError::Factory { module: shard, error });
+            let state = Arc::clone(&state.borrow());
+            let members = Arc::clone(&members.borrow());
+            let gives_up = if name.is_shard() {
+                is_better_off_elsewhere(&state, &me, &name)
+            } else {
+                starts.failure.is_none() && has_untried_successor(&state, &members, &me, &name, clock.now())
+            };
+            // A whole module may just be slow to start, and a report would abort a move to this node.
+            if gives_up || name.is_shard() {
+                let reason = supervisor.factory_is_overdue(starts.patience());
+                if gives_up {
+                    let error = format!("{reason}, so another node takes over; see what the factory waits for here");
+                    return Err(StartError::Factory { module: name, error });
+                }
             }
             built.await
         }
     }
+}
+
+/// Returns whether this node takes over an unsharded module, and the next choice is a node where its factory has not failed.
+///
+/// No node serves the module, so nothing shows whether its factory hangs or is slow. Trying another node finds that out.
+fn has_untried_successor(
+    state: &State,
+    members: &Members,
+    me: &Incarnation,
+    module: &ModuleName,
+    now: Timestamp,
+) -> bool {
+    let Some(assignment) = state.assignments.get(module) else { return false };
+    let Some(own) = state.nodes.get(&me.node) else { return false };
+    let is_awaited =
+        matches!(&assignment.hosting, Hosting::Exclusive { owner, active: false, from: None, .. } if owner == me);
+    let is_first_start = assignment.epoch.0 <= 1;
+    // Another node would not find a checkpoint on this node's disk.
+    let is_checkpointed = own.modules.get(module).is_some_and(|declared| declared.state == StateClass::Checkpointed);
+    if !is_awaited || is_first_start || (is_checkpointed && own.keeps_checkpoints) {
+        return false;
+    }
+    if members.values().filter(|member| member.alive && cannot_start(member, module)).count() >= MAX_OVERDUE_NODES {
+        return false;
+    }
+    let limits = Limits { max_rebalancing: 0, max_moves: 0 };
+    let facts = view::facts(state, state.spec().1, members, &LeaseView::default(), &Versions::default(), now, limits);
+    let successor = scheduler::successors(facts, me, module).remove(module);
+    successor.and_then(|it| members.get(&it.node)).is_some_and(|member| !cannot_start(member, module))
+}
+
+fn cannot_start(member: &Member, module: &ModuleName) -> bool {
+    member.troubles.get(module).is_some_and(|trouble| trouble.cannot_start)
 }
 
 /// Returns whether this node owns a shard, while another node serves a shard of the same module.
