@@ -46,6 +46,9 @@ pub(crate) struct Member {
     pub(crate) address: SocketAddr,
     /// Whether the failure detector considers the node alive.
     pub(crate) alive: bool,
+    /// Whether this node learned of the process only a few gossip rounds ago. The failure detector needs several heartbeats, so
+    /// a new process may be running although it is not `alive`.
+    pub(crate) is_new: bool,
     pub(crate) lifecycle: Lifecycle,
     /// Whether the node's process was told to end.
     pub(crate) ends: bool,
@@ -88,6 +91,7 @@ impl Member {
             generation,
             address,
             alive: false,
+            is_new: false,
             lifecycle: Lifecycle::default(),
             ends: false,
             ingress: String::new(),

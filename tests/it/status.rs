@@ -135,6 +135,48 @@ async fn node_without_a_lease_is_a_problem() {
     no_problem(&cluster).await;
 }
 
+/// The leader is asked, since it alone knows that the dead node's lease has not expired yet.
+#[tokio::test]
+async fn dead_node_is_one_line_for_modules_of_all_kinds() {
+    let program = || {
+        let site = Module::new("site", || async { Ok::<_, BoxError>(Nothing) }).stateless().on_every_node();
+        idle().add(site).add(counters(&Arc::default()))
+    };
+    let mut cluster = nodes(3).voters(1).set("cluster.lease", "60s").start(program).await;
+    cluster.move_module("counter", "n2").await;
+    cluster.move_module("idle", "n2").await;
+    no_problem(&cluster).await;
+    cluster.kill("n2");
+    only_problem(&cluster, "n1", "counter/0-5, idle, site: n2 does not respond").await;
+}
+
+#[tokio::test]
+async fn restarted_node_blames_no_peer() {
+    let setup = nodes(3).set("cluster.gossip_interval", "500ms");
+    let mut cluster = setup.start(|| App::new("shop", "1").add(counters(&Arc::default()))).await;
+    cluster.move_module("counter", "n2").await;
+    cluster.stop("n3").await;
+    cluster.restart("n3").await;
+    let has_found_all = |view: &Cluster| {
+        assert!(view.problems.iter().all(|it| it.starts_with("n3 has just started")), "{:#?}", view.problems);
+        if view.nodes.iter().all(|node| node.state == "ready") { Ok(()) } else { Err(format!("{:?}", view.nodes)) }
+    };
+    cluster.wait_until_at("n3", "all nodes", has_found_all).await;
+}
+
+#[tokio::test]
+async fn dead_leader_is_not_said_to_lead() {
+    let setup = nodes(3).set("cluster.gossip_interval", "50ms").set("cluster.gossip_phi", "4");
+    let mut cluster = setup.set("cluster.lease", "16s").start(|| App::new("shop", "1")).await;
+    let leader = cluster.view_at("n1").await.leader;
+    cluster.kill(&leader);
+    let has_new_leader = |view: &Cluster| {
+        assert!(view.problems.iter().all(|it| !it.contains("in term")), "{:#?}", view.problems);
+        if view.leader.is_empty() || view.leader == leader { Err(view.leader.clone()) } else { Ok(()) }
+    };
+    cluster.wait_until("a new leader", has_new_leader).await;
+}
+
 #[tokio::test]
 async fn broken_link_between_healthy_nodes_is_a_problem() {
     let setup = nodes(3).voters(1).set("cluster.call_wait", "500ms");

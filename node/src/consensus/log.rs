@@ -311,6 +311,11 @@ impl Log {
         self.inner.shared.status()
     }
 
+    /// Returns what keeps this node from having a leader, if that is more than an election in progress.
+    pub(crate) fn obstacle(&self) -> Option<String> {
+        self.inner.shared.obstacle()
+    }
+
     /// Proposes a change to the leader, wherever that is. Returns the outcome once this node's own [`Log::state`] has the
     /// change. Tries for `timing.propose`.
     ///

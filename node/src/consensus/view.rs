@@ -28,6 +28,28 @@ pub(crate) struct LeaseView {
     pub(crate) applied_by_leased: u64,
 }
 
+impl LeaseView {
+    /// Returns the view from which `me` explains the cluster to operators: gossip decides which nodes run.
+    ///
+    /// The leader plans as if a crashed node ran until its lease expires, and would name no reason for failing calls meanwhile.
+    /// A process that gossip has had no time to judge is presumed to run.
+    pub(crate) fn for_operators(mut self, state: &State, members: &Members, me: &NodeId) -> Self {
+        let has_just_started = members.get(me).is_none_or(|own| own.is_new);
+        for process in state.incarnations() {
+            let runs = match members.get(&process.node) {
+                Some(member) if member.generation == process.generation => member.alive || member.is_new,
+                _ => has_just_started || self.renewing.contains(&process),
+            };
+            if runs {
+                self.renewing.insert(process);
+            } else {
+                self.renewing.remove(&process);
+            }
+        }
+        self
+    }
+}
+
 /// Returns the owner of each exclusive module, and the source of each handover.
 pub(crate) fn owners(state: &State) -> BTreeSet<Incarnation> {
     let owners = state.assignments.values().flat_map(|assignment| match &assignment.hosting {

@@ -52,6 +52,8 @@ use crate::{
 
 /// The time for which a dead node is remembered. If it were longer, dead nodes would fill the datagrams of large clusters.
 const GRACE: Duration = Duration::from_secs(15 * 60);
+/// The gossip rounds for which a process counts as new.
+const NEW_ROUNDS: u32 = 6;
 /// The most intervals that the failure detector considers.
 const WINDOW: usize = 200;
 /// The gossip rounds between two reports of the load, which changes all the time.
@@ -229,6 +231,7 @@ impl Membership {
             copied: copied_tx,
             known: BTreeMap::new(),
             rivals: BTreeMap::new(),
+            first_seen: BTreeMap::new(),
             patience: interval.mul_f64(phi) * 2,
             complaints: Complaints::default(),
             strangers: BTreeSet::new(),
@@ -544,6 +547,8 @@ struct Run {
     copied: watch::Sender<Option<SocketAddr>>,
     /// The processes that chitchat knows. Each is decoded only when it has changed.
     known: BTreeMap<ChitchatId, KnownProcess>,
+    /// The time at which each of these was first seen.
+    first_seen: BTreeMap<ChitchatId, Instant>,
     /// The other processes of this node's name, with the time at which each was first noticed.
     rivals: BTreeMap<core::Process, Rival>,
     /// The time after which a rival is logged. A restarted node sees its own former process for a while.
@@ -637,10 +642,16 @@ impl Run {
             .await;
         let cluster = self.own.borrow().cluster.clone();
         self.judge_rivals(now, &own, &alive, &cluster);
+        self.first_seen.retain(|id, _| self.known.contains_key(id));
         for (id, known) in &mut self.known {
             let is_alive = alive.contains_key(id);
-            if let Some((_, member)) = known.member.as_mut().filter(|(_, it)| it.alive != is_alive) {
-                Arc::make_mut(member).alive = is_alive;
+            let is_new = now - *self.first_seen.entry(id.clone()).or_insert(now) < self.interval * NEW_ROUNDS;
+            if let Some((_, member)) = &mut known.member
+                && (member.alive != is_alive || member.is_new != is_new)
+            {
+                let member = Arc::make_mut(member);
+                member.alive = is_alive;
+                member.is_new = is_new;
             }
         }
         let all = self.known.iter().filter_map(|(id, known)| {

@@ -92,7 +92,8 @@ impl Operators {
     /// Runs `look` on the facts that the scheduler plans with. `spec` may differ from the one in force.
     fn with_facts<T>(&self, state: &State, spec: &Spec, look: impl FnOnce(&scheduler::Facts<'_>) -> T) -> T {
         let members = Arc::clone(&self.view.members.borrow());
-        let heard = LeaseView { applied_by_all: state.index, ..self.view.heard(state) };
+        let heard = self.view.heard(state).for_operators(state, &members, &self.view.me);
+        let heard = LeaseView { applied_by_all: state.index, ..heard };
         look(&view::facts(state, spec, &members, &heard, &self.view.versions, self.now(), self.view.limits))
     }
 

@@ -157,11 +157,8 @@ impl Step<'_, '_> {
             return true;
         }
         let silent: Vec<&Incarnation> = [owner, &from.who].into_iter().filter(|who| !facts.runs(who)).collect();
-        if silent.iter().any(|who| !facts.has_ended(who)) {
-            let silent: Vec<String> = silent.iter().map(ToString::to_string).collect();
-            let text =
-                "it was on its way, and nobody else gets it before the leases have ended of those that don't answer";
-            self.unplaced(vec![format!("{text}: {}", silent.join(", "))]);
+        if let Some(awaited) = silent.iter().find(|who| !facts.has_ended(who)) {
+            self.unplaced(vec![self.awaited_lease(awaited)]);
             return true;
         }
         // If both nodes are gone, the module is taken over, as from any owner.
@@ -224,13 +221,19 @@ impl Step<'_, '_> {
         {
             self.abort(moving);
         }
-        let generation = self.survey.facts.nodes.get(&owner.node).map(|node| node.generation);
-        let why = if generation == Some(owner.generation) { "does not answer" } else { "has started again" };
-        let mut reasons =
-            vec![format!("{} {why}; nobody else gets it before the lease of {owner} has ended", owner.node)];
+        let mut reasons = vec![self.awaited_lease(owner)];
         // Only the leader sees a lease end, and an operator may ask any node.
         reasons.extend(self.awaited_keeper());
         self.unplaced(reasons);
+    }
+
+    /// Describes a host that may still serve. The text is the same for all of its modules, so `status` shows it once.
+    fn awaited_lease(&self, host: &Incarnation) -> String {
+        if self.survey.facts.incarnation(&host.node).as_ref() == Some(host) {
+            format!("{} does not respond, and failover waits until its lease expires; check that node", host.node)
+        } else {
+            format!("{} has started again; nobody else gets it before the lease of {host} has ended", host.node)
+        }
     }
 
     /// Gives a move up, and says why.
@@ -408,6 +411,17 @@ impl Step<'_, '_> {
     }
 
     fn tell_shortage(&mut self, count: Count, wanted: &BTreeSet<NodeId>) {
+        let mut silent = wanted.iter().filter(|node| self.survey.may_come_back(self.module, node));
+        // Whatever else is missing shows once this host has returned, or has been replaced.
+        if let Some(host) = silent.next().and_then(|node| self.survey.facts.incarnation(node)) {
+            let reasons = vec![self.awaited_lease(&host)];
+            let has_other_host = wanted.iter().any(|node| self.objection(node).is_none());
+            return if count == Count::Every && has_other_host {
+                self.misplaced(reasons)
+            } else {
+                self.unplaced(reasons)
+            };
+        }
         let unwell: Vec<String> = wanted
             .iter()
             .filter_map(|node| self.objection(node).map(|objection| format!("{node}: {objection}")))

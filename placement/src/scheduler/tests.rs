@@ -66,7 +66,7 @@ fn silent_node_keeps_its_module_until_its_lease_ends() {
     assert_eq!(world.changes(), [""; 0]);
     assert_eq!(
         world.unplaced("cart"),
-        ["node-1 does not answer; nobody else gets it before the lease of node-1#1 has ended"]
+        ["node-1 does not respond, and failover waits until its lease expires; check that node"]
     );
     world.end("node-1");
     assert_eq!(world.changes(), ["cart: assign to node-2#1"]);
@@ -543,7 +543,10 @@ fn silent_replica_is_replaced_after_its_lease_ends() {
     world.join("node-3", &[]);
     world.stand("node-1", Standing::Silent);
     assert_eq!(world.changes(), [""; 0]);
-    assert_eq!(world.unplaced("cart")[..2], ["1 of 2 hosts", "node-1: it does not answer"]);
+    assert_eq!(
+        world.unplaced("cart"),
+        ["node-1 does not respond, and failover waits until its lease expires; check that node"]
+    );
     world.end("node-1");
     assert_eq!(world.changes(), ["cart: replicate on node-2, node-3"]);
     assert_eq!(world.plan().changes[0].reason, "node-3 in place of node-1");

@@ -81,6 +81,15 @@ impl Leadership {
         })
     }
 
+    /// Describes a cluster that has a majority of its voters, and no leader that responds.
+    pub(crate) fn pending_election(&self) -> String {
+        let state = match &self.leader {
+            Some((_, node)) => format!("the last leader, {node}, does not respond"),
+            None => "an election is in progress".to_owned(),
+        };
+        format!("{state}; if this lasts, check for CPU starvation, and the network and disks of the voters")
+    }
+
     pub(crate) fn to_wire(&self, peers: &Peers) -> wire::Leader {
         let voters = self.voters.iter();
         let voters = voters.map(|(raft_id, node)| wire::Voter { node: node.to_string(), raft_id: *raft_id }).collect();

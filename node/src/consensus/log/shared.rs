@@ -136,30 +136,37 @@ impl SharedState {
         Ok(())
     }
 
-    pub(super) fn status(&self) -> String {
+    pub(super) fn obstacle(&self) -> Option<String> {
         if let Some(reason) = &*self.ended.borrow() {
-            return format!("the placement log has ended: {reason}");
+            return Some(format!("the placement log has ended: {reason}"));
         }
         if let Some(difference) = self.datagrams.as_ref().and_then(|datagrams| datagrams.clock_difference())
             && self.leadership.borrow().leader.is_none()
         {
-            return difference.to_string();
+            return Some(difference.to_string());
         }
         let leadership = self.leadership.borrow().clone();
         if let Some(missing) = leadership.missing_majority(&self.peers.members()).filter(|_| !leadership.is_me) {
-            return missing;
+            return Some(missing);
         }
         if self.cluster.borrow().is_empty() || self.states.borrow().cluster.is_empty() {
-            return self.search.borrow().clone();
+            return Some(self.search.borrow().clone());
         }
         let missing = leadership.missing_voters(&self.peers.members()).join(", ");
         if leadership.leader.is_none() && !missing.is_empty() {
-            return format!(
+            return Some(format!(
                 "no leader is elected; missing: {missing}. If that lasts, start these nodes with their data directories: \
                  after a stop of one node at a time, the last one has the only vote"
-            );
+            ));
         }
-        let Leadership { leader, role, voters, term, .. } = leadership;
+        None
+    }
+
+    pub(super) fn status(&self) -> String {
+        if let Some(obstacle) = self.obstacle() {
+            return obstacle;
+        }
+        let Leadership { leader, role, voters, term, .. } = self.leadership.borrow().clone();
         let role = match role {
             Role::Leader => "leads",
             Role::Voter => "votes",

@@ -23,13 +23,16 @@ const MAX_NAMES: usize = 12;
 /// The most reasons of the scheduler in one line. `outpost why` has all of them.
 const MAX_REASONS: usize = 4;
 
-/// Returns one line for each cause, root causes first.
-pub(super) fn lines(state: &State, members: &Members, modules: &[ClusterModule]) -> Vec<String> {
+/// Returns one line for each cause, root causes first. The caller reports a cluster that `lacks_majority`.
+pub(super) fn lines(state: &State, members: &Members, modules: &[ClusterModule], lacks_majority: bool) -> Vec<String> {
     let mut causes = Causes::default();
     let mut store_problems = Vec::new();
     for (node, member) in members.iter().filter(|(_, member)| member.alive) {
         let Some(record) = record(state, node, member) else { continue };
-        causes.add_lease(state, node, member.lease);
+        // Without a majority, nobody renews leases.
+        if !lacks_majority {
+            causes.add_lease(state, node, member.lease);
+        }
         if let Some(problem) = state.store_problem(record) {
             let text = separate_files(state, record).unwrap_or_else(|| format!("durable modules can't run: {problem}"));
             for (module, _) in record.modules.iter().filter(|(_, declared)| declared.uses_store) {
@@ -48,7 +51,6 @@ pub(super) fn lines(state: &State, members: &Members, modules: &[ClusterModule])
             causes.add_external(module, members);
         }
         causes.add_placement(module, &store_problems);
-        causes.add_dead_owners(module, members);
     }
     causes.add_unreached(members, modules);
     causes.found.iter().map(Cause::line).collect()
@@ -241,21 +243,6 @@ impl<'a> Causes<'a> {
         }
     }
 
-    /// Adds the shards whose owner is dead, unless the scheduler has given a reason for them.
-    fn add_dead_owners(&mut self, module: &'a ClusterModule, members: &Members) {
-        for shard in module.shards.iter().filter(|shard| shard.problems.is_empty()) {
-            for host in &shard.hosts {
-                if members.iter().any(|(node, member)| node.as_str() == host.node && !member.alive) {
-                    let text = format!(
-                        "{} does not respond, so its shards are unavailable until they fail over; check that node",
-                        host.node
-                    );
-                    self.add(Some(&module.name), None, Identity::text(&text), &text);
-                }
-            }
-        }
-    }
-
     /// Adds the reasons why a module or its shards are not where they belong.
     fn add_placement(&mut self, module: &'a ClusterModule, store_problems: &[String]) {
         let has_failed = self.positions.contains_key(&Identity::kind(&module.name, Symptom::FAILED));
@@ -277,8 +264,6 @@ impl<'a> Causes<'a> {
 mod tests {
     use std::sync::Arc;
 
-    use outpost_proto::admin::v1::ModuleHost;
-
     use super::*;
     use crate::membership::Trouble;
 
@@ -291,7 +276,7 @@ mod tests {
             let trouble: &mut Trouble = member.troubles.entry(ModuleName::parse(module).unwrap()).or_default();
             trouble.symptoms.push(Symptom::new(kind, (*text).to_owned()));
         }
-        lines(&State::default(), &members, &[])
+        lines(&State::default(), &members, &[], false)
     }
 
     #[test]
@@ -312,19 +297,6 @@ mod tests {
     }
 
     #[test]
-    fn dead_owner_is_a_problem_even_if_the_scheduler_names_none() {
-        let dead = Member { alive: false, ..Member::new(1, "127.0.0.1:1".parse().unwrap()) };
-        let members = Members::from([(NodeId::parse("b").unwrap(), Arc::new(dead))]);
-        let hosts = vec![ModuleHost { node: "b".to_owned(), ..ModuleHost::default() }];
-        let shards = vec![ClusterModule { hosts, ..ClusterModule::default() }; 2];
-        let cart = ClusterModule { name: "cart".to_owned(), shards, ..ClusterModule::default() };
-        assert_eq!(
-            lines(&State::default(), &members, &[cart]),
-            ["cart: b does not respond, so its shards are unavailable until they fail over; check that node"]
-        );
-    }
-
-    #[test]
     fn modules_that_are_unplaced_for_the_same_reasons_share_a_line() {
         let unplaced = |name: &str| ClusterModule {
             name: name.to_owned(),
@@ -333,7 +305,7 @@ mod tests {
         };
         let cart = ClusterModule { shards: ["cart/0", "cart/1", "cart/2"].map(unplaced).into(), ..unplaced("cart") };
         assert_eq!(
-            lines(&State::default(), &Members::new(), &[cart, unplaced("orders")]),
+            lines(&State::default(), &Members::new(), &[cart, unplaced("orders")], false),
             ["cart/0-2, orders: a: it is cordoned; b: it is draining; see `outpost why MODULE`"]
         );
     }

@@ -27,7 +27,7 @@ const EVENTS: usize = 20;
 pub(crate) fn cluster(view: &View, state: &State, members: &Members, leadership: &Leadership) -> proto::Cluster {
     let (placement, spec) = state.spec();
     let now = view.log.clock().now();
-    let heard = view.heard(state);
+    let heard = view.heard(state).for_operators(state, members, &view.me);
     let facts = view::facts(state, spec, members, &heard, &view.versions, now, view.limits);
     let plan = scheduler::plan(&facts);
     let modules = Modules::new(state, members, leadership, plan, now).describe_all();
@@ -68,8 +68,9 @@ pub(crate) fn cluster(view: &View, state: &State, members: &Members, leadership:
         )
     });
     let mut faults = Vec::new();
-    if leader.is_none() || (!leadership.is_me && leadership.missing_majority(members).is_some()) {
-        faults.push(format!("nobody leads the placement log, so nothing can be changed: {}", view.log.status()));
+    let lacks_majority = !leadership.is_me && leadership.missing_majority(members).is_some();
+    if leader.is_none() || lacks_majority {
+        faults.push(no_leader(view, members, leadership));
     }
     faults.extend(view.log.lost().borrow().as_ref().map(|lost| lost.reason.clone()));
     faults.extend(protocol_problems(members));
@@ -78,7 +79,7 @@ pub(crate) fn cluster(view: &View, state: &State, members: &Members, leadership:
     faults.extend(wrong_clocks.map(|(name, member)| format!("on {name}, {}", member.clock_problem)));
     faults.extend(alive.flat_map(|(name, member)| member.trust.problems(name, now)));
     if !probes::is_broken(Rule::StatusNamesCauses) {
-        faults.extend(causes::lines(state, members, &modules));
+        faults.extend(causes::lines(state, members, &modules, lacks_majority));
     }
     proto::Cluster {
         id: state.cluster.clone(),
@@ -96,6 +97,15 @@ pub(crate) fn cluster(view: &View, state: &State, members: &Members, leadership:
         crashed,
         notes: orphans(state, now).collect(),
     }
+}
+
+/// Says why this node knows no leader that runs.
+fn no_leader(view: &View, members: &Members, leadership: &Leadership) -> String {
+    if members.get(&view.me).is_none_or(|own| own.is_new) {
+        return format!("{} has just started, and has not found the leader yet; try again in a few seconds", view.me);
+    }
+    let reason = view.log.obstacle().unwrap_or_else(|| leadership.pending_election());
+    format!("nobody leads the placement log, so nothing can be changed: {reason}")
 }
 
 /// Describes the states that the program has lately ceased to use.
@@ -249,6 +259,7 @@ fn node<'a>(
     let known = member.filter(|member| record.is_none_or(|record| member.generation >= record.generation));
     let state = match (record, known) {
         (Some(record), _) if record.left => "left",
+        (_, Some(member)) if !member.alive && member.is_new => "joining",
         (_, Some(member)) if !member.alive => "dead",
         (_, Some(member)) => match member.lifecycle {
             Lifecycle::Joining => "joining",
