@@ -215,6 +215,8 @@ pub(crate) struct Symptom {
 impl Symptom {
     /// The kind for instances that have failed, or can't start.
     pub(crate) const FAILED: &str = "failed";
+    /// The kind for hosts that a calling node avoids.
+    pub(crate) const EJECTED: &str = "ejected";
 
     pub(crate) fn new(kind: &str, text: String) -> Self {
         Self { kind: kind.to_owned(), text }

@@ -5,17 +5,19 @@ use std::{
     time::Duration,
 };
 
-use outpost::{App, BoxError, Durable, DurableMap, Module, Shards, testing::Nothing};
+use outpost::{App, BoxError, Context, Durable, DurableMap, Module, Shards, testing::Nothing};
 use outpost_proto::admin::v1::Cluster;
 use outpost_testkit::nodes;
 use outpost_tests::{
     cluster::{TestCluster, module},
     keyed::{
         Rig, Tune, counter,
-        v1::{CounterHandle, Step},
+        v1::{CounterHandle, Step, counter_server::CounterServer},
     },
     processes::{Fleet, START},
 };
+
+use crate::rollouts::Unserved;
 
 pub(crate) const UNREACHABLE_STORE: &str = "postgres://shop@127.0.0.1:1/shop?sslmode=disable";
 
@@ -55,6 +57,44 @@ async fn wrong_store_is_one_line() {
     let cluster = nodes(3).set("store.url", UNREACHABLE_STORE).start(durable).await;
     let problem = only_problem(&cluster, "n1", "counter, limits: on n1, n2, n3, durable modules can't run").await;
     assert!(problem.ends_with("check `store.url` and the database"), "{problem}");
+}
+
+#[tokio::test]
+async fn node_that_has_never_reached_its_store_shows_the_latest_error() {
+    let setup = nodes(1).set("store.timeout", "300ms").set_on("n2", "store.url", UNREACHABLE_STORE);
+    let mut cluster = setup.start(durable).await;
+    cluster.store().fail();
+    cluster.add("n2").await;
+    cluster.store().heal();
+    only_problem(&cluster, "n1", "Connection refused").await;
+}
+
+/// A node waits for two seconds with a forwarded call, and then returns it to the sender for another attempt.
+#[tokio::test]
+async fn call_that_waits_for_a_slow_start_and_succeeds_is_no_problem() {
+    let (slow, is_slow) = tokio::sync::watch::channel(false);
+    let program = move || {
+        let is_slow = is_slow.clone();
+        let factory = move |ctx: Context| {
+            let delay = Duration::from_millis(if *is_slow.borrow() { 3000 } else { 0 });
+            ctx.on_activate(move |_| async move {
+                tokio::time::sleep(delay).await;
+                Ok::<_, BoxError>(())
+            });
+            async { Ok::<_, BoxError>(CounterServer::new(Unserved)) }
+        };
+        App::new("shop", "1").add(Module::new("counter", factory).stateless())
+    };
+    let mut cluster = nodes(3).voters(1).set("cluster.lease", "2s").start(program).await;
+    cluster.move_module("counter", "n3").await;
+    cluster.apply("[module.counter]\npin = { node = \"n3\", reason = \"a test\" }").await;
+    slow.send_replace(true);
+    cluster.kill("n3");
+    cluster.restart("n3").await;
+    let counters: CounterHandle = cluster.handle("n1");
+    let status = counters.get(Step::default()).await.unwrap_err();
+    assert_eq!(status.code(), tonic::Code::Unimplemented, "the module has responded: {status}");
+    assert_eq!(cluster.view_at("n3").await.problems.iter().find(|it| it.contains("calls fail")), None);
 }
 
 #[tokio::test]

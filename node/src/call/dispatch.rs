@@ -139,6 +139,10 @@ impl<'a> Dispatch<'a> {
                 Err(retry) => retry,
             };
             if gives_up.is_some_and(|gives_up| gives_up <= Instant::now()) {
+                if self.arrival.hops > 0 {
+                    // The call has not failed yet: the sending node retries it, and records it if it fails.
+                    search.wait = None;
+                }
                 return Err(self.nowhere().into());
             }
             let Search { request, nodes, wait, .. } = &mut search;
@@ -206,7 +210,7 @@ impl<'a> Dispatch<'a> {
             location: self.location,
         };
         let Some(mut execution) = local.admit(&call, &mut search.request, || self.slot.leaves(local)).await? else {
-            return Ok(search.missed("it is about to move", Retry::AfterChange));
+            return Ok(search.missed("it is starting or moving", Retry::AfterChange));
         };
         search.wait = None;
         // The delivery is looked up again: a call that waited may have arrived before this node knew it.

@@ -17,7 +17,7 @@ use crate::{
     config::SupervisionSettings,
     context::marks::{self, Site},
     machine::{Lag, LeaseEnd, Standby, Threads},
-    membership::{Lifecycle, Membership, Trouble},
+    membership::{Lifecycle, Membership, Symptom, Trouble},
     module::{ACTIVATION, FACTORY},
     server::{Facts, Phase, View},
     supervision::{Incident, LeaseWatch, SAMPLE_INTERVAL, Stall, Stalls, Supervisor},
@@ -176,7 +176,8 @@ impl Monitor {
         }
         for supervisor in self.facts.supervisors() {
             for text in supervisor.facts.outliers.troubles() {
-                troubles.entry(supervisor.module().clone()).or_default().symptoms.push(text.into());
+                let symptom = Symptom::new(Symptom::EJECTED, text);
+                troubles.entry(supervisor.module().clone()).or_default().symptoms.push(symptom);
             }
             if let Some(reason) = supervisor.facts.unreached.reason(Instant::now()) {
                 troubles.entry(supervisor.module().clone()).or_default().unreached = Some(reason);

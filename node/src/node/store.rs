@@ -4,7 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use outpost_placement::{Command, KnownStore, Proposal, StateClass, StoreReach};
 use outpost_proto::id::Incarnation;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 use super::app::App;
 use crate::{
@@ -19,6 +19,8 @@ use crate::{
 const NO_STORE: &str = "it has no store; give all nodes the same `store.url`";
 /// The pause before the log is asked again.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
+/// The shortest interval between two errors of a store in the log. An error may change with each attempt.
+const ERROR_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The places where the modules of a node keep their state.
 pub(super) struct Storage {
@@ -93,7 +95,8 @@ fn reach(store: &NodeStore, condition: &Condition) -> StoreReach {
     }
 }
 
-/// Serves the store, and reports to the cluster whenever it is another one or has lost changes. Never returns.
+/// Serves the store, and reports to the cluster whenever it is another one, has another error, or has lost changes.
+/// Never returns.
 pub(super) async fn run(store: Arc<NodeStore>, log: Log, me: Incarnation, facts: Arc<Facts>) {
     let cluster = log.cluster().borrow().clone();
     let recorded = log.state().borrow().store.as_ref().map(|store| store.id.clone());
@@ -112,11 +115,16 @@ async fn announce_id(store: &NodeStore, log: &Log, me: &Incarnation) {
     loop {
         let reach = reach(store, &conditions.borrow_and_update());
         let told = log.state().borrow().nodes.get(&me.node).and_then(|record| record.store.clone());
-        if reach.is_ok() && told.as_ref() != Some(&reach) {
+        if told.as_ref() != Some(&reach) {
+            let is_error = reach.is_err();
             let command = Command::ReachStore { by: me.clone(), store: reach };
             // The next look at the log shows whether this has worked.
             let _ = log.propose(Proposal::new(log.clock().now(), me.node.to_string(), command)).await;
-            sleep(RETRY_AFTER).await;
+            if is_error {
+                let _ = timeout(ERROR_INTERVAL, conditions.wait_for(|condition| condition.id.is_some())).await;
+            } else {
+                sleep(RETRY_AFTER).await;
+            }
         } else {
             // `store` keeps the channel open.
             let _ = conditions.changed().await;

@@ -52,6 +52,7 @@ pub(super) fn lines(state: &State, members: &Members, modules: &[ClusterModule],
         }
         causes.add_placement(module, &store_problems);
     }
+    causes.add_ejections(members, modules);
     causes.add_unreached(members, modules);
     causes.found.iter().map(Cause::line).collect()
 }
@@ -225,12 +226,31 @@ impl<'a> Causes<'a> {
             // In an outage, loads, saves and starts fail too.
             let outage = trouble.symptoms.iter().find(|symptom| symptom.kind == Problem::StoreAway.kind());
             for symptom in outage.map_or(trouble.symptoms.as_slice(), std::slice::from_ref) {
-                self.add(Some(module.module()), Some(node), Identity::of(module, symptom), &symptom.text);
+                if symptom.kind != Symptom::EJECTED {
+                    self.add(Some(module.module()), Some(node), Identity::of(module, symptom), &symptom.text);
+                }
             }
         }
         for (module, load) in &member.pools {
             if let Some(problem) = &load.problem {
                 self.add(Some(module.as_str()), Some(node), Identity::text(problem), problem);
+            }
+        }
+    }
+
+    /// Adds the hosts that callers avoid, unless an outage explains that: a host passes on the errors of the modules it calls.
+    fn add_ejections(&mut self, members: &'a Members, modules: &[ClusterModule]) {
+        let mut hosts = modules.iter().flat_map(|module| &module.hosts);
+        let has_dead_host =
+            hosts.any(|host| members.iter().any(|(node, member)| node.as_str() == host.node && !member.alive));
+        if has_dead_host || self.positions.contains_key(&Identity::StoreOutage) {
+            return;
+        }
+        for (node, member) in members.iter().filter(|(_, member)| member.alive) {
+            for (module, trouble) in &member.troubles {
+                for symptom in trouble.symptoms.iter().filter(|symptom| symptom.kind == Symptom::EJECTED) {
+                    self.add(Some(module.module()), Some(node), Identity::text(&symptom.text), &symptom.text);
+                }
             }
         }
     }
@@ -246,11 +266,15 @@ impl<'a> Causes<'a> {
     /// Adds the reasons why a module or its shards are not where they belong.
     fn add_placement(&mut self, module: &'a ClusterModule, store_problems: &[String]) {
         let has_failed = self.positions.contains_key(&Identity::kind(&module.name, Symptom::FAILED));
+        let outage = self.positions.get(&Identity::StoreOutage).map(|position| &self.found[*position]);
+        let is_in_outage = outage.is_some_and(|outage| outage.modules.contains(module.name.as_str()));
         let parts = if module.shards.is_empty() { std::slice::from_ref(module) } else { &module.shards };
         for part in parts.iter().filter(|part| !part.problems.is_empty()) {
             let lacks_store = part.problems.iter().any(|it| store_problems.iter().any(|store| it.ends_with(store)));
             let is_failing = has_failed && part.hosts.iter().any(|host| host.state != "serving");
-            if lacks_store || is_failing {
+            let waits_for_store =
+                is_in_outage && part.hosts.iter().any(|host| host.state == "starting" || host.state == "failed");
+            if lacks_store || is_failing || waits_for_store {
                 continue;
             }
             let reasons = &part.problems[..part.problems.len().min(MAX_REASONS)];
@@ -285,7 +309,9 @@ mod tests {
             ["a", "cart", "store-away", "no connection"],
             ["a", "cart", "store", "can't save"],
             ["b", "orders", "store-away", "no connection"],
+            ["b", "site", "ejected", "avoids a"],
         ];
+        assert_eq!(merged(&reports[3..]), ["site: on b, avoids a"]);
         assert_eq!(merged(&reports), ["cart, orders: on a, b, no connection"]);
     }
 
