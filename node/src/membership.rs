@@ -158,6 +158,18 @@ pub(crate) fn protocol_problems(members: &Members) -> impl Iterator<Item = Strin
     })
 }
 
+/// Returns whether a node with these troubles is not ready: a module keeps failing there, while another node does better. If
+/// no node does, clients still need this one for the other modules.
+pub(crate) fn is_failing(node: &NodeId, troubles: &BTreeMap<ModuleName, Trouble>, members: &Members) -> bool {
+    fn is_exhausted(troubles: &BTreeMap<ModuleName, Trouble>) -> bool {
+        troubles.values().any(|trouble| trouble.exhausted)
+    }
+    is_exhausted(troubles)
+        && members.iter().any(|(name, other)| {
+            name != node && other.alive && other.lifecycle == Lifecycle::Ready && !is_exhausted(&other.troubles)
+        })
+}
+
 /// The health of a node's lease, as the node itself sees it.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]

@@ -116,7 +116,10 @@ async fn unready(cluster: &TestCluster, node: &str, name: &str) -> String {
         (text.contains("can't read the state of") && text.contains(name)).then_some(()).ok_or(text)
     })
     .await;
-    let reason = |view: &Cluster| module(view, name)?.troubles.first().cloned().ok_or_else(String::new);
+    let reason = |view: &Cluster| match view.nodes.iter().find(|it| it.name == node) {
+        Some(seen) if seen.state == "unready" => module(view, name)?.troubles.first().cloned().ok_or_else(String::new),
+        seen => Err(format!("{seen:?}")),
+    };
     cluster.wait_until_at("n1", "the reason", reason).await
 }
 

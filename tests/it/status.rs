@@ -5,7 +5,7 @@ use std::{
     time::Duration,
 };
 
-use outpost::{App, BoxError, Context, Durable, DurableMap, Module, Shards, testing::Nothing};
+use outpost::{App, BoxError, Budget, Context, Durable, DurableMap, Module, Shards, testing::Nothing};
 use outpost_proto::admin::v1::Cluster;
 use outpost_testkit::nodes;
 use outpost_tests::{
@@ -233,6 +233,32 @@ async fn broken_link_between_healthy_nodes_is_a_problem() {
         () = calls => {}
         _ = only_problem(&cluster, "n1", "counter: on n3, calls fail before they reach the module: node `n2`") => {}
     }
+}
+
+#[tokio::test]
+async fn budget_that_keeps_refusing_calls_is_a_problem_until_it_stops() {
+    let rig = Arc::new(Rig::default());
+    let shared = Arc::clone(&rig);
+    let program = move || App::new("shop", "1").add(counters(&shared).budget(Budget::new().concurrency(1).queue(0)));
+    let cluster = nodes(1).start(program).await;
+    no_problem(&cluster).await;
+    let counters: CounterHandle = cluster.handle("n1");
+    let step = Step { key: "ada".to_owned(), ..Step::default() };
+    rig.calls.shut(true);
+    let refused = async {
+        rig.calls.reached(1).await;
+        loop {
+            counters.get(step.clone()).await.unwrap_err();
+            tokio::time::sleep(Duration::from_millis(50)).await;
+        }
+    };
+    tokio::select! {
+        held = counters.get(Step { waits: true, ..step.clone() }) => panic!("the latch is shut: {held:?}"),
+        () = refused => {}
+        _ = only_problem(&cluster, "n1", "counter: on n1, the module's budget keeps refusing calls") => {}
+    }
+    rig.calls.shut(false);
+    no_problem(&cluster).await;
 }
 
 /// Stopping all nodes for 0.4 s at a time is what a tight CPU quota does.

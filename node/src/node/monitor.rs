@@ -1,6 +1,10 @@
 //! Watches the modules from the control threads: samples who holds a thread, and reports troubles to the cluster.
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, atomic::Ordering},
+    time::Duration,
+};
 
 use futures_util::FutureExt as _;
 use outpost_placement::{Notice, Proposal};
@@ -17,10 +21,10 @@ use crate::{
     config::SupervisionSettings,
     context::marks::{self, Site},
     machine::{Lag, LeaseEnd, Standby, Threads},
-    membership::{Lifecycle, Membership, Symptom, Trouble},
+    membership::{Membership, Symptom, Trouble, is_failing},
     module::{ACTIVATION, FACTORY},
     server::{Facts, Phase, View},
-    supervision::{Incident, LeaseWatch, SAMPLE_INTERVAL, Stall, Stalls, Supervisor},
+    supervision::{Incident, LeaseWatch, RefusalWatch, SAMPLE_INTERVAL, Stall, Stalls, Supervisor},
 };
 
 /// Troubles are published with every so many samples.
@@ -33,6 +37,30 @@ const SUSPECTED_FOR: Duration = Duration::from_secs(60);
 
 /// The calls that have lost two hosts lately, by module: the time of the report, and its text.
 type Suspects = BTreeMap<ModuleName, (Instant, String)>;
+
+/// The calls that one module has refused on this node.
+#[derive(Default)]
+struct Refusals {
+    over_budget: RefusalWatch,
+    overloaded: RefusalWatch,
+}
+
+impl Refusals {
+    /// Samples the module's counters, and describes the refusals that last.
+    fn symptoms(&mut self, now: Duration, supervisor: &Supervisor) -> Vec<Symptom> {
+        let metrics = &supervisor.facts.observer.metrics;
+        let mut symptoms = Vec::new();
+        if self.over_budget.sample(now, metrics.over_budget.load(Ordering::Relaxed)) {
+            let text = "the module's budget keeps refusing calls; raise `concurrency` or `queue` in the placement, or add hosts";
+            symptoms.push(text.to_owned().into());
+        }
+        if self.overloaded.sample(now, metrics.shed.load(Ordering::Relaxed)) {
+            let text = "the threads are overloaded and keep shedding calls; add CPU or nodes, and see `outpost top`";
+            symptoms.push(text.to_owned().into());
+        }
+        symptoms
+    }
+}
 
 pub(super) struct Monitor {
     pub(super) facts: Arc<Facts>,
@@ -63,6 +91,7 @@ impl Monitor {
         let mut have_run = BTreeMap::new();
         let mut suspects = Suspects::new();
         let mut lease = LeaseWatch::default();
+        let mut refusals: Vec<Refusals> = self.facts.supervisors().map(|_| Refusals::default()).collect();
         let started = Instant::now();
         for sample in 0.. {
             ticks.tick().await;
@@ -95,7 +124,7 @@ impl Monitor {
             if sample % PUBLISH_EVERY == 0 {
                 self.membership.set_lease(lease.sample(started.elapsed(), self.lease.held_term()));
                 self.note_suspects(&mut suspects);
-                self.publish(&mut have_run, &suspects);
+                self.publish(&mut have_run, &suspects, &mut refusals, started.elapsed());
             }
         }
     }
@@ -154,8 +183,14 @@ impl Monitor {
     }
 
     /// Tells other nodes the troubles of the modules here, and sets whether this node is ready. Only modules that
-    /// `have_run` here, or whose state was tried here, can have troubles, apart from `suspects` and ejected hosts.
-    fn publish<'a>(&'a self, have_run: &mut BTreeMap<&'a str, &'a Supervisor>, suspects: &Suspects) {
+    /// `have_run` here, or whose state was tried here, can have troubles, apart from `suspects`, refusals and ejected hosts.
+    fn publish<'a>(
+        &'a self,
+        have_run: &mut BTreeMap<&'a str, &'a Supervisor>,
+        suspects: &Suspects,
+        refusals: &mut [Refusals],
+        now: Duration,
+    ) {
         let hosting = self.facts.hosting();
         let mut hosted: BTreeMap<&str, Vec<&ModuleName>> = BTreeMap::new();
         for name in hosting.keys() {
@@ -174,7 +209,10 @@ impl Monitor {
         for (module, (_, text)) in suspects {
             troubles.entry(module.clone()).or_default().symptoms.insert(0, text.clone().into());
         }
-        for supervisor in self.facts.supervisors() {
+        for (supervisor, refusals) in self.facts.supervisors().zip(refusals) {
+            for symptom in refusals.symptoms(now, supervisor) {
+                troubles.entry(supervisor.module().clone()).or_default().symptoms.push(symptom);
+            }
             for text in supervisor.facts.outliers.troubles() {
                 let symptom = Symptom::new(Symptom::EJECTED, text);
                 troubles.entry(supervisor.module().clone()).or_default().symptoms.push(symptom);
@@ -183,12 +221,7 @@ impl Monitor {
                 troubles.entry(supervisor.module().clone()).or_default().unreached = Some(reason);
             }
         }
-        let fails = |troubles: &BTreeMap<ModuleName, Trouble>| troubles.values().any(|trouble| trouble.exhausted);
-        // If no node does better, clients still need this one for the other modules.
-        let unready = fails(&troubles)
-            && self.view.members.borrow().iter().any(|(node, other)| {
-                *node != self.view.me && other.alive && other.lifecycle == Lifecycle::Ready && !fails(&other.troubles)
-            });
+        let unready = is_failing(&self.view.me, &troubles, &self.view.members.borrow());
         let (from, to) = if unready { (Phase::Serving, Phase::Failing) } else { (Phase::Failing, Phase::Serving) };
         change_phase(&self.phase, from, to);
         self.membership.set_troubles(troubles);

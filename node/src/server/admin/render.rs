@@ -15,7 +15,7 @@ use super::{causes, external, summary};
 use crate::{
     consensus::{Forecast, Leadership, view},
     machine::probes::{self, Rule},
-    membership::{CallsInside, LeaseHealth, Lifecycle, Member, Members, Stage, protocol_problems},
+    membership::{CallsInside, LeaseHealth, Lifecycle, Member, Members, Stage, is_failing, protocol_problems},
     server::view::View,
 };
 
@@ -59,13 +59,7 @@ pub(crate) fn cluster(view: &View, state: &State, members: &Members, leadership:
             false if votes.contains(name) => "voter",
             false => "watcher",
         };
-        node(
-            name,
-            state.nodes.get(name),
-            members.get(name).map(AsRef::as_ref),
-            role,
-            assigned.remove(name.as_str()).unwrap_or_default(),
-        )
+        node(name, state.nodes.get(name), members, role, assigned.remove(name.as_str()).unwrap_or_default())
     });
     let mut faults = Vec::new();
     let lacks_majority = !leadership.is_me && leadership.missing_majority(members).is_some();
@@ -252,10 +246,12 @@ fn voter(raft_id: RaftId, node: &NodeId, leadership: &Leadership, members: &Memb
 fn node<'a>(
     name: &NodeId,
     record: Option<&Node>,
-    member: Option<&'a Member>,
+    members: &'a Members,
     role: &str,
     mut modules: BTreeSet<&'a str>,
 ) -> proto::ClusterNode {
+    let member = members.get(name).map(AsRef::as_ref);
+    let is_on_trial = record.is_some_and(|record| record.is_on_trial);
     let known = member.filter(|member| record.is_none_or(|record| member.generation >= record.generation));
     let state = match (record, known) {
         (Some(record), _) if record.left => "left",
@@ -264,7 +260,8 @@ fn node<'a>(
         (_, Some(member)) => match member.lifecycle {
             Lifecycle::Joining => "joining",
             Lifecycle::Ready if member.lease == LeaseHealth::Missing => "no-lease",
-            Lifecycle::Ready if member.unready.is_some() => "unready",
+            Lifecycle::Ready if member.unready.is_some() || is_on_trial => "unready",
+            Lifecycle::Ready if is_failing(name, &member.troubles, members) => "unready",
             Lifecycle::Ready => "ready",
             Lifecycle::Draining => "draining",
             Lifecycle::Leaving => "leaving",
