@@ -147,3 +147,22 @@ async fn node_is_not_ready_until_it_can_write_checkpoints() {
     std::fs::remove_file(&obstacle).unwrap();
     responds(&cluster, "n2", "ok").await;
 }
+
+#[tokio::test]
+async fn node_is_not_ready_while_a_factory_hangs() {
+    let program = |node: &str| {
+        let hangs = node == "n2";
+        let factory = move || async move {
+            if hangs {
+                std::future::pending::<()>().await;
+            }
+            Ok::<_, BoxError>(Nothing)
+        };
+        idle().add(Module::new("ledger", factory).stateless())
+    };
+    let mut cluster = probed(1).start_each(program).await;
+    cluster.add("n2").await;
+    let problem = only_problem(&cluster, "n1", "ledger: on n2, the node is not ready").await;
+    assert!(problem.contains("its factory has not returned within 3s"), "{problem}");
+    responds(&cluster, "n2", "module `ledger` has not started on this node").await;
+}
