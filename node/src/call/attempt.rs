@@ -7,6 +7,7 @@ use http::HeaderMap;
 use http_body::Frame;
 use http_body_util::BodyExt as _;
 use outpost_proto::id::Epoch;
+use parking_lot::Mutex;
 use tonic::Code;
 
 use super::{outliers::Host, slot::Slot};
@@ -19,7 +20,10 @@ use crate::{
     },
     host::gate::Pass,
     link::{Link, frame},
+    machine::LogThrottle,
 };
+
+static BROKEN_CALLS: Mutex<LogThrottle> = Mutex::new(LogThrottle::new());
 
 /// The result of an attempt that has not failed.
 pub(crate) enum Attempt {
@@ -124,7 +128,14 @@ impl Responder {
     /// Returns the error for an answer that breaks off.
     pub(crate) fn broken(&self, slot: &Slot, error: String) -> CallError {
         let module = slot.module().clone();
-        tracing::debug!(%module, host = ?self.host(), error, "lost the connection during a call");
+        // The caller's error has no details. A crash breaks many calls at once, and one line is enough for them.
+        if BROKEN_CALLS.lock().may_log() {
+            let peer = match self {
+                Self::Node(link, _) => link.node.to_string(),
+                Self::External(server) => server.to_string(),
+            };
+            tracing::warn!(%module, peer, error, "lost the connection during a call");
+        }
         match self {
             Self::Node(link, epoch) => CallError::Broken { module, node: link.node.clone(), epoch: *epoch },
             Self::External(server) => CallError::ExternalBroken { module, server: *server },

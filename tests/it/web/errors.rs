@@ -34,7 +34,8 @@ async fn lost_node_is_named_in_the_log_and_not_on_the_page() {
     let (page, ()) = tokio::join!(answer(edge, plain("/")), crash);
     assert!(page.starts_with("503") && page.ends_with(" Service Unavailable\n"), "{page}");
     let log = fs::read_to_string(log.path()).unwrap();
-    assert!(log.lines().any(|line| line.contains("a web request failed") && line.contains("node `n2`")), "{log}");
+    assert!(log.lines().any(|line| line.contains("a web request failed") && line.contains("module `site`")), "{log}");
+    assert!(log.lines().any(|line| line.contains("lost the connection during a call") && line.contains("n2")), "{log}");
 }
 
 #[test]
