@@ -355,7 +355,7 @@ fn look(shared: &SharedState, since: &mut FactAges, now: Instant) -> VoterFacts 
         set: state.voters_set,
         max: shared.max_voters,
         configs: membership.get_joint_config().clone(),
-        learners: membership.learner_ids().collect(),
+        learners: membership.non_write_voter_ids().collect(),
         nodes,
     }
 }

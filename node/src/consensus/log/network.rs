@@ -12,8 +12,8 @@ use openraft::{
     errors::{RPCError, ReplicationClosed, StreamingError, Unreachable},
     network::{Backoff, RPCOption},
     raft::{
-        AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderRequest, TransferLeaderResponse,
-        VoteRequest, VoteResponse,
+        AppendEntriesRequest, AppendResult, SnapshotResponse, StreamAppendResult, TransferLeaderRequest,
+        TransferLeaderResponse, VoteRequest, VoteResponse,
     },
 };
 use outpost_proto::{
@@ -142,8 +142,10 @@ impl RaftNetworkV2<Types> for Connection {
         &mut self,
         request: AppendEntriesRequest<Types>,
         option: RPCOption,
-    ) -> Result<AppendEntriesResponse<Types>, RPCError<Types>> {
-        Ok(self.call(Method::Append, &request, option.hard_ttl()).await?)
+    ) -> Result<AppendResult<Types>, RPCError<Types>> {
+        // This is the serializable form of the result. It has no conflict hint, so the leader uses a binary search.
+        let result: StreamAppendResult<Types> = self.call(Method::Append, &request, option.hard_ttl()).await?;
+        Ok(result.map_err(Into::into))
     }
 
     async fn vote(
@@ -223,7 +225,7 @@ mod tests {
     impl Consensus for SlowMember {
         async fn append(&self, _: Request<ConsensusRequest>) -> Reply {
             sleep(HEARTBEAT * 2).await;
-            reply(&AppendEntriesResponse::<Types>::Success)
+            reply(&StreamAppendResult::<Types>::Ok(None))
         }
 
         async fn vote(&self, _: Request<ConsensusRequest>) -> Reply {
@@ -271,7 +273,7 @@ mod tests {
             leader_commit: None,
         };
         let large = connection.append_entries(request(500), RPCOption::new(HEARTBEAT)).await;
-        assert_eq!(large.unwrap(), AppendEntriesResponse::Success);
+        assert_eq!(large.unwrap(), Ok(None));
         let small = connection.append_entries(request(1), RPCOption::new(HEARTBEAT)).await;
         assert!(matches!(small, Err(RPCError::Unreachable(_))), "{small:?}");
     }

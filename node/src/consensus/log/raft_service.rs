@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use openraft::raft::{AppendEntriesRequest, TransferLeaderRequest, VoteRequest};
+use openraft::raft::{AppendEntriesRequest, StreamAppendResult, TransferLeaderRequest, VoteRequest};
 use outpost_proto::cluster::v1::{ConsensusRequest, ConsensusResponse, consensus_server::Consensus};
 use serde::{Serialize, de::DeserializeOwned};
 use tokio::time::Instant;
@@ -87,7 +87,9 @@ impl Consensus for RaftService {
         let request = self.check(request).await?;
         let append = decode::<AppendEntriesRequest<Types>>(&request, |append| &append.vote)?;
         self.shared.contact.note(Instant::now());
-        respond(&self.shared.raft.append_entries(append).await.map_err(ended)?)
+        let result = self.shared.raft.append_entries(append).await.map_err(ended)?;
+        let result: StreamAppendResult<Types> = result.map_err(Into::into);
+        respond(&result)
     }
 
     async fn vote(&self, request: Request<ConsensusRequest>) -> Result<Response<ConsensusResponse>, Status> {
