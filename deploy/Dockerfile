@@ -43,5 +43,7 @@ COPY --from=build /etc/ssl/certs/ca-certificates.crt /etc/ssl/certs/ca-certifica
 COPY --from=build --chown=65532:65532 /out/data /var/lib/outpost
 COPY --from=build /out/app /app
 USER 65532:65532
+# Keeps glibc from returning the pages of each large message to the system. See Tuning in docs/benchmarks.md.
+ENV MALLOC_MMAP_THRESHOLD_=4194304 MALLOC_TRIM_THRESHOLD_=8388608
 EXPOSE 7000 7001 7002/tcp 7002/udp 7003
 ENTRYPOINT ["/app"]

@@ -152,7 +152,7 @@ done
 for turn in first second; do
   pod run --rm --network outpost "${options[@]}" localhost/outpost:here "${after[@]}" >&2 || die "the $turn run of the job failed"
 done
-[ "$(inside "$outpost" where catalog | wc -l)" = 3 ] || die "the placement was not applied"
+[ "$(inside "$outpost" modules --where catalog | wc -l)" = 3 ] || die "the placement was not applied"
 versions=$(inside "$outpost" history -o json | jq length)
 say "versions of the placement after two runs of the job: $versions"
 

@@ -5,6 +5,7 @@ fn main() -> Result<(), outpost_build::Error> {
     outpost_build::compile(&["proto/keyed/v1/keyed.proto"])?;
     outpost_build::compile(&["proto/post/v1/post.proto"])?;
     outpost_build::compile(&["proto/rollout/v1/rollout.proto"])?;
+    outpost_build::compile(&["proto/script/v1/script.proto"])?;
     outpost_build::compile(&["proto/library/v1/library.proto"])?;
     outpost_build::compile(&["proto/store/v1/store.proto"])?;
     outpost_build::compile(&["proto/delivery/v1/delivery.proto"])?;

@@ -160,8 +160,8 @@ def browse(stack, shop, pictures):
     expect(page.get_by_role("row", name="shop.v1.Payment/Charge")).to_contain_text(re.compile("[0-9a-f]{32}"))
     picture("module")
     page.get_by_role("button", name="Move to node-2").press("Enter")
-    expect(dialog).to_contain_text(re.compile(r"The state stays in its store.*checkout -> payment: \S+ fewer", re.S))
-    check(shop.run("where", "payment") == "node-3\n", "the plan changes nothing")
+    expect(dialog).to_contain_text("The state stays in its store")
+    check(shop.run("modules", "--where", "payment") == "node-3\n", "the plan changes nothing")
     page.keyboard.press("Tab")
     page.keyboard.press("Enter")
     expect(dialog).to_contain_text(re.compile("move-begun.*moved.*payment is served by node-2", re.S))
@@ -173,7 +173,8 @@ def browse(stack, shop, pictures):
 
     step("the backlog of a subscriber")
     page.evaluate("location.hash = '#module/orders'")
-    expect(page.locator("section", has_text="one-way calls that it sends")).to_contain_text("shop.v1.Support/Confirm")
+    deliveries = page.locator("section", has=page.get_by_role("heading", name="Deliveries"))
+    expect(deliveries).to_contain_text(re.compile("Dead letters.*call.*support", re.S))
 
     step("events with their causes, as text")
     page.keyboard.press("e")

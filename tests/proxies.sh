@@ -69,7 +69,7 @@ admin=(--node "127.0.0.1:$admin_port" --context none)
 client() { PYTHONPATH=$clients "$python" -u tests/proxies.py --stubs "$folder/stubs" "$@"; }
 
 client "${classic[@]}" "${gateways[@]}" calls
-if [ "$("$built/outpost" where orders "${admin[@]}")" = shop-1 ]; then target=shop-2; else target=shop-1; fi
+if [ "$("$built/outpost" modules --where orders "${admin[@]}")" = shop-1 ]; then target=shop-2; else target=shop-1; fi
 echo "orders moves to $target"
 client "${classic[@]}" "${gateways[@]}" streams "$built/outpost" move orders --to "$target" "${admin[@]}"
 # This node does not have the orders, but a third of the streams go through it.

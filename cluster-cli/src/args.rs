@@ -4,13 +4,13 @@ pub(crate) mod call;
 pub(crate) mod change;
 pub(crate) mod common;
 pub(crate) mod compat;
+pub(crate) mod deliveries;
 pub(crate) mod dev;
 pub(crate) mod entities;
 pub(crate) mod look;
 pub(crate) mod moving;
 pub(crate) mod new;
 pub(crate) mod shards;
-pub(crate) mod topics;
 pub(crate) mod traffic;
 pub(crate) mod trust;
 
@@ -20,17 +20,16 @@ use self::{
     call::CallArgs,
     change::{AdoptArgs, ApplyArgs, CordonArgs, ForgetArgs, PinArgs, RollbackArgs, ScaleArgs, UnpinArgs},
     compat::CompatArgs,
+    deliveries::DeliveriesArgs,
     dev::DevArgs,
     entities::EntitiesVerb,
     look::{
-        AuditArgs, EventsArgs, HistoryArgs, ModulesArgs, NodesArgs, PlanArgs, StatusArgs, TreeArgs, VotersArgs,
-        WhereArgs, WhyArgs,
+        AuditArgs, EventsArgs, HistoryArgs, ModulesArgs, NodesArgs, PlanArgs, StatusArgs, TreeArgs, VotersArgs, WhyArgs,
     },
-    moving::{DrainArgs, MoveArgs, MovesArgs},
+    moving::{DrainArgs, MoveArgs},
     new::NewArgs,
-    shards::{RemindersArgs, SplitArgs, TopArgs, UnparkArgs},
-    topics::{RunArgs, TopicsArgs},
-    traffic::{AdviseArgs, DashboardArgs, GraphArgs},
+    shards::{SplitArgs, TopArgs},
+    traffic::{DashboardArgs, GraphArgs},
     trust::{CaVerb, ContextVerb, KeyringVerb, TokenVerb},
 };
 use crate::exit;
@@ -80,12 +79,9 @@ pub(crate) enum Verb {
     /// Lists the nodes.
     #[command(after_help = look::NODES_EXAMPLES)]
     Nodes(NodesArgs),
-    /// Lists the modules, and where they are.
+    /// Lists the modules, the hosts of one, or the moves that are under way.
     #[command(after_help = look::MODULES_EXAMPLES)]
     Modules(ModulesArgs),
-    /// Prints the hosts of a module, one a line.
-    #[command(after_help = look::WHERE_EXAMPLES)]
-    Where(WhereArgs),
     /// Tells why a module is where it is, or why it is nowhere.
     #[command(after_help = look::WHY_EXAMPLES)]
     Why(WhyArgs),
@@ -95,26 +91,14 @@ pub(crate) enum Verb {
     /// Shows which module may call which, and how often it does.
     #[command(after_help = traffic::GRAPH_EXAMPLES)]
     Graph(GraphArgs),
-    /// Prints a placement document that saves calls between nodes, and changes nothing.
-    #[command(after_help = traffic::ADVISE_EXAMPLES)]
-    Advise(AdviseArgs),
     /// Shows the busiest shards and keys of a module.
     #[command(after_help = shards::TOP_EXAMPLES)]
     Top(TopArgs),
-    /// Lists the next reminders of a module's entities.
-    #[command(after_help = shards::REMINDERS_EXAMPLES)]
-    Reminders(RemindersArgs),
-    /// Shows the events and one-way calls that wait, for each subscriber.
-    #[command(after_help = topics::TOPICS_EXAMPLES)]
-    Topics(TopicsArgs),
-    /// Starts a job of a module now, beside its schedule.
-    #[command(after_help = with_codes(topics::RUN_EXAMPLES))]
-    Run(RunArgs),
-    /// Retries or cancels parked reminders, events and one-way calls.
+    /// Shows events, one-way calls, reminders and jobs, and retries or discards dead letters.
     ///
-    /// A call is parked after its last attempt, and if it may have ended a process or has left half a change.
-    #[command(after_help = with_codes(shards::UNPARK_EXAMPLES))]
-    Unpark(UnparkArgs),
+    /// Without a module, it prints a summary of the cluster. It exits with 1 if a node or a shard is missing from the result.
+    #[command(after_help = with_codes(deliveries::EXAMPLES))]
+    Deliveries(Box<DeliveriesArgs>),
     /// Lists, shows, deletes, exports and imports the entities of a durable module.
     #[command(subcommand, after_help = with_codes(entities::EXAMPLES))]
     Entities(EntitiesVerb),
@@ -141,9 +125,6 @@ pub(crate) enum Verb {
     /// A move goes on when nobody waits for it: the same command, or --wait without --to, follows it again.
     #[command(after_help = with_codes(moving::MOVE_EXAMPLES))]
     Move(MoveArgs),
-    /// Lists the moves that are under way.
-    #[command(after_help = moving::MOVES_EXAMPLES)]
-    Moves(MovesArgs),
     /// Splits a module or a shard into shards, with its state and while it serves.
     ///
     /// A split can't be undone. After the first one, the cluster refuses versions that lack shards or this module's keys.
@@ -192,9 +173,6 @@ pub(crate) enum Verb {
     /// It ends with 1 where they can't, and says which field, method or value of an enum is to blame.
     #[command(after_help = with_codes(compat::EXAMPLES))]
     CheckCompat(CompatArgs),
-    /// Prints outpost/v1/options.proto, which compilers of other languages need if a .proto file imports it.
-    #[command(after_help = "Example:\n  outpost options-proto > proto/outpost/v1/options.proto")]
-    OptionsProto,
     /// Makes and revokes certificates for nodes and operators, where there is no other authority.
     #[command(subcommand, after_help = trust::CA_EXAMPLES)]
     Ca(CaVerb),
@@ -276,7 +254,27 @@ mod tests {
             ("outpost drain node-2 --timeout 5m", true),
             ("outpost drain node-2 --timeout 5", false),
             ("outpost drain", false),
-            ("outpost moves -w -o json", true),
+            ("outpost modules --moving -w -o json", true),
+            ("outpost modules -w", false),
+            ("outpost modules --where cart --key -1", true),
+            ("outpost modules --where cart --moving", false),
+            ("outpost modules --key ada", false),
+            ("outpost deliveries -o json", true),
+            ("outpost deliveries --dead", false),
+            ("outpost deliveries --kind job", false),
+            ("outpost deliveries cart --kind event", false),
+            ("outpost deliveries cart --kind call --key -1 --dead --limit 5", true),
+            ("outpost deliveries retry cart --node 127.0.0.1:1 -o json", true),
+            ("outpost deliveries --key ada retry cart", false),
+            ("outpost deliveries discard cart", false),
+            ("outpost deliveries discard cart --all", true),
+            ("outpost deliveries discard cart --all --key ada", false),
+            ("outpost deliveries discard cart --all --pending", false),
+            ("outpost deliveries discard cart --key ada --pending", false),
+            ("outpost deliveries discard cart --name Mail/OnSold --pending", true),
+            ("outpost deliveries run specials", false),
+            ("outpost new --options-proto", true),
+            ("outpost new shop --options-proto", false),
             ("outpost scale cart every", true),
             ("outpost scale cart 0", false),
             ("outpost pin cart --to node-1", false),

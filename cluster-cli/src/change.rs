@@ -7,9 +7,7 @@ pub(crate) mod drain;
 pub(crate) mod node;
 pub(crate) mod relocate;
 pub(crate) mod rule;
-pub(crate) mod run_job;
 pub(crate) mod split;
-pub(crate) mod unpark;
 pub(crate) mod voters;
 
 use std::{env, time::Duration};

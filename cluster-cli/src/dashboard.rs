@@ -74,7 +74,7 @@ pub(crate) async fn run(args: &DashboardArgs, out: &mut Output) -> Result<(), Cl
         io::stderr(),
         "Open this address in a browser. It gives your rights to whoever has it. Ctrl-C ends the dashboard."
     );
-    let site = Arc::new(Site { api: Api::new(admin, args.cost.call_cost), key });
+    let site = Arc::new(Site { api: Api::new(admin), key });
     let mut connections = JoinSet::new();
     loop {
         let Ok((stream, _)) = listener.accept().await else {

@@ -73,7 +73,7 @@ impl Entities {
 async fn list(args: &ListArgs, out: &mut Output) -> Result<(), CliError> {
     let after = args.after.clone().map(String::into_bytes);
     let request = EntitiesRequest { after, limit: args.limit, count: true, ..EntitiesRequest::default() };
-    let EntitiesResponse { entities, total } = Entities::of(&args.module, &args.node).await?.read(request).await?;
+    let EntitiesResponse { entities, total, .. } = Entities::of(&args.module, &args.node).await?.read(request).await?;
     if args.output == DataOutput::Json {
         let lines: Vec<String> = entities.iter().map(Line::write).collect();
         return out.print(&format!("{{\"total\":{},\"entities\":[{}]}}", json!(total), lines.join(","))).await;

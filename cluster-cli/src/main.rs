@@ -2,8 +2,9 @@
 //!
 //! ```text
 //!             ┌─ look, describe ─▶ admin ─▶ admin API of any node      (outpost.admin.v1)
-//!             │    └─ traffic    rates from counters, the price of a placement, and why a module is slow
+//!             │    └─ traffic    rates from counters, and why a module is slow
 //!             ├─ dashboard ──────▶ admin    the same, for a browser on this machine
+//!             ├─ deliveries ─────▶ admin    the same: backlogs, dead letters and jobs
 //!             ├─ entities ───────▶ admin    the same, a page at a time
 //!             ├─ change ─────────▶ admin    the same; then
 //! args ──────▶┤    └─ wait       until the cluster has reached the requested state, which a pure core decides
@@ -48,6 +49,7 @@ mod compat;
 mod connect;
 mod context;
 mod dashboard;
+mod deliveries;
 mod describe;
 mod dev;
 mod entities;
@@ -107,17 +109,12 @@ async fn run(cli: Cli) -> Result<(), CliError> {
         Verb::Status(args) => look::status::run(&args, out).await,
         Verb::Nodes(args) => look::nodes::run(&args, out).await,
         Verb::Modules(args) => look::modules::run(&args, out).await,
-        Verb::Where(args) => look::hosts::run(&args, out).await,
         Verb::Why(args) => look::why::run(&args, out).await,
         Verb::Tree(args) => look::tree::run(&args, out).await,
         Verb::Graph(args) => look::graph::run(&args, out).await,
-        Verb::Advise(args) => look::advise::run(&args, out).await,
         Verb::Dashboard(args) => dashboard::run(&args, out).await,
         Verb::Top(args) => look::top::run(&args, out).await,
-        Verb::Reminders(args) => look::reminders::run(&args, out).await,
-        Verb::Topics(args) => look::topics::run(&args, out).await,
-        Verb::Run(args) => change::run_job::run(&args, out).await,
-        Verb::Unpark(args) => change::unpark::run(&args, out).await,
+        Verb::Deliveries(args) => deliveries::run(&args, out).await,
         Verb::Entities(verb) => entities::run(&verb, out).await,
         Verb::Adopt(args) => change::adopt::run(&args, out).await,
         Verb::Split(args) => change::split::run(&args, out).await,
@@ -127,7 +124,6 @@ async fn run(cli: Cli) -> Result<(), CliError> {
         Verb::Plan(args) => change::document::plan(&args, out).await,
         Verb::Apply(args) => change::document::apply(&args, out).await,
         Verb::Rollback(args) => change::document::rollback(&args, out).await,
-        Verb::Moves(args) => look::moves::run(&args, out).await,
         Verb::Drain(args) => change::drain::run(&args, out).await,
         Verb::Move(args) => change::relocate::run(&args, out).await,
         Verb::Scale(args) => change::rule::scale(&args, out).await,
@@ -143,7 +139,6 @@ async fn run(cli: Cli) -> Result<(), CliError> {
         Verb::Token(verb) => token::run(&verb, out).await,
         Verb::Context(verb) => context::run(&verb, out).await,
         Verb::CheckCompat(args) => compat::run(&args, out).await,
-        Verb::OptionsProto => out.print(outpost_proto::OPTIONS.trim_end()).await,
         Verb::New(args) => new::run(&args, out).await,
         Verb::Dev(args) => dev::run(&args, out).await,
         Verb::Completions { shell } => {

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use outpost_proto::{
-    admin::v1::{Cluster, ClusterModule, ClusterNode, DescribeResponse, TreeResponse},
+    admin::v1::{Cluster, ClusterModule, ClusterNode, DescribeResponse},
     shard::abbreviate,
 };
 
@@ -113,20 +113,16 @@ fn quoted(names: &[String], between: &str) -> String {
     names.iter().map(|name| format!("`{name}`")).collect::<Vec<_>>().join(between)
 }
 
-/// Returns the module that delivers the events of a module: itself, unless it has tables of its own.
-pub(crate) fn courier(program: &DescribeResponse, module: &str) -> String {
-    let courier = program.modules.iter().find(|it| it.name == module && !it.courier.is_empty());
-    courier.map_or(module, |it| &it.courier).to_owned()
+/// Returns the companion that delivers the events of a module with its own tables.
+pub(crate) fn companion(program: &DescribeResponse, module: &str) -> Option<String> {
+    program.modules.iter().find(|it| it.name == module && !it.courier.is_empty()).map(|it| it.courier.clone())
 }
 
-/// Returns the path of `SERVICE/METHOD`. The package may be left out, if only one such service is in the program or has a
-/// backlog. A backlog can outlast its service.
-pub(crate) fn method_path(program: &DescribeResponse, tree: &TreeResponse, method: &str) -> String {
+/// Returns the path of `SERVICE/METHOD`. The package may be left out if the program has exactly one such service.
+pub(crate) fn method_path(program: &DescribeResponse, method: &str) -> String {
     let method = method.trim_start_matches('/');
     let (short, name) = method.split_once('/').unwrap_or((method, ""));
-    let backlogs = tree.nodes.iter().flat_map(|node| &node.modules).flat_map(|module| &module.backlogs);
-    let mut services: BTreeSet<&str> = backlogs.filter_map(|backlog| backlog.method.split('/').nth(1)).collect();
-    services.extend(program.modules.iter().flat_map(|module| &module.services).map(String::as_str));
+    let mut services: BTreeSet<&String> = program.modules.iter().flat_map(|module| &module.services).collect();
     services.retain(|service| service.rsplit('.').next() == Some(short));
     match services.first() {
         Some(service) if services.len() == 1 => format!("/{service}/{name}"),
@@ -136,7 +132,7 @@ pub(crate) fn method_path(program: &DescribeResponse, tree: &TreeResponse, metho
 
 #[cfg(test)]
 mod tests {
-    use outpost_proto::admin::v1::Backlog;
+    use outpost_proto::admin::v1::Module;
 
     use super::*;
 
@@ -145,12 +141,11 @@ mod tests {
     }
 
     #[test]
-    fn short_name_finds_the_backlog_of_a_service_that_is_gone() {
-        let mut tree = TreeResponse { nodes: vec![Default::default()] };
-        tree.nodes[0].modules.push(Default::default());
-        let backlog = Backlog { method: "/mail.v1.Mail/OnSold".to_owned(), ..Backlog::default() };
-        tree.nodes[0].modules[0].backlogs = vec![backlog; 2];
-        assert_eq!(method_path(&DescribeResponse::default(), &tree, "Mail/OnSold"), "/mail.v1.Mail/OnSold");
+    fn method_path_completes_known_services_and_keeps_others() {
+        let modules = vec![Module { services: services(), ..Module::default() }];
+        let program = DescribeResponse { modules, ..DescribeResponse::default() };
+        assert_eq!(method_path(&program, "Cart/Add"), "/shop.v1.Cart/Add");
+        assert_eq!(method_path(&program, "mail.v1.Mail/OnSold"), "/mail.v1.Mail/OnSold");
     }
 
     #[test]

@@ -46,13 +46,17 @@ enum Source {
 }
 
 pub(crate) async fn run(args: &NewArgs, out: &mut Output) -> Result<(), CliError> {
-    let name = name_of(&args.folder)?;
+    // Clap requires either a folder or `--options-proto`.
+    let Some(folder) = &args.folder else {
+        return out.print(outpost_proto::OPTIONS.trim_end()).await;
+    };
+    let name = name_of(folder)?;
     let source = Source::find(args.checkout.as_deref())?;
-    if args.folder.symlink_metadata().is_ok() {
-        return Err(BadProject::Exists(args.folder.clone()).into());
+    if folder.symlink_metadata().is_ok() {
+        return Err(BadProject::Exists(folder.clone()).into());
     }
-    write(&args.folder, name, &source).map_err(|error| BadProject::Write { path: args.folder.clone(), error })?;
-    let folder = args.folder.display();
+    write(folder, name, &source).map_err(|error| BadProject::Write { path: folder.clone(), error })?;
+    let folder = folder.display();
     out.print(&format!(
         "created {name} in {folder}. The first build takes some minutes:\n\n  cd {folder}\n  \
          cargo run              # one process, at http://localhost:7000\n  \

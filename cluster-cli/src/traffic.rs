@@ -2,13 +2,10 @@
 //!
 //! ```text
 //! counters, twice ─▶ rates ─┬─▶ the call graph
-//!                           ├─▶ price: what moves would cost or save ─▶ advice
 //!                           └─▶ diagnosis: where a module's time goes
 //! ```
 
-pub(crate) mod advice;
 pub(crate) mod diagnosis;
-pub(crate) mod price;
 pub(crate) mod rates;
 #[cfg(test)]
 mod tests;

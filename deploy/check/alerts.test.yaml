@@ -13,6 +13,12 @@ tests:
       - {series: 'outpost_placement_voters{namespace="a",job="shop",instance="a",state="unreachable"}', values: 0x60}
       - {series: 'outpost_module_instance{namespace="a",job="shop",instance="a",module="cart",state="serving"}', values: 1x60}
       - {series: 'outpost_module_problems{namespace="a",job="shop",instance="a",module="cart",kind="store"}', values: 1x2 0x58}
+      - series: 'outpost_deliveries_dead_letters{namespace="a",job="shop",instance="a",module="cart",kind="call",target="mail"}'
+        values: 0x60
+      - series: 'outpost_deliveries_lag_seconds{namespace="a",job="shop",instance="a",module="cart",kind="call",target="mail"}'
+        values: 5x60
+      - series: 'outpost_deliveries_lag_seconds{namespace="a",job="shop",instance="a",module="cart",kind="job",target="nightly"}'
+        values: 0x46 30 60 90 120 0x10
       - {series: 'outpost_module_calls_total{namespace="a",job="shop",instance="a",module="cart",from="client"}', values: 0+3000x60}
       - {series: 'outpost_module_call_errors_total{namespace="a",job="shop",instance="a",module="cart",code="INTERNAL"}', values: 0+30x60}
       - {series: 'outpost_module_call_errors_total{namespace="a",job="shop",instance="a",module="cart",code="ABORTED"}', values: 0+2000x60}
@@ -32,6 +38,9 @@ tests:
       - {eval_time: 25m, alertname: OutpostVoterUnreachable}
       - {eval_time: 25m, alertname: OutpostModuleFailed}
       - {eval_time: 25m, alertname: OutpostModuleImpaired}
+      - {eval_time: 25m, alertname: OutpostDeadLetters}
+      - {eval_time: 25m, alertname: OutpostDeliveriesLate}
+      - {eval_time: 25m, alertname: OutpostJobFailing}
       - {eval_time: 25m, alertname: OutpostModuleErrors}
       - {eval_time: 25m, alertname: OutpostPanics}
       - {eval_time: 25m, alertname: OutpostMoveStuck}
@@ -52,6 +61,14 @@ tests:
       - {series: 'outpost_placement_voters{namespace="a",job="shop",instance="a",state="unreachable"}', values: 1x60}
       - {series: 'outpost_module_instance{namespace="a",job="shop",instance="a",module="cart",state="failed"}', values: 1x60}
       - {series: 'outpost_module_problems{namespace="a",job="shop",instance="a",module="cart",kind="store"}', values: 3x60}
+      - {series: 'outpost_module_problems{namespace="a",job="shop",instance="a",module="cart",kind="backlog"}', values: 1x60}
+      - {series: 'outpost_module_problems{namespace="a",job="shop",instance="a",module="cart",kind="dead-letters"}', values: 1x60}
+      - series: 'outpost_deliveries_dead_letters{namespace="a",job="shop",instance="a",module="cart",kind="call",target="mail"}'
+        values: 2x60
+      - series: 'outpost_deliveries_lag_seconds{namespace="a",job="shop",instance="a",module="cart",kind="reminder"}'
+        values: 0+30x60
+      - series: 'outpost_deliveries_lag_seconds{namespace="a",job="shop",instance="a",module="cart",kind="job",target="nightly"}'
+        values: 0+30x60
       - {series: 'outpost_module_calls_total{namespace="a",job="shop",instance="a",module="cart",from="client"}', values: 0+3000x60}
       - {series: 'outpost_module_call_errors_total{namespace="a",job="shop",instance="a",module="cart",code="INTERNAL"}', values: 0+300x60}
       - {series: 'outpost_module_panics_total{namespace="a",job="shop",instance="a",module="cart"}', values: 0+1x60}
@@ -124,7 +141,28 @@ tests:
           - exp_labels: {namespace: a, job: shop, module: cart, kind: store, severity: critical}
             exp_annotations:
               summary: "module cart has a problem: store"
-              description: Its state is not saved or can't be used, or its events are late or parked. `outpost status` has the error.
+              description: Its state is not saved or can't be used. `outpost status` has the error.
+      - eval_time: 25m
+        alertname: OutpostDeadLetters
+        exp_alerts:
+          - exp_labels: {namespace: a, job: shop, module: cart, kind: call, target: mail, severity: critical}
+            exp_annotations:
+              summary: module cart has dead letters of kind call
+              description: They wait for an operator. `outpost deliveries MODULE --dead` has the errors.
+      - eval_time: 25m
+        alertname: OutpostDeliveriesLate
+        exp_alerts:
+          - exp_labels: {namespace: a, job: shop, module: cart, kind: reminder, severity: critical}
+            exp_annotations:
+              summary: module cart has late deliveries of kind reminder
+              description: The receiver fails, is missing or is too slow. `outpost deliveries` has the last error.
+      - eval_time: 25m
+        alertname: OutpostJobFailing
+        exp_alerts:
+          - exp_labels: {namespace: a, job: shop, module: cart, target: nightly, severity: warning}
+            exp_annotations:
+              summary: job nightly of module cart is failing
+              description: This lasts until a run succeeds. `outpost deliveries MODULE` has the last error.
       - eval_time: 25m
         alertname: OutpostModuleErrors
         exp_alerts:

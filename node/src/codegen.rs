@@ -10,9 +10,10 @@ pub use crate::{
         descriptors::ServiceDescriptors,
         direct_answer::{BoxStream, CallFuture},
     },
+    entity::EntityService,
     host::{
         encoded::{EncodedFuture, EncodedService, carry, carry_nothing},
         local::Direct,
     },
-    module::{Limits, Reach, built, entities::EntityService},
+    module::{Limits, Reach, built},
 };

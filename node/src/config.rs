@@ -56,8 +56,8 @@ pub(crate) struct Settings {
     pub(crate) metrics: MetricsSettings,
     /// `[store]`
     pub(crate) store: StoreSettings,
-    /// `[outbox]`
-    pub(crate) outbox: OutboxSettings,
+    /// `[delivery]`
+    pub(crate) delivery: DeliverySettings,
     /// `[checkpoints]`
     pub(crate) checkpoints: CheckpointSettings,
     /// `[external.MODULE]`
@@ -477,19 +477,21 @@ impl Default for StoreSettings {
     }
 }
 
-/// Settings of one-way calls and events.
+/// Settings of events, one-way calls, reminders and jobs.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct OutboxSettings {
-    /// The most calls that wait in one shard for one method. Further ones are refused when they are sent.
-    pub(crate) max_backlog: u64,
-    /// The attempts of a call, after which it is parked. 20 take about an hour.
+pub(crate) struct DeliverySettings {
+    /// The attempts of a delivery, after which it is a dead letter. 20 take about an hour.
     pub(crate) attempts: u32,
+    /// The time limit of one attempt.
+    pub(crate) timeout: Span,
+    /// The maximum number of calls that wait in one shard for one module. Further ones are refused when they are sent.
+    pub(crate) max_backlog: u64,
 }
 
-impl Default for OutboxSettings {
+impl Default for DeliverySettings {
     fn default() -> Self {
-        Self { max_backlog: 2_000_000, attempts: 20 }
+        Self { attempts: 20, timeout: Span::seconds(60), max_backlog: 2_000_000 }
     }
 }
 

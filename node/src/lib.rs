@@ -108,6 +108,8 @@ pub mod codegen;
 pub mod config;
 mod consensus;
 mod context;
+mod delivery;
+mod entity;
 #[cfg(any(test, fuzzing))]
 #[doc(hidden)]
 pub mod fuzzing;
@@ -124,10 +126,10 @@ mod node;
 mod observe;
 #[cfg(outpost_simulation)]
 mod observer;
-mod outbox;
 mod routing;
 mod security;
 mod server;
+mod state;
 mod store;
 mod supervision;
 mod topics;
@@ -142,12 +144,20 @@ pub mod simulation {
 pub use call::{channel::Channel, handle::Handle, stream::Streaming};
 pub use config::{Secret, Sources};
 pub use context::{caller::Caller, deadline::remaining, trace::Trace};
+pub use delivery::{
+    call::Call,
+    cron::{BadCron, Cron},
+    jobs::Job,
+    reminders::reminder::Reminder,
+};
+pub use entity::{
+    DetachedEntity, Durable, DurableMap, Entities, Entity, EntityState, KeyedService, Outbox, Publication, Topic,
+    Versions, commit_anyway,
+};
 pub use host::retryable::retryable;
 pub use module::{
-    Arguments, Broadcast, Budget, Config, Context, Durable, DurableMap, Entities, Entity, EntityState, Factory,
-    KeyedService, Module, Outbox, OwnStore, Parameter, ProgramError, Publication, Reminder, Resource, Restart,
-    SerdeState, ServiceSet, Services, Shards, Snapshot, SnapshotError, SnapshotReader, SnapshotWriter, StartError,
-    State, StateClass, Store, StoredEntity, Subscription, Topic, Versions, fence, services,
+    Arguments, Broadcast, Budget, Config, Context, Factory, Module, Parameter, ProgramError, Resource, Restart,
+    ServiceSet, Services, Shards, StartError, StateClass, Subscription, fence, services,
 };
 #[doc(hidden)]
 pub use node::testing;
@@ -156,10 +166,6 @@ pub use observe::{
     interceptor::{CallInfo, Interceptor},
     own_metrics::Metrics,
 };
-pub use outbox::{
-    call::Call,
-    cron::{BadCron, Cron},
-};
 pub use outpost_proto::{
     id::{BadModuleName, BadNodeId, ModuleName, NodeId},
     shard::{AsKey, HashRange, Key},
@@ -167,6 +173,7 @@ pub use outpost_proto::{
 /// The library of the metrics that [`Metrics`] takes.
 pub use prometheus_client;
 pub use security::{Client, Token, TrustError};
+pub use state::snapshot::{SerdeState, Snapshot, SnapshotError, SnapshotReader, SnapshotWriter, State};
 pub use topics::inbox::Gap;
 
 /// What the router of a [web module](Module::web) gets from its node, and gives to it.

@@ -9,7 +9,6 @@
 //!
 //! Bodies of requests and answers are forwarded as they arrived, and never decoded here.
 
-pub(crate) mod backoff;
 pub(crate) mod cluster_check;
 pub(crate) mod external;
 pub(crate) mod frame;
@@ -64,7 +63,7 @@ use crate::{
         message,
     },
     machine::{
-        CoalescedWrites, ConnectionTask, Opaque, PollLoop, StreamExecutor, YieldOnce,
+        Backoff, CoalescedWrites, ConnectionTask, Opaque, PollLoop, StreamExecutor, YieldOnce,
         probes::{self, Rule},
     },
     security::{ConnectionLifetime, LifetimeEvent, NodeTls},
@@ -83,8 +82,11 @@ const PROBE_AFTER: Duration = Duration::from_millis(500);
 const PROBE_LIMIT: Duration = Duration::from_secs(5);
 /// The longest silence, in milliseconds, of a peer that answers probes.
 const ASKED_AGAIN: u64 = 750;
-const FIRST_PAUSE: Duration = Duration::from_millis(20);
-const MAX_PAUSE: Duration = Duration::from_secs(1);
+const RECONNECT: Backoff = Backoff::new(Duration::from_millis(15), Duration::from_millis(750));
+/// A connection that lasts this long resets the backoff.
+const STABLE_AFTER: Duration = Duration::from_secs(1);
+/// The backoff of a call or a health check whose peer has failed.
+pub(crate) const RETRY: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(1));
 /// The HTTP/2 window of a stream: the most bytes of one call that may be in flight unread.
 pub(crate) const STREAM_WINDOW: u32 = 1 << 20;
 /// The HTTP/2 window of a connection, the largest that the protocol allows. With a smaller one, calls that nobody reads
@@ -473,7 +475,7 @@ impl<T: Clone> KeptConnection<T> {
         // However this future ends, nobody may wait for a connection any more.
         let _ending = KeeperGuard(self);
         self.wanted.notified().await;
-        let mut pause = FIRST_PAUSE;
+        let mut failures = 0_u32;
         // `leaving` holds connections with calls in flight. `last` is still used, until its replacement is up.
         let mut leaving = FuturesUnordered::new();
         let mut last: Option<T> = None;
@@ -506,7 +508,7 @@ impl<T: Clone> KeptConnection<T> {
                             }
                         }
                     };
-                    let lasted = since.elapsed() >= MAX_PAUSE;
+                    let lasted = since.elapsed() >= STABLE_AFTER;
                     if !matches!(ended, Retirement::Ended(_)) {
                         tracing::debug!(peer_node_id = %link.node, "the connection is to be replaced");
                         leaving.push(run_out(connection));
@@ -524,7 +526,7 @@ impl<T: Clone> KeptConnection<T> {
                     };
                     tracing::debug!(peer_node_id = %link.node, error = error.as_deref(), "the connection ended");
                     if lasted {
-                        pause = FIRST_PAUSE;
+                        failures = 0;
                         self.state.send_replace(State::Connecting);
                         continue;
                     }
@@ -545,8 +547,8 @@ impl<T: Clone> KeptConnection<T> {
                 }
             }
             // Nodes that lost the same peer should not all reconnect at once.
-            beside(&mut leaving, sleep(pause.mul_f64(0.5 + rand::random::<f64>() / 2.0))).await;
-            pause = (pause * 2).min(MAX_PAUSE);
+            failures = failures.saturating_add(1);
+            beside(&mut leaving, sleep(RECONNECT.jittered(failures))).await;
         }
     }
 

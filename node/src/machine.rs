@@ -1,15 +1,15 @@
-//! Gives a node access to its machine: clocks, the disk, sockets, threads, and the deadline of its lease.
+//! Gives a node access to its machine: clocks and backoff, the disk, sockets, threads, and the deadline of its lease.
 //!
 //! With `--cfg outpost_simulation`, a simulated machine replaces the real one (`simulated`).
 //!
 //! **Invariant:** no other room reads a clock, opens a socket or blocks on the disk by itself.
 
+mod backoff;
 pub(crate) mod clock;
 pub(crate) mod cluster_clock;
 pub(crate) mod connection_task;
 pub(crate) mod disk;
 pub(crate) mod hardware;
-pub(crate) mod heap;
 mod lag;
 pub(crate) mod latch;
 pub(crate) mod lease_end;
@@ -31,6 +31,7 @@ mod threads;
 pub(crate) mod watchdog;
 pub(crate) mod write_coalescing;
 
+pub(crate) use backoff::Backoff;
 pub(crate) use clock::CoarseInstant;
 pub(crate) use cluster_clock::{ClockVerdict, ClusterClock};
 pub(crate) use connection_task::{ConnectionTask, PollLoop, StreamExecutor, StreamPlace, YieldOnce};

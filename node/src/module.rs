@@ -16,51 +16,39 @@ mod broadcast;
 mod budget;
 mod checkpoint_requests;
 mod context;
-mod courier;
 mod direct_access;
 mod doubles;
-pub(crate) mod entities;
 pub(crate) mod factory;
 pub mod fence;
-mod format;
-mod jobs;
-mod json;
-mod outbox;
+mod periodic;
 pub(crate) mod program;
 mod provider;
 mod public;
 mod resource;
-mod schema;
 mod sharding;
-mod snapshot;
+mod shared;
 mod start;
 mod state_class;
 mod state_maker;
 mod tasks;
-mod unknown_fields;
 mod web;
 
 use std::{any::TypeId, sync::Arc, time::Duration};
 
 use outpost_placement::{Count, Kind};
+use outpost_proto::options;
 
 use crate::{call::handle::Handle, context::web::mount::Mount};
 use answer::{Answer, Question};
 pub use broadcast::{Broadcast, Subscription};
 pub use budget::Budget;
 pub use context::{Config, Context};
-pub(crate) use context::{Ownership, Propose, Proposer};
-pub(crate) use courier::OutboxTerms;
+pub(crate) use context::{Ownership, Propose, Proposer, callable};
 pub(crate) use direct_access::direct_of;
 pub use direct_access::{Limits, Reach, built};
-pub(crate) use entities::Throttles;
-pub use entities::{
-    Durable, DurableMap, Entities, Entity, EntityState, KeyedService, OwnStore, Reminder, Store, StoredEntity, Versions,
-};
 pub use error::StartError;
 pub(crate) use factory::{BuiltService, ErasedFactory, Needs, Supply};
 pub use factory::{Factory, Parameter, ServiceSet, Services, services};
-pub use outbox::{Outbox, Publication, Topic};
 pub use program::ProgramError;
 pub(crate) use program::{Dependency, Program, Registration};
 pub use provider::Arguments;
@@ -69,12 +57,10 @@ use public::Exposure;
 pub use resource::Resource;
 pub(crate) use resource::Resources;
 pub use sharding::Shards;
-pub(crate) use snapshot::{ErasedState, Hooks};
-pub use snapshot::{SerdeState, Snapshot, SnapshotError, SnapshotReader, SnapshotWriter, State};
+pub(crate) use shared::Shared;
 pub(crate) use start::start;
 pub use state_class::StateClass;
-pub(crate) use state_maker::StateMaker;
-use state_maker::StateParameter;
+pub(crate) use state_maker::{StateMaker, StateParameter};
 pub use tasks::Restart;
 pub(crate) use tasks::{Replacement, Tasks};
 
@@ -114,7 +100,7 @@ pub(crate) const ACTIVATION: &str = "the activation";
 ///
 /// | question | answer | default |
 /// |---|---|---|
-/// | What happens to its state? | [`state`](Module::state), [`durable`](Module::durable), [`stateless`](Module::stateless) | a [`State`] moves; without one, the module stays on its node |
+/// | What happens to its state? | [`state`](Module::state), [`durable`](Module::durable), [`stateless`](Module::stateless) | a [`State`](crate::State) moves; without one, the module stays on its node |
 /// | Has its state had other forms? | [`versions`](Module::versions) | no: it has version 1 |
 /// | How many nodes host it? | [`replicated`](Module::replicated), [`on_every_node`](Module::on_every_node) | one |
 /// | Is it divided by key? | [`sharded`](Module::sharded) | no |
@@ -157,9 +143,9 @@ impl Module {
     /// - a generated handle, such as `CartHandle`, to call a service of another module. That module becomes a declared
     ///   dependency;
     /// - [`Config`], the module's own configuration;
-    /// - [`State`], the state that moves with the module, or [`Entities`], a state for each key;
-    /// - [`Durable`] or [`DurableMap`], a state in the node's store;
-    /// - [`Outbox`] or [`Topic`], for one-way calls and events that are saved with a change;
+    /// - [`State`](crate::State), the state that moves with the module, or [`Entities`](crate::Entities), a state for each key;
+    /// - [`Durable`](crate::Durable) or [`DurableMap`](crate::DurableMap), a state in the node's store;
+    /// - [`Outbox`](crate::Outbox) or [`Topic`](crate::Topic), for one-way calls and events that are saved with a change;
     /// - [`Broadcast`], a live topic;
     /// - [`Resource`], a value that all modules of a node share;
     /// - [`Context`], for tasks, shutdown, and the epoch.
@@ -255,7 +241,7 @@ impl Module {
 
     /// Declares what happens to the module's state in a move and in a crash.
     ///
-    /// A factory that takes a [`State`] or [`Entities`] needs a class whose state moves, and [`StateClass::Checkpointed`]
+    /// A factory that takes a [`State`](crate::State) or [`Entities`](crate::Entities) needs a class whose state moves, and [`StateClass::Checkpointed`]
     /// needs such a factory. Otherwise the start fails.
     #[must_use]
     pub fn state(self, class: StateClass) -> Self {
@@ -264,7 +250,7 @@ impl Module {
 
     /// Declares that a crash loses no change that was answered. This is short for [`StateClass::Durable`].
     ///
-    /// The module's [`Entities`] are then in the node's store, which the setting `store.url` names.
+    /// The module's [`Entities`](crate::Entities) are then in the node's store, which the setting `store.url` names.
     ///
     /// ```
     /// # use outpost::{BoxError, Entities, Module, Shards};
@@ -282,17 +268,10 @@ impl Module {
         self.declare_state(StateClass::Durable, ".durable()".to_owned())
     }
 
-    /// Declares the forms that the state of the module's entities has had, and how each becomes the next: see [`Versions`].
-    ///
-    /// The start fails unless the factory takes [`Entities`], [`Durable`] or [`DurableMap`] of the type `T`.
-    #[must_use]
-    pub fn versions<T: EntityState>(mut self, versions: Versions<T>) -> Self {
-        self.answer(Question::Versions, format!(".versions({versions:?})"));
+    /// Records that the registration has versions for the type `T`. `code` is the call that has given them.
+    pub(crate) fn declare_versions<T: 'static>(&mut self, code: String) {
+        self.answer(Question::Versions, code);
         self.versioned = Some((TypeId::of::<T>(), std::any::type_name::<T>()));
-        for state in self.states.iter_mut().filter(|state| state.entity_type == Some(TypeId::of::<T>())) {
-            *state = entities::maker(state.parameter, versions.clone());
-        }
-        self
     }
 
     /// Declares that the module keeps nothing in memory that callers would miss, so the cluster may move it at any time.
@@ -329,7 +308,7 @@ impl Module {
     }
 
     /// Divides the module into shards, which the cluster spreads over its nodes. The factory runs once for each shard, with
-    /// a [`State`] of its own. Each call goes to the shard of its key.
+    /// a [`State`](crate::State) of its own. Each call goes to the shard of its key.
     ///
     /// A module that a cluster has already hosted stays whole until an operator runs `outpost split`.
     #[must_use]
@@ -391,13 +370,11 @@ impl Module {
         self.sends || !self.events.is_empty()
     }
 
-    /// Returns the module that delivers this one's events, if this one has tables of its own. Whatever the hosts of the
-    /// publisher are, its events then have one owner with a lease and a fence.
-    pub(crate) fn courier(&self) -> Option<Self> {
-        let factory = async |_: DurableMap<()>| Ok::<_, crate::BoxError>(());
-        let courier = || Self::worker(&format!("{}-outbox", self.name), factory);
-        let has_own_tables = !self.events.is_empty() && !self.uses_store();
-        has_own_tables.then(|| Self { delivers_for: Some(self.name.clone()), ..courier() })
+    fn has_subscribers(&self) -> bool {
+        self.services.iter().any(|service| {
+            let subscriptions = self.descriptors_of(service).and_then(|set| options::subscriptions(set, service).ok());
+            subscriptions.is_some_and(|subscriptions| !subscriptions.is_empty())
+        })
     }
 
     /// Returns the declarations that do not fit the factory's state, each with its problem.
@@ -428,6 +405,11 @@ impl Module {
         if !self.uses_store() && (self.sends || self.has_outbox() && parameter == Some(StateParameter::Entities)) {
             let problem = "the factory takes an `Outbox` or a `Topic`, whose calls are saved with a change in the node's \
                            store; take `Entities` and add `.durable()`, or take a `DurableMap`";
+            misfits.push(("state", problem.to_owned()));
+        }
+        if self.class() == outpost_placement::StateClass::Checkpointed && self.has_subscribers() {
+            let problem = "a checkpointed module can't subscribe to events, since a crash would lose events that it has \
+                           acknowledged; make it durable";
             misfits.push(("state", problem.to_owned()));
         }
         if parameter == Some(StateParameter::Durable) && self.sharding.is_some() {

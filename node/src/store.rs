@@ -28,6 +28,7 @@ mod expiry;
 pub(crate) mod figures;
 pub(crate) mod location;
 mod mark;
+mod migrations;
 pub(crate) mod node_store;
 pub(crate) mod outbox;
 #[cfg(feature = "postgres")]

@@ -7,7 +7,7 @@
 //! ```
 //! The subscriber's node owns a subscription, and tells each other node anew whenever it connects.
 //!
-//! **Invariant (INV-15):** a subscriber gets each message that is sent after its subscription, or a gap after the one that
+//! **Invariant (INV-19):** a subscriber gets each message that is sent after its subscription, or a gap after the one that
 //! it has missed. The unread messages of all subscribers on a node share one limit.
 
 mod backlog;

@@ -39,7 +39,7 @@ pub use schema::StateSchema;
 pub use shards::{KeyField, Keys, Sharding};
 pub use spec::{Count, Kind, KindName, Pin, Spec, StateClass};
 pub use state::{
-    Claim, Command, Declarations, Event, Job, JobChange, KnownStore, ModuleDeclaration, Node, Notice, OperatorRequest,
-    Outcome, PackedState, Proposal, Registration, Rejection, SpecVersion, Split, State, StoreReach,
+    Claim, Command, Declarations, Event, Job, JobChange, JobStep, KnownStore, ModuleDeclaration, Node, Notice,
+    OperatorRequest, Outcome, PackedState, Proposal, Registration, Rejection, SpecVersion, Split, State, StoreReach,
 };
 pub use versions::Versions;

@@ -56,7 +56,7 @@ use super::{
 pub use adoption::Claim;
 use copy_on_write::CopyOnWrite;
 use event_draft::EventDraft;
-pub use jobs::{Job, JobChange};
+pub use jobs::{Job, JobChange, JobStep};
 pub use nodes::Registration;
 pub use orphans::Orphan;
 pub use programs::PackedState;

@@ -10,10 +10,9 @@
 //! release must understand this one while a rollout is half done.
 
 pub mod audit;
-#[cfg(feature = "grpc")]
-mod backlog;
 pub mod codes;
 pub mod compat;
+pub mod delivery;
 pub mod describe;
 pub mod descriptors;
 pub mod external;

@@ -1,12 +1,15 @@
 //! Turns the clock of a test cluster, and waits for the work that is due.
 
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, SystemTime};
 
 use crate::{
     TestCluster,
-    admin::{DescribeRequest, RemindersRequest, SupervisedModule, TreeRequest},
+    admin::{Backlog, DescribeRequest, SupervisedModule, TreeRequest},
     wait::until,
 };
+
+/// A retry that is due within this time happens in real time. A later one waits for [`TestCluster::advance`].
+const SOON_MS: u64 = 1000;
 
 /// Time.
 impl TestCluster {
@@ -21,7 +24,23 @@ impl TestCluster {
     /// Turns the clock of all nodes ahead, and waits until the cluster is [idle](TestCluster::idle). The times of a periodic
     /// reminder or of a job that it passes lead to one run, as after an outage.
     ///
-    /// Reminders, jobs and `Context::now` follow this clock. Timeouts, leases and `SystemTime::now` do not.
+    /// Reminders, jobs, the backoff of deliveries and `Context::now` follow this clock. Timeouts, leases and
+    /// `SystemTime::now` do not.
+    ///
+    /// A delivery that keeps failing gets one more attempt from each call that passes its backoff, however far the clock
+    /// moves. This tests a provider that is down for a day:
+    ///
+    /// ```ignore
+    /// provider.fail();
+    /// orders.place(order()).await?;
+    /// cluster.advance(DAY).await;
+    /// assert_eq!(provider.mails(), 0);
+    /// provider.heal();
+    /// cluster.advance(HOUR).await;
+    /// assert_eq!(provider.mails(), 1);
+    /// ```
+    ///
+    /// To test a dead letter, lower `delivery.attempts` to 5 or less.
     ///
     /// # Panics
     /// It panics as [`TestCluster::idle`] does.
@@ -32,7 +51,10 @@ impl TestCluster {
         self.idle().await;
     }
 
-    /// Waits until each event and one-way call is delivered or parked, and no reminder or job is due.
+    /// Waits until no event, one-way call, reminder or job is running or due within a second.
+    ///
+    /// A delivery that keeps failing makes its first five attempts in real time. After that its backoff exceeds a second, so
+    /// the cluster is idle until [`TestCluster::advance`] moves the clock. Dead letters do not count.
     ///
     /// # Panics
     /// After 30 seconds, with the work that is left and its last error.
@@ -42,14 +64,15 @@ impl TestCluster {
         // detection, 1987).
         until("the end of all work that is due", async || {
             let delivered = self.delivered_if_idle().await?;
-            (self.delivered_if_idle().await? == delivered).then_some(()).ok_or("calls are still delivered".to_owned())
+            (self.delivered_if_idle().await? == delivered)
+                .then_some(())
+                .ok_or("deliveries are still running".to_owned())
         })
         .await;
     }
 
-    /// Returns the number of delivered calls, or the work that is left.
+    /// Returns the number of successful deliveries, or the work that is left.
     async fn delivered_if_idle(&self) -> Result<u64, String> {
-        let now_ms = self.now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis() as u64;
         let mut admin = self.any_admin();
         let view = self.view_at(self.observer()).await;
         let program = admin.describe(DescribeRequest {}).await.map_err(|status| status.to_string())?.into_inner();
@@ -58,11 +81,6 @@ impl TestCluster {
             if !matches!(&*module.state, "serving" | "impaired" | "external" | "idle") {
                 return Err(format!("{} is {}", module.name, module.state));
             }
-            let request = RemindersRequest { module: module.name.clone(), limit: 1000, ..RemindersRequest::default() };
-            let next = admin.reminders(request).await.map_err(|status| status.to_string())?.into_inner();
-            if let Some(due) = next.reminders.iter().find(|it| !it.parked && it.due_ms <= now_ms) {
-                return Err(format!("reminder `{}` of {:?} is due: {}", due.name, due.key, due.error));
-            }
         }
         let tree = admin.tree(TreeRequest::default()).await.map_err(|status| status.to_string())?.into_inner();
         // A crash shows in the view only after a while.
@@ -70,20 +88,15 @@ impl TestCluster {
         if let Some(silent) = tree.nodes.iter().find(|node| !node.error.is_empty() && is_host(&node.name)) {
             return Err(format!("{} does not answer: {}", silent.name, silent.error));
         }
-        tree.nodes.iter().flat_map(|node| &node.modules).map(|module| delivered_if_idle(module, now_ms)).sum()
+        tree.nodes.iter().flat_map(|node| &node.modules).map(delivered_if_idle).sum()
     }
 }
 
-fn delivered_if_idle(module: &SupervisedModule, now_ms: u64) -> Result<u64, String> {
-    let name = &module.name;
-    if let Some(task) = module.tasks.iter().find(|task| task.is_job && task.running > 0 && task.next_run_ms <= now_ms) {
-        return Err(format!("job `{}` of {name} is due", task.name));
+fn delivered_if_idle(module: &SupervisedModule) -> Result<u64, String> {
+    for Backlog { kind, target, error, next_attempt_ms, .. } in &module.backlogs {
+        if next_attempt_ms.is_some_and(|wait_ms| wait_ms < SOON_MS) {
+            return Err(format!("a {kind} of {} is due (target {target:?}, last error {error:?})", module.name));
+        }
     }
-    match module.backlogs.iter().find(|backlog| backlog.lag_ms.is_some()) {
-        Some(backlog) => Err(format!(
-            "calls of {name} wait for {}: {}; to let a call fail for good, set `outbox.attempts` to 1",
-            backlog.method, backlog.error
-        )),
-        None => Ok(module.backlogs.iter().map(|backlog| backlog.delivered).sum()),
-    }
+    Ok(module.backlogs.iter().map(|backlog| backlog.delivered).sum())
 }

@@ -3,16 +3,20 @@
 use std::{
     sync::{
         Arc,
-        atomic::{AtomicBool, Ordering::SeqCst},
+        atomic::{AtomicBool, AtomicU64, Ordering::SeqCst},
     },
     time::{Duration, SystemTime, UNIX_EPOCH},
 };
 
 use outpost::{App, BoxError, Context, Cron, Module};
 use outpost_proto::admin::v1::{RunJobRequest, SupervisedTask, TreeRequest};
-use outpost_testkit::{Setup, TestCluster, nodes, until, within};
+use outpost_testkit::{Setup, TestCluster, nodes, until, view::module, within};
+use outpost_tests::processes::{Fleet, START};
 use tokio::sync::watch;
 
+use crate::shards::shown_for;
+
+const HOUR: Duration = Duration::from_secs(3600);
 const DAY: Duration = Duration::from_secs(86_400);
 
 #[derive(Debug, Default)]
@@ -21,6 +25,9 @@ struct Runs {
     /// Whether a run that begins never ends.
     hangs: AtomicBool,
     panics: AtomicBool,
+    /// The hours by which the job is later in the nodes that start from now on.
+    shift: AtomicU64,
+    timeout: Option<Duration>,
 }
 
 impl Runs {
@@ -42,14 +49,21 @@ impl Runs {
 
 /// Starts a daily job, which is first due in about twelve hours.
 async fn start(setup: Setup, register: fn(Module) -> Module) -> (TestCluster, Arc<Runs>) {
+    start_with(Runs::default(), setup, register).await
+}
+
+async fn start_with(runs: Runs, setup: Setup, register: fn(Module) -> Module) -> (TestCluster, Arc<Runs>) {
     #[expect(clippy::disallowed_methods, reason = "the nodes have the real clock")]
     let hour = SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_secs() / 3600;
-    let cron = Cron::new(&format!("0 {} * * *", (hour + 12) % 24), "UTC").unwrap();
-    let runs = Arc::new(Runs::default());
+    let runs = Arc::new(runs);
     let shared = Arc::clone(&runs);
     let new = move |ctx: Context| {
         let runs = Arc::clone(&shared);
-        ctx.cron("report", cron.clone(), move || Arc::clone(&runs).run());
+        let cron = Cron::new(&format!("0 {} * * *", (hour + 12 + runs.shift.load(SeqCst)) % 24), "UTC").unwrap();
+        let job = ctx.cron("report", cron, move || Arc::clone(&runs).run());
+        if let Some(timeout) = shared.timeout {
+            job.timeout(timeout);
+        }
         std::future::ready(Ok::<_, BoxError>(()))
     };
     let app = move || App::new("jobs", "1.0.0").add(register(Module::worker("office", new.clone())));
@@ -112,21 +126,107 @@ async fn run_that_a_crash_cuts_short_begins_again() {
 }
 
 #[tokio::test]
-async fn failed_run_is_shown_and_waits_for_its_next_time() {
-    let (cluster, runs) = start(nodes(1), |it| it).await;
+#[ignore = "slow"]
+async fn failing_job_is_retried_and_shown_until_a_later_run_succeeds() {
+    let (cluster, runs) = start(nodes(1).set("delivery.attempts", "2"), |it| it).await;
     let unknown = run_now(&cluster, "repot").await.unwrap_err();
     assert!(unknown.message().contains("it has no job `repot`; its jobs: report"), "{unknown}");
     runs.panics.store(true, SeqCst);
     cluster.advance(DAY).await;
-    assert_eq!((runs.count(), &*task(&cluster).await.last_error), (1, "panic: out of paper"));
-    let told = async || {
-        let events = cluster.events("office").await;
-        events.iter().any(|(_, text)| text.contains("has failed: panic")).then_some(()).ok_or(format!("{events:?}"))
-    };
-    until("the event", told).await;
+    cluster.advance(HOUR).await;
+    assert_eq!(runs.count(), 2);
+    shown_for(&cluster, "office", "are late").await;
+    shown_for(&cluster, "office", "out of paper").await;
+
     runs.panics.store(false, SeqCst);
     cluster.advance(DAY).await;
+    assert_eq!(runs.count(), 3);
+    cluster
+        .wait_until("no problem", |view| match &module(view, "office")?.troubles[..] {
+            [] => Ok(()),
+            troubles => Err(troubles.join("\n")),
+        })
+        .await;
+}
+
+#[tokio::test]
+async fn changed_expression_counts_from_the_deploy() {
+    let (mut cluster, runs) = start(nodes(1), |it| it).await;
+    cluster.advance(HOUR * 13).await;
+    cluster.advance(HOUR * 8).await;
+    assert_eq!(runs.count(), 1);
+    // The new time lies between the last run and the deploy.
+    runs.shift.store(6, SeqCst);
+    cluster.stop("n1").await;
+    cluster.restart("n1").await;
+    for (time, count) in [(Duration::ZERO, 1), (HOUR * 18, 1), (HOUR * 6, 2)] {
+        cluster.advance(time).await;
+        assert_eq!(runs.count(), count);
+    }
+}
+
+#[tokio::test]
+async fn run_that_hangs_times_out_and_the_job_continues() {
+    let runs = Runs { timeout: Some(Duration::from_millis(100)), ..Runs::default() };
+    let (cluster, runs) = start_with(runs, nodes(1).set("delivery.attempts", "2"), |it| it).await;
+    runs.hangs.store(true, SeqCst);
+    cluster.advance(DAY).await;
     assert_eq!(runs.count(), 2);
+    runs.hangs.store(false, SeqCst);
+    cluster.advance(DAY).await;
+    assert_eq!(runs.count(), 3);
+}
+
+#[tokio::test]
+async fn moves_and_stops_cost_a_long_run_no_attempt() {
+    let setup = nodes(2).set("delivery.attempts", "1").set("cluster.seal_timeout", "200ms");
+    let (mut cluster, runs) = start(setup, |it| it).await;
+    cluster.move_module("office", "n2").await;
+    runs.hangs.store(true, SeqCst);
+    run_now(&cluster, "report").await.unwrap();
+    runs.reach(1).await;
+    for (node, count) in [("n1", 2), ("n2", 3)] {
+        cluster.move_module("office", node).await;
+        runs.reach(count).await;
+    }
+    runs.hangs.store(false, SeqCst);
+    cluster.stop("n2").await;
+    runs.reach(4).await;
+    cluster.idle().await;
+    assert_eq!(runs.count(), 4);
+}
+
+fn ticks(fleet: &Fleet, index: usize) -> usize {
+    fleet.node(index).log().matches("the job ticks").count()
+}
+
+/// Waits until one of some nodes has logged more than `count` ticks, and returns that node.
+async fn ticking(fleet: &Fleet, nodes: &[usize], count: usize) -> usize {
+    until("a node that runs the job", async || {
+        nodes.iter().copied().find(|index| ticks(fleet, *index) > count).ok_or_else(String::new)
+    })
+    .await
+}
+
+#[tokio::test]
+#[ignore = "slow"]
+async fn paused_node_does_not_continue_a_run_that_another_has_taken_over() {
+    let mut fleet = Fleet::of(env!("CARGO_BIN_EXE_node"), 3, &["cluster.lease=2s"]);
+    for index in 0..3 {
+        fleet.node_mut(index).wrapper.extend(["env", "TEST_APP=job"].map(str::to_owned));
+    }
+    fleet.start_all().await;
+    let request = RunJobRequest { module: "office".to_owned(), name: "report".to_owned(), by: String::new() };
+    until("the request", async || fleet.admin(0).run_job(request.clone()).await.map_err(|it| it.to_string())).await;
+    let paused = ticking(&fleet, &[0, 1, 2], 0).await;
+    fleet.freeze(paused);
+    let successor = ticking(&fleet, &[(paused + 1) % 3, (paused + 2) % 3], 0).await;
+    let before = ticks(&fleet, paused);
+    fleet.thaw(paused);
+    fleet.settled(paused, 3, START).await;
+    ticking(&fleet, &[successor], ticks(&fleet, successor) + 50).await;
+    // The pause may have begun between the check of the lease and a tick.
+    assert!(ticks(&fleet, paused) <= before + 1, "the job ran on two nodes at once");
 }
 
 #[tokio::test]

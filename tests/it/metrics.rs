@@ -9,7 +9,7 @@ use outpost_tests::{
     authority::{Authority, Kind, wall},
     cluster::{self, TestCluster, nodes},
     keyed::{
-        self, Tune,
+        self,
         v1::{CounterHandle, Step},
     },
     ports, post, relay,
@@ -72,7 +72,7 @@ async fn exposed_metrics_match_their_documentation() {
         };
         App::new("store", "1.0.0")
             .add(store::store::<Whole>(node).state(StateClass::Checkpointed { every: Duration::from_secs(60) }))
-            .add(keyed::counter(&Arc::default(), Tune::Plain(|it| it)).durable())
+            .add(keyed::counter(&Arc::default(), |it| it).durable())
             .add(Module::new("kinds", stalls).public().stateless())
             .add(Module::new("relay", relay).public().stateless())
             .add(Module::external::<outpost_tests::v1::EverywhereHandle>("outside").public())
@@ -103,7 +103,7 @@ async fn exposed_metrics_match_their_documentation() {
     cluster.move_module("source", "n1").await;
     let note = post::v1::Batch { key: "ada".to_owned(), notes: 1, ..Default::default() };
     cluster.handle::<post::v1::SourceHandle>("n1").publish(note).await.unwrap();
-    until(cluster.node("n1"), "outpost_outbox_lag_seconds", &[], |_| true).await;
+    until(cluster.node("n1"), "outpost_deliveries_lag_seconds", &[], |_| true).await;
     cluster.apply("[module.relay]\nkind = 'pool'").await;
     until(cluster.node("n1"), "outpost_pool_demand", &[], |_| true).await;
     let target = cluster.host_of("store").await;

@@ -1,7 +1,8 @@
 //! Each version reads what each release has stored: the log, the checkpoints and the store.
 //!
 //! `tests/releases/record.sh` runs these tests with `TEST_RECORD`, and keeps their archives. So what [`write`] stores is frozen
-//! with each release, and [`read`] must go on to accept the archives of all of them.
+//! with each release, and [`read`] must go on to accept the archives of all of them. `store-1` is from no release. It has only
+//! a store with the first schema, which a new cluster must migrate.
 
 use std::{
     env, fs,
@@ -16,9 +17,9 @@ use auctions::{
     v1::{AuctionHandle, BidRequest, BillingHandle, Buyer, LotId, OpenRequest},
 };
 use outpost::{App, StateClass, StopReport};
-use outpost_proto::admin::v1::{HistoryRequest, UnparkRequest};
+use outpost_proto::admin::v1::{AdoptRequest, ChangeDeliveriesRequest, Cluster, HistoryRequest};
 use outpost_tests::{
-    cluster::{TestCluster, nodes},
+    cluster::{TestCluster, module, nodes},
     postgres::Postgres,
     store::{
         Whole, store,
@@ -26,6 +27,8 @@ use outpost_tests::{
     },
 };
 use tonic::Status;
+
+use crate::shards::stores::advised;
 
 /// No archive gets so old that its reminder is due.
 const CENTURY: Duration = Duration::from_secs(100 * 365 * 86_400);
@@ -97,27 +100,45 @@ async fn write(data: &Data) {
 async fn read(data: &Data) {
     let (mailbox, letters) = mpsc::channel::<Letter>();
     let mailer = Mailer(Box::new(move |letter| mailbox.send(letter).map_err(|_| Status::internal("the test is over"))));
+    let has_log = data.folder.path().join("placement.redb").exists();
     let cluster = data.start(mailer).await;
+    if has_log {
+        read_log_and_checkpoint(&cluster).await;
+    } else {
+        adopt(&cluster).await;
+    }
     let mails = || letters.try_iter().map(|letter| letter.text).collect::<Vec<_>>();
     let billing: BillingHandle = cluster.handle("n1");
     let owed =
         async || billing.get(Buyer { buyer: "ada".into() }).await.unwrap().get_ref().invoices.values().sum::<u64>();
 
-    let history = cluster.any_admin().history(HistoryRequest {}).await.unwrap().into_inner();
-    assert!(history.versions.iter().any(|version| version.document.contains("replicated")), "the log: {history:?}");
-    let answer = StoreClient::new(cluster.client("n1")).get(GetRequest { key: "answer".into() }).await.unwrap();
-    assert_eq!(answer.get_ref().value, 42, "the checkpoint");
     assert_eq!(owed().await, 500, "the entity");
 
     cluster.idle().await;
-    let retry = UnparkRequest { module: "auctions".into(), ..UnparkRequest::default() };
-    cluster.any_admin().unpark(retry).await.unwrap();
+    let retry = ChangeDeliveriesRequest { module: "auctions".into(), ..ChangeDeliveriesRequest::default() };
+    cluster.any_admin().change_deliveries(retry).await.unwrap();
     cluster.idle().await;
     assert_eq!(mails(), ["A mug is yours for 500 cents"], "the event");
 
     cluster.advance(CENTURY).await;
     assert_eq!(owed().await, 1200, "the reminder");
     assert!(mails().contains(&"A vase is yours for 700 cents".to_owned()), "the reminder's event");
+}
+
+async fn read_log_and_checkpoint(cluster: &TestCluster) {
+    let history = cluster.any_admin().history(HistoryRequest {}).await.unwrap().into_inner();
+    assert!(history.versions.iter().any(|version| version.document.contains("replicated")), "the log: {history:?}");
+    let answer = StoreClient::new(cluster.client("n1")).get(GetRequest { key: "answer".into() }).await.unwrap();
+    assert_eq!(answer.get_ref().value, 42, "the checkpoint");
+}
+
+async fn adopt(cluster: &TestCluster) {
+    for name in ["auctions", "billing"] {
+        let advice = |view: &Cluster| advised(&module(view, name)?.troubles).ok_or_else(String::new);
+        let from = cluster.wait_until("the advice", advice).await;
+        cluster.any_admin().adopt(AdoptRequest { module: name.to_owned(), from, by: String::new() }).await.unwrap();
+    }
+    cluster.idle().await;
 }
 
 fn app() -> App {
@@ -141,7 +162,7 @@ impl Data {
             .set("node.data_dir", &self.folder.path().to_string_lossy())
             .set("store.url", &self.postgres.as_ref().map(Postgres::url).unwrap_or_default())
             .set("cluster.lease", "2s")
-            .set("outbox.attempts", "1");
+            .set("delivery.attempts", "1");
         setup.start(app).await
     }
 

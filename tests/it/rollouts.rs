@@ -20,7 +20,7 @@ use outpost_testkit::until;
 use outpost_tests::{
     cluster::{Setup, TestCluster, add_with_override, allow, module, nodes, refusal_of},
     keyed::{
-        self, Rig, Tune,
+        self, Rig,
         v1::{
             Count, CounterHandle, Step,
             counter_server::{Counter, CounterServer},
@@ -155,12 +155,12 @@ async fn node_is_ready_only_once_it_has_read_the_state() {
     unready(&cluster, "next", "carts").await;
 }
 
-#[derive(Default, Serialize, Deserialize)]
+#[derive(Clone, Default, Serialize, Deserialize)]
 struct Line {
     count: u32,
 }
 
-#[derive(Default, Serialize, Deserialize)]
+#[derive(Clone, Default, Serialize, Deserialize)]
 struct LineWithNote {
     count: u32,
     #[serde(default)]
@@ -209,7 +209,7 @@ async fn lone_node_is_compared_with_its_last_release() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn rebuild_without_a_new_version_number_is_refused_only_for_a_rename() {
-    #[derive(Default, Serialize, Deserialize)]
+    #[derive(Clone, Default, Serialize, Deserialize)]
     struct Renamed {
         count: u32,
         #[serde(default)]
@@ -238,7 +238,7 @@ async fn rebuild_without_a_new_version_number_is_refused_only_for_a_rename() {
 /// INV-18.
 #[tokio::test(flavor = "multi_thread")]
 async fn trial_finds_a_new_field_that_the_schema_does_not_show() {
-    #[derive(Default, Serialize, Deserialize)]
+    #[derive(Clone, Default, Serialize, Deserialize)]
     struct Flat<T> {
         #[serde(flatten)]
         line: T,
@@ -250,9 +250,8 @@ async fn trial_finds_a_new_field_that_the_schema_does_not_show() {
 }
 
 /// Starts a module of entities with the state `i64`, and adds to one of them.
-async fn with_an_entity(tune: Tune, next: fn(&str) -> Module) -> TestCluster {
-    let rig = Arc::new(Rig::default());
-    let cluster = start(nodes(1), move || keyed::counter(&rig, tune).sharded(Shards::new(4)), next).await;
+async fn with_an_entity(setup: Setup, first: fn() -> Module, next: fn(&str) -> Module) -> TestCluster {
+    let cluster = start(setup, move || first().sharded(Shards::new(4)), next).await;
     let step = Step { key: "ada".to_owned(), amount: 1000, ..Step::default() };
     cluster.handle::<CounterHandle>("n1").add(step).await.unwrap();
     cluster
@@ -260,7 +259,12 @@ async fn with_an_entity(tune: Tune, next: fn(&str) -> Module) -> TestCluster {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn node_that_cannot_read_one_entity_is_not_ready() {
-    let mut cluster = with_an_entity(Tune::Plain(|it| it), |_| counter::<u8>().sharded(Shards::new(4))).await;
+    let mut cluster = with_an_entity(
+        nodes(1),
+        || keyed::counter(&Arc::default(), |it| it),
+        |_| counter::<u8>().sharded(Shards::new(4)),
+    )
+    .await;
     let reason = add_unready(&mut cluster, "narrower", "counter").await;
     assert!(reason.contains(r#"entity "ada""#), "{reason}");
 }
@@ -270,10 +274,10 @@ async fn shard_whose_owner_is_down_goes_to_a_node_that_can_read_it() {
     let rig = Arc::new(Rig::default());
     let app = move |node: &str| match node {
         "changed" => App::new("shop", "2").add(counter::<String>().state(StateClass::Durable)),
-        _ => App::new("shop", "1")
-            .add(keyed::counter(&rig, Tune::Own(|it, rows| it.with(rows))).state(StateClass::Durable)),
+        _ => App::new("shop", "1").add(keyed::counter(&rig, |it| it).durable()),
     };
-    let mut cluster = nodes(3).set("health.listen", "127.0.0.1:0").set("cluster.lease", "5s").start_each(app).await;
+    let setup = nodes(3).set("store.url", "sqlite:{folder}/store.db").set("health.listen", "127.0.0.1:0");
+    let mut cluster = setup.set("cluster.lease", "5s").start_each(app).await;
     cluster.move_module("counter", "n3").await;
     cluster.kill("n3");
     let is_dead = |view: &Cluster| view.nodes.iter().any(|it| it.name == "n3" && it.state == "dead");
@@ -289,9 +293,13 @@ async fn shard_whose_owner_is_down_goes_to_a_node_that_can_read_it() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn changed_type_is_noticed_while_all_entities_sleep_in_their_store() {
-    let sleepy = Tune::Own(|it, rows| it.with(rows).idle(Duration::from_millis(1)));
-    let next = |node: &str| if node == "same" { counter::<i64>() } else { counter::<String>() }.sharded(Shards::new(4));
-    let mut cluster = with_an_entity(sleepy, next).await;
+    fn next(node: &str) -> Module {
+        if node == "same" { counter::<i64>() } else { counter::<String>() }.durable().sharded(Shards::new(4))
+    }
+    fn sleepy() -> Module {
+        keyed::counter(&Arc::default(), |it| it.idle(Duration::from_millis(1))).durable()
+    }
+    let mut cluster = with_an_entity(nodes(1).set("store.url", "sqlite:{folder}/store.db"), sleepy, next).await;
     until("the entity to leave memory", async || {
         let top = cluster.any_admin().top(TopRequest { module: "counter".to_owned(), window_ms: 1 }).await.unwrap();
         top.get_ref().shards.iter().all(|shard| shard.entities == 0).then_some(()).ok_or(format!("{top:?}"))
@@ -306,7 +314,7 @@ async fn changed_type_is_noticed_while_all_entities_sleep_in_their_store() {
 /// Starts `n1`. Module `counter` is durable on a node for which `is_durable` holds when it starts.
 async fn partly_durable(setup: Setup, is_durable: impl Fn(&str) -> bool + Send + Sync + 'static) -> TestCluster {
     let app = move |node: &str| {
-        let counter = keyed::counter(&Arc::default(), Tune::Plain(|it| it));
+        let counter = keyed::counter(&Arc::default(), |it| it);
         App::new("shop", "1").add(if is_durable(node) { counter.durable() } else { counter })
     };
     setup.set("store.url", "sqlite:{folder}/store.db").start_each(app).await
@@ -366,7 +374,7 @@ async fn lone_node_gives_up_a_state_in_the_store_only_if_it_is_forced() {
 async fn after_checkpoints(setup: Setup, next: impl Fn(Module) -> Module + Send + Sync + 'static) -> TestCluster {
     let is_next = AtomicBool::new(false);
     let app = move || {
-        let counter = keyed::counter(&Arc::default(), Tune::Plain(|it| it));
+        let counter = keyed::counter(&Arc::default(), |it| it);
         let every = Duration::from_secs(3600);
         let counter =
             if is_next.swap(true, SeqCst) { next(counter) } else { counter.state(StateClass::Checkpointed { every }) };

@@ -2,16 +2,18 @@
 
 mod activations;
 mod clocks;
+mod dead_letters;
+mod deliveries;
 mod durable;
 mod entities;
 mod hanging_factories;
 mod keys;
-mod parking;
 mod postgres;
 mod processes;
 mod reminders;
 mod splits;
-mod stores;
+pub(crate) mod stores;
+mod transactions;
 mod writers;
 
 use std::{
@@ -21,8 +23,11 @@ use std::{
 };
 
 use futures_util::future::join_all;
-use outpost::{App, Module, Shards, StateClass};
-use outpost_proto::admin::v1::{ClusterModule, DrainRequest, SplitRequest, TopRequest, TopResponse};
+use outpost::{App, Budget, Module, Shards};
+use outpost_proto::admin::v1::{
+    ChangeDeliveriesRequest, ClusterModule, DeliveriesRequest, DeliveriesResponse, DeliveryFilter, DrainRequest,
+    SplitRequest, TopRequest, TopResponse, change_deliveries_request::Action,
+};
 use outpost_testkit::{until, within};
 use outpost_tests::{
     cluster::{Setup, TestCluster, module, nodes},
@@ -32,14 +37,15 @@ use outpost_tests::{
     },
     linear::{Deed, MOST, Operation, is_linearizable},
 };
+use rusqlite::OptionalExtension as _;
 use tokio::{sync::watch, task::JoinSet, time::Instant};
 use tonic::{Code, Status};
 
 /// The declarations of a test's module.
 type Register = fn(Module) -> Module;
 
-const IN_MEMORY: Tune = Tune::Plain(|it| it);
-const STORED: Tune = Tune::Own(|it, rows| it.with(rows));
+/// The default settings of entities.
+const PLAIN: Tune = |it| it;
 
 fn app(module: Module) -> App {
     App::new("keyed", "1.0.0").add(module)
@@ -48,6 +54,58 @@ fn app(module: Module) -> App {
 /// Returns nodes that spread their shards.
 fn balanced(count: usize) -> Setup {
     nodes(count).voters(1).set("cluster.max_rebalancing", "2")
+}
+
+/// Returns nodes that share a SQLite store.
+fn with_store(count: usize) -> Setup {
+    nodes(count).set("store.url", "sqlite:{folder}/store.db")
+}
+
+/// Opens the store of a cluster that [`with_store`] has set up.
+fn database(cluster: &TestCluster) -> rusqlite::Connection {
+    rusqlite::Connection::open(cluster.folder().join("store.db")).unwrap()
+}
+
+/// Returns the value that the store has for a counter.
+fn stored(cluster: &TestCluster, key: &str) -> Option<i64> {
+    let query = "SELECT CAST(state AS INTEGER) FROM outpost_entities WHERE key = ?1";
+    database(cluster).query_row(query, [key.as_bytes()], |row| row.get(0)).optional().unwrap()
+}
+
+/// Makes the store refuse each entity whose row `NEW` meets an SQL condition.
+fn refuse_saves(cluster: &TestCluster, condition: &str) {
+    let trigger = format!(
+        "CREATE TRIGGER refusal BEFORE INSERT ON outpost_entities WHEN {condition}
+         BEGIN SELECT RAISE(ABORT, 'the disk is full'); END"
+    );
+    database(cluster).execute_batch(&trigger).unwrap();
+}
+
+fn accept_saves(cluster: &TestCluster) {
+    database(cluster).execute_batch("DROP TRIGGER refusal").unwrap();
+}
+
+/// Waits until the first deliveries of a module satisfy `fact`.
+async fn listed(cluster: &TestCluster, module: &str, fact: impl Fn(&DeliveriesResponse) -> bool) -> DeliveriesResponse {
+    until("a list of deliveries", async || {
+        let request = DeliveriesRequest { module: module.to_owned(), limit: 9, ..DeliveriesRequest::default() };
+        let list = cluster.any_admin().deliveries(request).await.unwrap().into_inner();
+        if list.problems.is_empty() && fact(&list) { Ok(list) } else { Err(format!("{list:?}")) }
+    })
+    .await
+}
+
+/// Retries or discards deliveries of a module, and returns their number.
+async fn change_deliveries(cluster: &TestCluster, module: &str, action: Action, filter: DeliveryFilter) -> u64 {
+    let request = ChangeDeliveriesRequest {
+        module: module.to_owned(),
+        filter: Some(filter),
+        action: action.into(),
+        ..ChangeDeliveriesRequest::default()
+    };
+    let response = cluster.any_admin().change_deliveries(request).await.unwrap().into_inner();
+    assert_eq!(response.problems, [""; 0]);
+    response.count
 }
 
 /// Starts nodes with module `counter`, and returns a handle at the first one.
@@ -95,11 +153,31 @@ fn with_id(step: Step, id: &str) -> tonic::Request<Step> {
 
 /// Waits until `status` shows a problem of the counters with this text.
 async fn shown(cluster: &TestCluster, part: &str) {
-    let look = |view: &_| {
-        let troubles = module(view, "counter")?.troubles.join("\n");
-        if troubles.contains(part) { Ok(()) } else { Err(troubles) }
-    };
-    cluster.wait_until(part, look).await;
+    shown_for(cluster, "counter", part).await;
+}
+
+/// Waits until `status` shows a problem of a module with this text.
+pub(crate) async fn shown_for(cluster: &TestCluster, name: &str, part: &str) {
+    cluster
+        .wait_until(part, |view| {
+            let troubles = module(view, name)?.troubles.join("\n");
+            if troubles.contains(part) { Ok(()) } else { Err(troubles) }
+        })
+        .await;
+}
+
+/// Returns the number of entities that the nodes have in memory.
+async fn in_memory(cluster: &TestCluster) -> u64 {
+    top(cluster).await.shards.iter().map(|shard| shard.entities).sum()
+}
+
+/// Waits until the nodes have at most `count` entities in memory.
+async fn evicted_to(cluster: &TestCluster, count: u64) {
+    until("evictions", async || {
+        let now = in_memory(cluster).await;
+        if now <= count { Ok(()) } else { Err(format!("{now} entities are in memory")) }
+    })
+    .await;
 }
 
 /// Waits until `status` shows no problem of the counters.
@@ -202,7 +280,7 @@ async fn drain(cluster: &TestCluster, node: &str) {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "slow"]
 async fn new_node_gets_its_share_and_drained_node_gives_all_in_few_entries() {
-    let (mut cluster, counters, _) = start(balanced(1), IN_MEMORY, |it| it.sharded(Shards::default())).await;
+    let (mut cluster, counters, _) = start(balanced(1), PLAIN, |it| it.sharded(Shards::default())).await;
     assert!(cluster.view_at("n1").await.index < 20, "256 shards take a few entries");
     let load = Load::on(&cluster, &["n1"], 300);
     load.more(1200).await;
@@ -218,10 +296,9 @@ async fn new_node_gets_its_share_and_drained_node_gives_all_in_few_entries() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "slow"]
 async fn thousands_of_keys_are_linearizable_through_moves_splits_and_a_crash() {
-    let few_in_memory = Tune::Own(|it, rows| it.with(rows).memory(20_000));
-    let setup = nodes(3).voters(1).set("cluster.lease", "2s");
+    let setup = with_store(3).set("cluster.lease", "2s");
     let (mut cluster, counters, _) =
-        start(setup, few_in_memory, |it| it.sharded(Shards::new(8)).state(StateClass::Durable)).await;
+        start(setup, |it| it.memory(20_000), |it| it.sharded(Shards::new(8)).durable()).await;
     let load = Load::on(&cluster, &["n1", "n2"], 2000);
     for (shard, node) in [("counter/0", "n2"), ("counter", "n3"), ("counter/1", "n1"), ("counter/2", "n2")] {
         load.more(2000).await;
@@ -238,7 +315,7 @@ async fn thousands_of_keys_are_linearizable_through_moves_splits_and_a_crash() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn top_names_the_busiest_key_and_its_shard() {
-    let (cluster, counters, _) = start(balanced(2), IN_MEMORY, |it| it.sharded(Shards::new(4))).await;
+    let (cluster, counters, _) = start(balanced(2), PLAIN, |it| it.sharded(Shards::new(4))).await;
     let shard = at_rest(&cluster, "counter", |_| true).await.shard_of("ada").name.clone();
     let calls = async {
         for other in 0.. {
@@ -255,12 +332,11 @@ async fn top_names_the_busiest_key_and_its_shard() {
 /// INV-9 for shards.
 #[tokio::test]
 async fn shard_restarts_alone_with_its_entities() {
-    let impatient = Tune::Own(|it, rows| it.with(rows).store_timeout(Duration::from_millis(50)));
-    let (cluster, counters, rig) = start(nodes(1), impatient, |it| it.sharded(Shards::new(4))).await;
-    rig.saves.shut(true);
-    // The save before a firing is never answered.
-    let later = Some(Box::new(Later { step: Some(Box::new(add("ada", 1))), ..Later::default() }));
-    let failing = counters.add(Step { later, ..add("ada", 7) }).await.unwrap().into_inner().shard;
+    let (cluster, counters, _) = start(nodes(1), PLAIN, |it| {
+        it.sharded(Shards::new(4)).budget(Budget::new().restart_limit(1, Duration::from_secs(60)))
+    })
+    .await;
+    let failing = counters.add(Step { crashes: true, ..add("ada", 7) }).await.unwrap().into_inner().shard;
     let restarted = until("a restart", async || {
         let view = cluster.view_at("n1").await;
         let restarted: Vec<_> = view.placed().filter(|shard| shard.epoch > 1).map(|shard| shard.name.clone()).collect();

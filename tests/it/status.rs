@@ -11,7 +11,7 @@ use outpost_testkit::nodes;
 use outpost_tests::{
     cluster::{TestCluster, module},
     keyed::{
-        Rig, Tune, counter,
+        Rig, counter,
         v1::{CounterHandle, Step, counter_server::CounterServer},
     },
     processes::{Fleet, START},
@@ -22,7 +22,7 @@ use crate::rollouts::Unserved;
 pub(crate) const UNREACHABLE_STORE: &str = "postgres://shop@127.0.0.1:1/shop?sslmode=disable";
 
 fn counters(rig: &Arc<Rig>) -> Module {
-    counter(rig, Tune::Plain(|it| it)).sharded(Shards::new(6))
+    counter(rig, |it| it).sharded(Shards::new(6))
 }
 
 pub(crate) fn idle() -> App {

@@ -1,4 +1,4 @@
-//! Live topics, and the watchers of entities. Each test here stands for INV-15.
+//! Live topics, and the watchers of entities. Each test here stands for INV-19.
 
 use std::{
     sync::{

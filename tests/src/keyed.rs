@@ -3,7 +3,7 @@
 use std::{
     collections::BTreeMap,
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
+        Arc, Mutex, PoisonError,
         atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst},
     },
     time::Duration,
@@ -13,10 +13,7 @@ use futures_util::{
     StreamExt as _,
     stream::{self, BoxStream},
 };
-use outpost::{
-    BoxError, Context, Entities, Entity, HashRange, Key, Module, OwnStore, SerdeState, State, Store, StoredEntity,
-    fence::Fence,
-};
+use outpost::{BoxError, Context, Entities, Entity, Module, Restart, SerdeState, State};
 use tokio::sync::watch;
 use tonic::{Request, Response, Status, Streaming};
 
@@ -72,178 +69,37 @@ impl Latch {
     }
 }
 
-/// The fence of a key, and its entity.
-type Row = (u64, Option<StoredEntity<i64>>);
-
 /// All that a test shares with the counters of its nodes.
 #[derive(Debug, Default)]
 pub struct Rig {
     /// The latch of calls that wait.
     pub calls: Latch,
-    /// The latch of loads.
-    pub loads: Latch,
-    /// The latch of saves.
-    pub saves: Latch,
-    /// The latch of saves that the store has committed.
-    pub commits: Latch,
-    /// Whether saves fail after the store has committed them.
-    pub loses_answers: AtomicBool,
-    /// Whether loads of keys that begin with `damaged` fail.
-    pub is_damaged: AtomicBool,
-    /// The number of firings that are yet to fail with UNIMPLEMENTED.
+    /// The number of firings that are yet to fail.
     pub refusals: AtomicUsize,
-    /// The id of the last firing.
+    /// The idempotency key of the last firing.
     pub last_firing: Mutex<String>,
-    /// Whether saves fail. Those of keys that begin with `huge` always do.
-    pub is_broken: AtomicBool,
     /// Whether factories fail.
     pub refuses_to_start: AtomicBool,
     /// The number of calls that reminders have made.
     pub firings: AtomicUsize,
-    rows: Mutex<BTreeMap<Key, Row>>,
-    /// The token of the fence, for a module that is whole.
-    token: Mutex<Option<String>>,
 }
 
-/// A copy of a store.
-#[derive(Debug)]
-pub struct Backup(BTreeMap<Key, Row>, Option<String>);
-
-impl Rig {
-    /// Returns the value that the store has for a key.
-    pub fn stored(&self, key: &str) -> Option<i64> {
-        Some(self.rows().get(&Key::new(key))?.1.as_ref()?.state)
-    }
-
-    /// Writes a value to the store, as another owner would.
-    pub fn store(&self, key: &str, state: i64) {
-        self.rows().insert(Key::new(key), (0, Some(StoredEntity { state, ..StoredEntity::default() })));
-    }
-
-    /// Overwrites the stored reminders of a key.
-    pub fn set_reminders(&self, key: &str, reminders: &[u8]) {
-        if let Some((_, Some(row))) = self.rows().get_mut(&Key::new(key)) {
-            row.reminders = reminders.to_vec();
-        }
-    }
-
-    /// Copies the store.
-    pub fn backup(&self) -> Backup {
-        Backup(self.rows().clone(), self.token().clone())
-    }
-
-    /// Replaces the store by a copy.
-    pub fn restore(&self, Backup(rows, token): Backup) {
-        *self.rows() = rows;
-        *self.token() = token;
-    }
-
-    fn token(&self) -> MutexGuard<'_, Option<String>> {
-        self.token.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn raise(&self, fence: &Fence) -> Result<(), BoxError> {
-        let mut token = self.token();
-        if token.as_ref().is_none_or(|token| fence.may_replace(token)) {
-            *token = Some(fence.token());
-        }
-        Ok(fence.check(token.as_deref())?)
-    }
-
-    fn rows(&self) -> MutexGuard<'_, BTreeMap<Key, Row>> {
-        self.rows.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
-
-/// The store of one shard. Each row is fenced by the epoch that has read or written it last.
-#[derive(Debug)]
-pub struct Rows(pub(crate) Arc<Rig>, pub(crate) Context);
-
-impl Rows {
-    /// Adds Outpost's own fence, for a module that is whole.
-    #[must_use]
-    pub fn with_token(self) -> Self {
-        let rig = Arc::clone(&self.0);
-        let ctx = self.1.clone();
-        self.1.on_activate(move |_| std::future::ready(rig.raise(&ctx.fence())));
-        self
-    }
-
-    fn fenced<T>(&self, key: &Key, act: impl FnOnce(&mut Option<StoredEntity<i64>>) -> T) -> Result<T, BoxError> {
-        let mut rows = self.0.rows();
-        let (fence, row) = rows.entry(key.clone()).or_default();
-        *fence = self.1.epoch().max(*fence);
-        if *fence == self.1.epoch() { Ok(act(row)) } else { Err("fenced".into()) }
-    }
-}
-
-impl Store<i64> for Rows {
-    async fn load(&self, key: &Key) -> Result<Option<StoredEntity<i64>>, BoxError> {
-        self.0.loads.pass().await;
-        if self.0.is_damaged.load(SeqCst) && key.as_bytes().starts_with(b"damaged") {
-            return Err("the row is no number".into());
-        }
-        self.fenced(key, |row| row.clone())
-    }
-
-    async fn save(&self, key: &Key, entity: Option<StoredEntity<&i64>>) -> Result<(), BoxError> {
-        self.0.saves.pass().await;
-        if self.0.is_broken.load(SeqCst) || key.as_bytes().starts_with(b"huge") {
-            return Err("the disk is full".into());
-        }
-        if let Some(token) = self.0.token().as_deref() {
-            self.1.fence().check(Some(token))?;
-        }
-        let stored =
-            entity.map(|StoredEntity { state, reminders, answers }| StoredEntity { state: *state, reminders, answers });
-        self.fenced(key, |row| *row = stored)?;
-        self.0.commits.pass().await;
-        if self.0.loses_answers.load(SeqCst) { Err("the connection broke".into()) } else { Ok(()) }
-    }
-
-    fn may_arrive_late(&self, error: &BoxError) -> bool {
-        error.to_string() == "the connection broke"
-    }
-
-    async fn reminders(&self, _: HashRange) -> Result<Vec<(Key, Vec<u8>)>, BoxError> {
-        let rows = self.0.rows();
-        let all = rows.iter().filter_map(|(key, (_, row))| Some((key.clone(), row.as_ref()?.reminders.clone())));
-        Ok(all.filter(|(_, reminders)| !reminders.is_empty()).collect())
-    }
-}
-
-/// The settings of a test's entities.
-#[derive(Debug, Clone, Copy)]
-pub enum Tune {
-    /// They are in memory, or in the node's store if their module is durable.
-    Plain(fn(Entities<i64>) -> Entities<i64>),
-    /// They are in the rig's store.
-    Own(fn(OwnStore<i64>, Rows) -> Entities<i64>),
-}
+/// Changes the settings of a test's entities.
+pub type Tune = fn(Entities<i64>) -> Entities<i64>;
 
 /// Returns module `counter`.
 pub fn counter(rig: &Arc<Rig>, tune: Tune) -> Module {
     let rig = Arc::clone(rig);
-    let serve = |rig: &Arc<Rig>, ctx: &Context, entities: Entities<i64>, others: CounterHandle| {
-        let counters = Counters { rig: Arc::clone(rig), shard: ctx.module().to_string(), others };
-        let server = CounterServer::new(entities.serve(counters));
+    let new = move |ctx: Context, entities: Entities<i64>, others: CounterHandle| {
+        let server = CounterServer::new(tune(entities).serve(Counters { rig: Arc::clone(&rig), ctx, others }));
         std::future::ready(if rig.refuses_to_start.load(SeqCst) { Err("no licence") } else { Ok(server) })
     };
-    match tune {
-        Tune::Plain(tune) => {
-            Module::new("counter", move |ctx: Context, entities, others| serve(&rig, &ctx, tune(entities), others))
-                .public_methods(["Add", "AddOnce", "Get"])
-        }
-        Tune::Own(tune) => Module::new("counter", move |ctx: Context, entities, others| {
-            serve(&rig, &ctx, tune(entities, Rows(Arc::clone(&rig), ctx.clone())), others)
-        })
-        .public_methods(["Add", "AddOnce", "Get"]),
-    }
+    Module::new("counter", new).public_methods(["Add", "AddOnce", "Get"])
 }
 
 struct Counters {
     rig: Arc<Rig>,
-    shard: String,
+    ctx: Context,
     others: CounterHandle,
 }
 
@@ -251,12 +107,12 @@ impl KeyedCounter for Counters {
     type State = i64;
 
     async fn add(&self, counter: &mut Entity<i64>, mut step: Step) -> Result<Count, Status> {
-        let Step { amount, deletes, panics, first, replaces, .. } = step;
+        let Step { amount, deletes, panics, first, crashes, .. } = step;
         let later = step.later.take();
-        if let Some(firing) = counter.firing() {
+        if let Some(firing) = counter.idempotency_key() {
             firing.clone_into(&mut self.rig.last_firing.lock().unwrap_or_else(PoisonError::into_inner));
             if self.rig.refusals.try_update(SeqCst, SeqCst, |left| left.checked_sub(1)).is_ok() {
-                return Err(Status::unimplemented("a callee has no such method"));
+                return Err(Status::unavailable("the provider is down"));
             }
         }
         if first != 0 {
@@ -265,13 +121,12 @@ impl KeyedCounter for Counters {
         let before = self.get(counter, step).await?;
         // Two writers at once would lose an addition here.
         tokio::task::yield_now().await;
-        if replaces {
-            *counter = Entity::new("another key", amount);
-        } else {
-            **counter = before.value + amount;
+        **counter = before.value + amount;
+        if crashes {
+            self.ctx.supervise("crash", Restart::Always, || async { Err("the test has asked for this".into()) });
         }
         assert!(!panics, "the test has asked for this");
-        self.rig.firings.fetch_add(counter.firing().is_some().into(), SeqCst);
+        self.rig.firings.fetch_add(counter.idempotency_key().is_some().into(), SeqCst);
         match later.map(|later| *later) {
             Some(Later { step: Some(step), after_ms, every_ms }) => {
                 let once = CounterCall::add_once(&step).after(Duration::from_millis(after_ms));
@@ -296,7 +151,7 @@ impl KeyedCounter for Counters {
         if let Some(next) = step.then {
             self.others.add(*next).await?;
         }
-        Ok(Count { value: **counter, shard: self.shard.clone() })
+        Ok(Count { value: **counter, shard: self.ctx.module().to_string() })
     }
 }
 

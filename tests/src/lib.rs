@@ -28,6 +28,7 @@ pub mod proxy;
 pub mod resources;
 pub mod rollout;
 pub mod scrape;
+pub mod script;
 pub mod service;
 pub mod store;
 pub mod stranger;

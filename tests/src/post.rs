@@ -8,11 +8,11 @@ use std::{
     },
 };
 
-use outpost::{App, BoxError, Context, Cron, Entities, Entity, Module, Outbox, OwnStore, Shards, StateClass, Topic};
+use outpost::{App, BoxError, Cron, Entities, Entity, Module, Outbox, Shards, Topic};
 use tokio::{sync::watch, time::Instant};
 use tonic::{Request, Response, Status};
 
-use crate::keyed::{Latch, Rig, Rows};
+use crate::keyed::Latch;
 
 #[allow(
     clippy::allow_attributes_without_reason,
@@ -116,42 +116,31 @@ impl KeyedSource for Source {
             last.remind("cron", SourceCall::publish(&batch).cron(&cron))?;
             return Ok(Last { number: **last });
         }
-        let mut number = **last;
-        for _ in 0..batch.notes {
-            let note = Note { key: batch.key.clone(), number: number + 1, padding: vec![0; batch.padding as usize] };
+        let first = **last + 1;
+        // A batch without notes is a write too.
+        **last += i64::from(batch.notes);
+        for number in first..=**last {
+            let note = Note { key: batch.key.clone(), number, padding: vec![0; batch.padding as usize] };
             match batch.is_one_way {
                 true => self.outbox.send(last, SinkCall::take(&note))?,
                 false => self.notes.publish(last, &note)?,
             }
-            number += 1;
         }
         if batch.fails {
             return Err(Status::failed_precondition("the test has asked for this"));
         }
-        // A batch without notes is a write too.
-        **last = number;
         assert!(!batch.panics, "the test has asked for this");
-        Ok(Last { number })
+        Ok(Last { number: **last })
     }
 }
 
-/// Returns module `sink`, in the node's store.
+/// Returns module `sink`.
 pub fn sink(desk: &Arc<Desk>) -> Module {
     let desk = Arc::clone(desk);
     let new = move |numbers: Entities<i64>| {
         std::future::ready(Ok::<_, BoxError>(SinkServer::new(numbers.serve(Sink(Arc::clone(&desk))))))
     };
     Module::new("sink", new).public_methods(["Get", "Take"]).durable().sharded(Shards::new(3))
-}
-
-/// Returns module `sink`, in the rig's store.
-pub fn sink_with_own_store(rig: &Arc<Rig>) -> Module {
-    let rig = Arc::clone(rig);
-    let new = move |ctx: Context, numbers: OwnStore<i64>| {
-        let numbers = numbers.with(Rows(Arc::clone(&rig), ctx));
-        std::future::ready(Ok::<_, BoxError>(SinkServer::new(numbers.serve(Sink(Arc::default())))))
-    };
-    Module::new("sink", new).public_methods(["Get", "Take"]).state(StateClass::Durable)
 }
 
 struct Sink(Arc<Desk>);

@@ -1,20 +1,12 @@
 //! Defines the program that is measured: module `score` has entities, and module `plain` does the same without.
 
-use std::{
-    collections::HashMap,
-    future::ready,
-    sync::{
-        Mutex,
-        atomic::{AtomicUsize, Ordering::Relaxed},
-    },
-    time::Duration,
-};
+use std::{collections::HashMap, sync::Mutex};
 
-use outpost::{App, BoxError, Entities, Entity, HashRange, Key, Module, OwnStore, Shards, Store, StoredEntity};
+use outpost::{App, BoxError, Entities, Entity, Module, Shards};
 use serde::{Deserialize, Serialize};
 use tonic::{Request, Response, Status};
 
-pub(super) use v1::{PlainHandle, Player, ScoreHandle, score_client::ScoreClient};
+pub(super) use v1::{PlainHandle, Player, ScoreHandle};
 use v1::{
     Points,
     plain_server::{Plain, PlainServer},
@@ -26,10 +18,7 @@ mod v1 {
     tonic::include_proto!("scores");
 }
 
-/// The most loads that have run at once in this process.
-pub(super) static MOST_LOADS: AtomicUsize = AtomicUsize::new(0);
-
-#[derive(Debug, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub(super) struct Score {
     points: u64,
     level: u64,
@@ -53,18 +42,13 @@ pub(super) async fn add(scores: &ScoreHandle, number: usize) -> u64 {
 /// The usual number of shards.
 pub(super) const SHARDS: u16 = 256;
 
-/// Returns the program. With the time of a load, the entities are durable.
-pub(super) fn app(load: Option<Duration>, shards: u16) -> App {
-    let serve =
-        |scores: Entities<Score>| ready(Ok::<_, BoxError>(ScoreServer::new(scores.memory(4 << 30).serve(Scores))));
-    let score = match load {
-        Some(load) => Module::new("score", move |scores: OwnStore<Score>| serve(scores.with(Delay(load))))
-            .public_methods(["Add", "Get"])
-            .durable(),
-        None => Module::new("score", serve).public_methods(["Add", "Get"]),
-    };
+/// Returns the program.
+pub(super) fn app(shards: u16) -> App {
+    let score = Module::new("score", async |scores: Entities<Score>| {
+        Ok::<_, BoxError>(ScoreServer::new(scores.memory(4 << 30).serve(Scores)))
+    });
     App::new("scores", "1")
-        .add(score.sharded(Shards::new(shards)))
+        .add(score.public_methods(["Add", "Get"]).sharded(Shards::new(shards)))
         .add(Module::new("plain", async || Ok::<_, BoxError>(PlainServer::new(Map::default()))).public().stateless())
 }
 
@@ -90,28 +74,5 @@ impl Plain for Map {
     async fn add(&self, request: Request<Player>) -> Result<Response<Points>, Status> {
         let points = self.0.lock().expect("nothing panics").entry(request.into_inner().id).or_default().add();
         Ok(Response::new(Points { points }))
-    }
-}
-
-/// A store that keeps nothing, and only takes time. So the figures are the node's, and not a database's.
-struct Delay(Duration);
-
-impl Store<Score> for Delay {
-    async fn load(&self, _: &Key) -> Result<Option<StoredEntity<Score>>, BoxError> {
-        static LOADS: AtomicUsize = AtomicUsize::new(0);
-        if !self.0.is_zero() {
-            MOST_LOADS.fetch_max(LOADS.fetch_add(1, Relaxed) + 1, Relaxed);
-            tokio::time::sleep(self.0).await;
-            LOADS.fetch_sub(1, Relaxed);
-        }
-        Ok(None)
-    }
-
-    async fn save(&self, _: &Key, _: Option<StoredEntity<&Score>>) -> Result<(), BoxError> {
-        Ok(())
-    }
-
-    async fn reminders(&self, _: HashRange) -> Result<Vec<(Key, Vec<u8>)>, BoxError> {
-        Ok(Vec::new())
     }
 }

@@ -1,10 +1,6 @@
 //! Measures 256 shards on two nodes: `here` in this process, and `there` in another.
 
-use std::{
-    cell::Cell,
-    sync::{Arc, atomic::Ordering::Relaxed},
-    time::Duration,
-};
+use std::{cell::Cell, time::Duration};
 
 use futures_util::{
     StreamExt as _,
@@ -13,13 +9,13 @@ use futures_util::{
 };
 use outpost::{AsKey as _, Node, Sources};
 use outpost_proto::admin::v1::{ClusterModule, DrainRequest, MoveRequest, admin_client::AdminClient};
-use outpost_tests::measure::{Process, connect, drive, drive_at, median, quantile, runtime};
+use outpost_tests::measure::{Process, connect, drive, median, quantile, runtime};
 use tokio::time::{Instant, sleep};
 use tonic::transport::Channel;
 
 use super::{
-    BUSY, MILLION, SWEEP,
-    app::{MOST_LOADS, PlainHandle, SHARDS, ScoreClient, ScoreHandle, add, app, player},
+    BUSY,
+    app::{PlainHandle, SHARDS, ScoreHandle, add, app, player},
 };
 use crate::{
     nodes::until,
@@ -30,11 +26,11 @@ use crate::{
     targets::Target,
 };
 
-/// Runs node `there`. `setup` is the address of the other node, whether the entities are durable, and their shards.
+/// Runs node `there`. `setup` is the address of the other node, and the number of shards.
 pub(crate) fn serve(setup: &str) {
-    let [seed, is_durable, shards] = setup.split(' ').collect::<Vec<_>>()[..] else { panic!("three words") };
+    let (seed, shards) = setup.split_once(' ').expect("two words");
     let sources = Sources::on_free_ports().set("node.name", "there").set("cluster.seeds", &format!("[\"{seed}\"]"));
-    let app = app((is_durable == "true").then_some(Duration::ZERO), shards.parse().expect("a number"));
+    let app = app(shards.parse().expect("a number"));
     runtime(1).block_on(async { served::announce(app.start(&sources).await.expect("it starts")).await });
 }
 
@@ -42,25 +38,24 @@ struct Here {
     node: Node,
     scores: ScoreHandle,
     admin: AdminClient<Channel>,
-    is_durable: bool,
     shards: u16,
 }
 
 impl Here {
-    async fn start(load: Option<Duration>, balances: bool) -> Self {
-        Self::with_shards(load, balances, SHARDS).await
+    async fn start(balances: bool) -> Self {
+        Self::with_shards(balances, SHARDS).await
     }
 
-    async fn with_shards(load: Option<Duration>, balances: bool, shards: u16) -> Self {
+    async fn with_shards(balances: bool, shards: u16) -> Self {
         let sources = Sources::on_free_ports().set("node.name", "here");
         let sources = if balances { sources } else { sources.set("cluster.max_rebalancing", "0") };
-        let node = app(load, shards).start(&sources).await.expect("it starts");
+        let node = app(shards).start(&sources).await.expect("it starts");
         let admin = AdminClient::new(connect(node.admin_address().expect("it is on")).await);
-        Self { scores: node.handle().expect("it is there"), node, admin, is_durable: load.is_some(), shards }
+        Self { scores: node.handle().expect("it is there"), node, admin, shards }
     }
 
     async fn start_there(&self) -> Process {
-        let setup = format!("shards {} {} {}", self.node.cluster_address(), self.is_durable, self.shards);
+        let setup = format!("shards {} {}", self.node.cluster_address(), self.shards);
         let there = tokio::task::spawn_blocking(move || Process::serving(&setup, None).0).await.expect("it starts");
         until(&self.admin, "two nodes", |view| crate::nodes::ready(view) == 2).await;
         there
@@ -98,7 +93,7 @@ impl Here {
 }
 
 /// Returns keys of some of the 256 shards.
-fn keys(shards: std::ops::Range<u16>, count: usize) -> Arc<[usize]> {
+fn keys(shards: std::ops::Range<u16>, count: usize) -> Vec<usize> {
     (0..).filter(|number| shards.contains(&(player(*number).id.key_hash() >> 8))).take(count).collect()
 }
 
@@ -109,11 +104,10 @@ pub(crate) fn run(plan: &Plan, report: &mut Report) {
     }
     runtime(1).block_on(moves(plan, report));
     runtime(1).block_on(share(plan, report));
-    runtime(1).block_on(loss(plan, report));
 }
 
 async fn remote(shards: u16, plan: &Plan, report: &mut Report) {
-    let here = Here::with_shards(None, false, shards).await;
+    let here = Here::with_shards(false, shards).await;
     let _there = here.start_there().await;
     here.drain("here").await;
     here.until_there(|there| there == usize::from(shards)).await;
@@ -154,7 +148,7 @@ async fn remote(shards: u16, plan: &Plan, report: &mut Report) {
 }
 
 async fn moves(plan: &Plan, report: &mut Report) {
-    let here = Here::start(None, false).await;
+    let here = Here::start(false).await;
     let keys = keys(0..1, 10_000);
     let _there = here.start_there().await;
     here.add_to_each(&keys).await;
@@ -196,7 +190,7 @@ async fn moves(plan: &Plan, report: &mut Report) {
 async fn share(plan: &Plan, report: &mut Report) {
     let mut rounds = Vec::new();
     for _ in 0..plan.rounds.min(5) {
-        let here = Here::start(None, true).await;
+        let here = Here::start(true).await;
         here.add_to_each(&keys(0..256, 25_600)).await;
         let began = Instant::now();
         let _there = here.start_there().await;
@@ -212,37 +206,4 @@ async fn share(plan: &Plan, report: &mut Report) {
     let row = [0, 1].map(|at| hundredths(middle(&rounds, |it| it[at].as_secs_f64())));
     let columns = ["a new process has its share, s", "a drained node gives 256 shards away, s"];
     report.table("Shards with 100 entities each", &columns, vec![row.to_vec()]);
-}
-
-async fn loss(plan: &Plan, report: &mut Report) {
-    let here = Here::start(Some(Duration::from_millis(5)), false).await;
-    let there = here.start_there().await;
-    for shard in 0..128 {
-        here.begin_move(&format!("score/{shard}"), "there").await;
-    }
-    here.until_there(|shards| shards == 128).await;
-    let lost = keys(0..128, MILLION);
-    let others = keys(128..256, BUSY);
-    here.add_to_each(&[&*lost, &*others].concat()).await;
-    sleep(SWEEP).await;
-    let client = ScoreClient::new(connect(here.node.ingress_address()).await);
-    let load = |keys: &Arc<[usize]>, rate, in_flight| {
-        let keys = Arc::clone(keys);
-        let client = client.clone();
-        drive_at(rate, in_flight, plan.time * 3, move |_| {
-            let mut client = client.clone();
-            let key = keys[rand::random_range(0..keys.len())];
-            async move { drop(client.add(player(key)).await.expect("an answer")) }
-        })
-    };
-    let p99 = async || join(load(&others, 1000.0, 16), load(&lost, 2000.0, 150)).await.0.p99;
-    let before = p99().await;
-    MOST_LOADS.store(0, Relaxed);
-    drop(there);
-    here.until_there(|shards| shards == 0).await;
-    let after = p99().await;
-    let row = vec![whole(MOST_LOADS.load(Relaxed) as f64), whole(before), whole(after), hundredths(after / before)];
-    let columns =
-        ["most loads at once, of 64 allowed", "p99 us of other shards, before", "after the take-over", "ratio"];
-    report.table("A node with a million entities is killed; their keys get 2,000 calls a second", &columns, vec![row]);
 }

@@ -31,6 +31,8 @@ pub(crate) enum EntitiesVerb {
     /// Writes all entities of a module with their reminders, one JSON object on each line.
     ///
     /// Each entity is whole, but they are not of one moment. So keep the clients away from an export that is to be imported.
+    ///
+    /// Pending events and one-way calls are not exported. The command fails if there are any, at its start or at its end.
     #[command(after_help = EXAMPLES)]
     Export(ExportArgs),
     /// Adds the entities of an export to a module.
@@ -98,6 +100,9 @@ pub(crate) struct ExportArgs {
     pub(crate) module: String,
     /// The file, which appears only when the export is whole. Without it, stdout.
     pub(crate) file: Option<PathBuf>,
+    /// Exports even if the module has pending events or one-way calls. An import will not deliver them.
+    #[arg(long)]
+    pub(crate) leave_pending: bool,
     #[command(flatten)]
     pub(crate) node: NodeArgs,
 }

@@ -7,7 +7,6 @@ use clap::{Args, Subcommand, ValueEnum};
 use super::{
     change::{VoterCount, WaitArgs},
     common::{DataOutput, NodeArgs},
-    traffic::PriceArgs,
 };
 
 pub(super) const STATUS_EXAMPLES: &str = "\
@@ -65,7 +64,10 @@ Examples:
   outpost modules
   outpost modules -o json | jq -r '.[] | select(.state != \"serving\").name'
   outpost modules --local                              what runs on the node that is asked, with panics
-  outpost modules -o mermaid > modules.mmd             a picture of who calls whom";
+  outpost modules -o mermaid > modules.mmd             a picture of who calls whom
+  outpost modules --where checkout                     its hosts; only their names if stdout is no terminal
+  outpost modules --where cart --key ada               the shard of a key, and its node
+  outpost modules --moving -w                          the moves under way, again after each change";
 
 #[derive(Debug, Args)]
 pub(crate) struct ModulesArgs {
@@ -74,6 +76,19 @@ pub(crate) struct ModulesArgs {
     /// Shows what the node that is asked knows of its own instances.
     #[arg(long)]
     pub(crate) local: bool,
+    /// Prints the hosts of this module or shard, one per line.
+    #[arg(long = "where", value_name = "MODULE", conflicts_with_all = ["local", "moving", "watch"])]
+    pub(crate) hosts_of: Option<String>,
+    /// With --where: shows the shard of this key. Write a number in decimal, and an enum by its number.
+    #[arg(long, requires = "hosts_of", conflicts_with_all = ["local", "moving"])]
+    #[arg(allow_negative_numbers = true, value_parser = clap::builder::NonEmptyStringValueParser::new())]
+    pub(crate) key: Option<String>,
+    /// Lists the moves that are under way.
+    #[arg(long, conflicts_with = "local")]
+    pub(crate) moving: bool,
+    /// With --moving: prints the list again after each change. JSON is one list per line.
+    #[arg(short, long, requires = "moving", conflicts_with = "local")]
+    pub(crate) watch: bool,
     /// How to print them.
     #[arg(short, long, value_enum, default_value_t)]
     pub(crate) output: ModulesOutput,
@@ -86,27 +101,6 @@ pub(crate) enum ModulesOutput {
     Json,
     /// A flow chart for mermaid.js.org: who calls whom.
     Mermaid,
-}
-
-pub(super) const WHERE_EXAMPLES: &str = "\
-Examples:
-  outpost where checkout
-  outpost where cart --key ada                         the shard of a key, and its node
-  node=$(outpost where checkout | head -1)             names only where stdout is no terminal
-  outpost where checkout -o json | jq -r '.[].state'";
-
-#[derive(Debug, Args)]
-pub(crate) struct WhereArgs {
-    /// The module, or one of its shards.
-    pub(crate) module: String,
-    /// Shows the shard of this key. Write a number in decimal, and an enum by its number.
-    #[arg(long, allow_negative_numbers = true, value_parser = clap::builder::NonEmptyStringValueParser::new())]
-    pub(crate) key: Option<String>,
-    #[command(flatten)]
-    pub(crate) node: NodeArgs,
-    /// How to print them. On a terminal there is more than names.
-    #[arg(short, long, value_enum, default_value_t)]
-    pub(crate) output: DataOutput,
 }
 
 pub(super) const WHY_EXAMPLES: &str = "\
@@ -217,8 +211,6 @@ Examples:
 pub(crate) struct PlanArgs {
     #[command(flatten)]
     pub(crate) document: DocumentArgs,
-    #[command(flatten)]
-    pub(crate) price: PriceArgs,
     #[command(flatten)]
     pub(crate) node: NodeArgs,
     /// How to print it.

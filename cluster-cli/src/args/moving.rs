@@ -1,4 +1,4 @@
-//! Defines the verbs about moves: `move`, `drain` and `moves`.
+//! Defines the verbs about moves: `move` and `drain`.
 
 use std::time::Duration;
 
@@ -6,7 +6,7 @@ use clap::{ArgGroup, Args};
 
 use super::{
     change::{ChangeArgs, ReasonArgs, WaitArgs},
-    common::{DataOutput, NodeArgs, duration},
+    common::duration,
 };
 
 pub(super) const MOVE_EXAMPLES: &str = "\
@@ -36,7 +36,7 @@ pub(crate) struct MoveArgs {
     /// Gives the move up that is under way, if it is not decided yet.
     #[arg(long, conflicts_with_all = ["to", "lose_state", "check_index"])]
     pub(crate) abort: bool,
-    /// Follows, or gives up, only the move with this id, as `moves` tells it.
+    /// Follows, or gives up, only the move with this id, as `outpost modules --moving` shows it.
     #[arg(long, value_name = "ID", conflicts_with = "to", value_parser = clap::value_parser!(u64).range(1..))]
     pub(crate) id: Option<u64>,
     /// Moves a module that has state which can't travel, although its state stays behind.
@@ -51,25 +51,6 @@ pub(crate) struct MoveArgs {
     pub(crate) wait: WaitArgs,
     #[command(flatten)]
     pub(crate) change: ChangeArgs,
-}
-
-pub(super) const MOVES_EXAMPLES: &str = "\
-Examples:
-  outpost moves
-  outpost moves -w                                     again whenever something about them changes
-  outpost moves -o json | jq -r '.[] | select(.phase == \"sealed\").module'
-  outpost moves -w -o json                             a list a line";
-
-#[derive(Debug, Args)]
-pub(crate) struct MovesArgs {
-    /// Prints them again whenever something about them changes.
-    #[arg(short, long)]
-    pub(crate) watch: bool,
-    #[command(flatten)]
-    pub(crate) node: NodeArgs,
-    /// How to print them.
-    #[arg(short, long, value_enum, default_value_t)]
-    pub(crate) output: DataOutput,
 }
 
 pub(super) const DRAIN_EXAMPLES: &str = "\

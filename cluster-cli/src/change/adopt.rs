@@ -1,10 +1,16 @@
 //! `adopt`: lets a module take its database over from another cluster, or the cluster go on with another store.
 
-use outpost_proto::admin::v1::{AdoptRequest, AdoptStoreRequest, ClusterModule};
+use std::io::{self, Write as _};
+
+use outpost_proto::{
+    admin::v1::{AdoptRequest, AdoptStoreRequest, ClusterModule},
+    delivery::DeliveryKind,
+};
 
 use super::{Operation, ResultText, by};
 use crate::{
     args::change::AdoptArgs,
+    deliveries::summary::{ModuleBacklog, Summary},
     error::CliError,
     names,
     output::Output,
@@ -21,6 +27,7 @@ pub(crate) async fn run(args: &AdoptArgs, out: &mut Output) -> Result<(), CliErr
 }
 
 async fn adopt_store(mut operation: Operation, id: &str, args: &AdoptArgs, out: &mut Output) -> Result<(), CliError> {
+    check_pending(&Summary::fetch(&operation.admin).await?, args.leave_pending)?;
     let request = AdoptStoreRequest { id: id.to_owned(), by: by(&args.change) };
     let changed = operation.admin.ask("the request to adopt", operation.admin.client().adopt_store(request)).await?;
     operation.catch_up(changed.index).await?;
@@ -28,6 +35,35 @@ async fn adopt_store(mut operation: Operation, id: &str, args: &AdoptArgs, out: 
         format!("the cluster goes on with the data of store {id}; `outpost status` shows when its modules serve");
     let already = format!("the cluster has store {id} already");
     ResultText { output: args.change.output, done: &done, already: &already }.print(changed, "", out).await
+}
+
+/// Fails if calls are known to wait in the old store, and warns if that can't be known.
+///
+/// Only a node that still reaches the old store can count them. The old store may be gone, so a missing count is no error.
+fn check_pending(summary: &Summary, leave_pending: bool) -> Result<(), CliError> {
+    let mut pending = Vec::new();
+    for ModuleBacklog { module, backlog } in &summary.backlogs {
+        if backlog.kind == DeliveryKind::Call.as_str() && backlog.waiting > 0 {
+            pending.push(format!("{} from {module} to {}", backlog.waiting, backlog.target));
+        }
+    }
+    if !pending.is_empty() {
+        let problem = printable(&format!("a switch of stores leaves pending calls behind: {}", pending.join(", ")));
+        if !leave_pending {
+            let remedy = "wait until `outpost deliveries` shows none, or pass --leave-pending";
+            return Err(CliError::Failed(format!("{problem}; {remedy}")));
+        }
+        let _ = writeln!(io::stderr(), "warning: {problem}");
+    }
+    if !summary.problems.is_empty() {
+        let _ = writeln!(
+            io::stderr(),
+            "warning: can't count the pending events and one-way calls in the old store ({}); any that are left there will \
+             not be delivered",
+            printable(&summary.problems.join("; "))
+        );
+    }
+    Ok(())
 }
 
 async fn adopt_data(

@@ -19,7 +19,6 @@ use crate::{
     error::{CliError, document::BadDocument},
     output::Output,
     text::{Colour, colours, list, paint, table},
-    traffic::{self, price::Price},
     wait::{Goal, Hosts, Wait, WantedHosts, goes_on},
 };
 
@@ -28,21 +27,10 @@ pub(crate) async fn plan(args: &PlanArgs, out: &mut Output) -> Result<(), CliErr
     let name = document.name.clone();
     let admin = Admin::connect(&args.node).await?;
     let plan = ask_plan(&admin, document).await?;
-    // A plan holds without a price too.
-    let rates = if plan.changes.is_empty() { None } else { traffic::measure(&admin, args.price.window).await.ok() };
-    let price = match rates {
-        Some(rates) => Some(Price::of(&plan.changes, &admin.cluster().await?, &rates, args.price.cost.call_cost)),
-        None => None,
-    };
     match args.output {
-        DataOutput::Json => {
-            let mut json = json!(plan);
-            json["price"] = json!(price);
-            out.print_json(&json).await?;
-        }
+        DataOutput::Json => out.print_json(&json!(plan)).await?,
         DataOutput::Table => {
-            let price = price.map(|price| format!("price: {price}\n\n")).unwrap_or_default();
-            out.print(&format!("{}{price}check index: {}", text(&plan, &name, colours()), plan.index)).await?;
+            out.print(&format!("{}check index: {}", text(&plan, &name, colours()), plan.index)).await?
         }
     }
     if changes(&plan) { Err(CliError::WouldChange) } else { Ok(()) }
@@ -122,7 +110,7 @@ fn earlier(
     }
 }
 
-pub(crate) async fn ask_plan(admin: &Admin, document: Document) -> Result<PlanResponse, CliError> {
+async fn ask_plan(admin: &Admin, document: Document) -> Result<PlanResponse, CliError> {
     let request = PlanRequest { document: Some(document) };
     admin.ask("the question what it would change", admin.client().plan(request)).await
 }
@@ -221,7 +209,6 @@ mod tests {
 
     fn plan_of_cart() -> PlanResponse {
         let change = PlannedChange {
-            count: 1,
             module: "cart".to_owned(),
             from: vec!["node-1".to_owned()],
             to: vec!["node-3".to_owned(), "node-2".to_owned()],

@@ -185,7 +185,7 @@ async fn follow_shards(
     let limit = args.wait.limit();
     let done = format!("all shards of {module} {} {to}", if limit.is_some() { "are on" } else { "go to" });
     let what = format!("the move of {module} to {to}");
-    let goes_on = "it goes on: see `outpost moves`".to_owned();
+    let goes_on = "it goes on: see `outpost modules --moving`".to_owned();
     let wait =
         Wait { what, goal: Goal::Gathered { module, to: to.to_owned() }, index: changed.index, opening: None, goes_on };
     operation
@@ -248,7 +248,7 @@ async fn attach(
             let Some(begun) = begun else {
                 return Err(CliError::Failed(format!(
                     "no move {id} of {name} is under way, and no event is kept that tells of one; {name} is on {}, and \
-                     `outpost moves` lists what is under way",
+                     `outpost modules --moving` lists what is under way",
                     host_names(&module)
                 )));
             };
@@ -357,9 +357,9 @@ async fn abort(
     let mut client = operation.admin.client();
     let asked = operation.admin.ask("the request to give the move up", client.abort_move(request)).await;
     let changed = asked.map_err(|error| match error {
-        CliError::Answered(answer) => {
-            CliError::Failed(format!("{answer}\n  `outpost moves` lists what is under way; nothing was given up"))
-        }
+        CliError::Answered(answer) => CliError::Failed(format!(
+            "{answer}\n  `outpost modules --moving` lists what is under way; nothing was given up"
+        )),
         other => other,
     })?;
     report::given_up(args.change.output, module, changed, out).await

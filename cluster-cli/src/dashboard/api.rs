@@ -18,7 +18,6 @@ const WINDOW: Duration = Duration::from_millis(10_500);
 
 pub(super) struct Api {
     pub(super) admin: Admin,
-    call_cost: Duration,
     history: Mutex<History>,
 }
 
@@ -30,8 +29,8 @@ struct History {
 }
 
 impl Api {
-    pub(super) fn new(admin: Admin, call_cost: Duration) -> Self {
-        Self { admin, call_cost, history: Mutex::default() }
+    pub(super) fn new(admin: Admin) -> Self {
+        Self { admin, history: Mutex::default() }
     }
 
     pub(super) async fn snapshot(&self) -> Result<Arc<Snapshot>, CliError> {
@@ -55,7 +54,7 @@ impl Api {
     }
 
     pub(super) async fn plan(&self, module: &str, node: &str) -> Result<serde_json::Value, CliError> {
-        Ok(pages::plan(&*self.snapshot().await?, &self.explain(module).await?, node, self.call_cost))
+        Ok(pages::plan(&self.explain(module).await?, node))
     }
 
     /// Begins a move, unless the module has changed since the plan that had `check_index`.

@@ -2,14 +2,13 @@
 
 use std::time::Duration;
 
-use outpost_proto::admin::v1::{Cluster, ClusterModule, DescribeResponse, ExplainResponse, PlannedChange};
+use outpost_proto::admin::v1::{Cluster, ClusterModule, DescribeResponse, ExplainResponse};
 use serde_json::{Value, json};
 
 use crate::{
     text::time,
     traffic::{
         diagnosis::{explain, profiles},
-        price::Price,
         rates::Rates,
     },
 };
@@ -99,21 +98,9 @@ pub(super) fn module(snapshot @ Snapshot { rates, .. }: &Snapshot, explained: &E
 }
 
 /// Says what a move would do. The cluster checks the move again when it is asked for.
-pub(super) fn plan(
-    Snapshot { cluster, rates, .. }: &Snapshot,
-    explained: &ExplainResponse,
-    node: &str,
-    call_cost: Duration,
-) -> Value {
+pub(super) fn plan(explained: &ExplainResponse, node: &str) -> Value {
     let Some(module @ ClusterModule { name, .. }) = &explained.module else { return Value::Null };
     let from: Vec<&String> = module.hosts.iter().map(|host| &host.node).filter(|host| *host != node).collect();
-    let changes = from.iter().map(|host| PlannedChange {
-        module: name.clone(),
-        from: vec![(*host).clone()],
-        to: vec![node.to_owned()],
-        count: module.shards_on(host).count() as u32,
-        reason: String::new(),
-    });
     let refusal = match (&module.pin, explained.nodes.iter().find(|it| it.node == node && !it.eligible)) {
         (Some(pin), _) => {
             Some(format!("{name} is pinned to {} ({}). Use `outpost unpin {name}` first.", pin.node, pin.reason))
@@ -132,7 +119,6 @@ pub(super) fn plan(
             "durable" => "The state stays in its store. Callers wait for a moment.",
             _ => "The state moves with the module. Callers wait for a moment.",
         },
-        "price": Price::of(&changes.collect::<Vec<_>>(), cluster, rates, call_cost).to_string(),
         // Each shard has an index of its own.
         "check_index": module.shards.is_empty().then_some(module.index),
     })

@@ -21,8 +21,10 @@ use crate::{
     },
     change::asker,
     error::CliError,
+    names,
     output::Output,
     status::printable,
+    text::count,
 };
 
 /// The most entities of a page.
@@ -39,16 +41,46 @@ fn unusable(path: &Path, verb: &str, error: &io::Error) -> CliError {
 
 pub(super) async fn export(args: &ExportArgs, out: &mut Output) -> Result<(), CliError> {
     let entities = Entities::of(&args.module, &args.node).await?;
+    if !args.leave_pending {
+        check_pending(&entities, args).await?;
+    }
     let Some(path) = &args.file else {
-        return each_page(&entities, async |lines| out.print(&lines).await).await.map(drop);
+        each_page(&entities, async |lines| out.print(&lines).await).await?;
+        return check_pending(&entities, args).await;
     };
     let unwritable = |error: io::Error| unusable(path, "write", &error);
     let folder = path.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."));
     let mut file = NamedTempFile::new_in(folder).map_err(unwritable)?;
-    let count = each_page(&entities, async |lines| file.write_all(lines.as_bytes()).map_err(unwritable)).await?;
+    let exported = each_page(&entities, async |lines| file.write_all(lines.as_bytes()).map_err(unwritable)).await?;
+    check_pending(&entities, args).await?;
     file.as_file().sync_all().map_err(unwritable)?;
     file.persist(path).map_err(|failed| unwritable(failed.error))?;
-    out.print(&format!("exported {} of {} to {}", counted(count), entities.module, path.display())).await
+    out.print(&format!("exported {} of {} to {}", counted(exported), entities.module, path.display())).await
+}
+
+/// Fails if the module has calls that the export would leave behind. With `--leave-pending`, it only warns.
+async fn check_pending(entities: &Entities, args: &ExportArgs) -> Result<(), CliError> {
+    let Entities { admin, module } = entities;
+    let companion = names::companion(&admin.describe().await?, module);
+    let mut pending = 0;
+    for sender in std::iter::once(module).chain(&companion) {
+        let request = EntitiesRequest { module: sender.clone(), limit: 1, count: true, ..EntitiesRequest::default() };
+        let response = patiently(async || {
+            admin.ask("the request for pending calls", admin.client().entities(request.clone())).await
+        });
+        pending += response.await?.pending_calls;
+    }
+    if pending == 0 {
+        return Ok(());
+    }
+    let problem = format!("{module} has {}, which an export leaves behind", count(pending as usize, "pending call"));
+    if args.leave_pending {
+        let _ = writeln!(io::stderr(), "warning: {problem}");
+        return Ok(());
+    }
+    Err(CliError::Failed(format!(
+        "{problem}; stop its clients and wait until `outpost deliveries` shows none, or pass --leave-pending"
+    )))
 }
 
 /// Passes the lines of each page on, and returns their number.

@@ -1,4 +1,4 @@
-//! `where`: shows the hosts of a module.
+//! `modules --where`: shows the hosts of a module.
 
 use std::io::{self, IsTerminal as _};
 
@@ -11,21 +11,26 @@ use serde_json::json;
 use super::modules::{kind, pin, state};
 use crate::{
     admin::Admin,
-    args::{common::DataOutput, look::WhereArgs},
+    args::{common::DataOutput, look::ModulesArgs},
     error::CliError,
     names,
     output::Output,
     text::{dash, table},
 };
 
-pub(crate) async fn run(args: &WhereArgs, out: &mut Output) -> Result<(), CliError> {
+pub(super) async fn run(
+    module: &str,
+    args: &ModulesArgs,
+    format: DataOutput,
+    out: &mut Output,
+) -> Result<(), CliError> {
     let cluster = Admin::connect(&args.node).await?.cluster().await?;
-    let module = names::module(&cluster, &args.module)?;
+    let module = names::module(&cluster, module)?;
     let module = match &args.key {
         Some(key) => names::module(&cluster, module.name.split('/').next().unwrap_or_default())?.shard_of(key),
         None => module,
     };
-    if args.output == DataOutput::Json {
+    if format == DataOutput::Json {
         let hosts = module.hosts.iter().map(|host| {
             let mut value = json!(host);
             match module.kind.as_str() {

@@ -1,11 +1,15 @@
-//! `modules`: shows the modules, or the call graph.
+//! `modules`: shows the modules, the call graph, the hosts of one module, or the moves under way.
 
 use outpost_proto::admin::v1::ClusterModule;
 use serde_json::json;
 
+use super::{hosts, moves};
 use crate::{
     admin::Admin,
-    args::look::{ModulesArgs, ModulesOutput},
+    args::{
+        common::DataOutput,
+        look::{ModulesArgs, ModulesOutput},
+    },
     describe,
     error::CliError,
     output::Output,
@@ -13,6 +17,12 @@ use crate::{
 };
 
 pub(crate) async fn run(args: &ModulesArgs, out: &mut Output) -> Result<(), CliError> {
+    if let Some(module) = &args.hosts_of {
+        return hosts::run(module, args, data_output(args.output)?, out).await;
+    }
+    if args.moving {
+        return moves::run(args, data_output(args.output)?, out).await;
+    }
     // The call graph is the same on every node, since all nodes run the same program.
     if args.local || args.output == ModulesOutput::Mermaid {
         return describe::modules(args, out).await;
@@ -21,6 +31,14 @@ pub(crate) async fn run(args: &ModulesArgs, out: &mut Output) -> Result<(), CliE
     match args.output {
         ModulesOutput::Json => out.print_json(&json!(cluster.modules)).await,
         _ => out.print_told(&text(&cluster.modules)).await,
+    }
+}
+
+fn data_output(output: ModulesOutput) -> Result<DataOutput, CliError> {
+    match output {
+        ModulesOutput::Table => Ok(DataOutput::Table),
+        ModulesOutput::Json => Ok(DataOutput::Json),
+        ModulesOutput::Mermaid => Err(CliError::Refusal("--where and --moving print only a table or JSON".to_owned())),
     }
 }
 

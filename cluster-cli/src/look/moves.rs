@@ -1,4 +1,4 @@
-//! `moves`: shows the moves that are under way.
+//! `modules --moving`: shows the moves that are under way.
 
 use std::io::{self, IsTerminal as _};
 
@@ -8,28 +8,28 @@ use serde_json::{Value, json};
 
 use crate::{
     admin::Admin,
-    args::{common::DataOutput, moving::MovesArgs},
+    args::{common::DataOutput, look::ModulesArgs},
     error::CliError,
     output::{self, Output},
     text::{bytes, dash, table, time},
     wait::{follow::views, host_names, is_switching, movement::phase},
 };
 
-pub(crate) async fn run(args: &MovesArgs, out: &mut Output) -> Result<(), CliError> {
+pub(super) async fn run(args: &ModulesArgs, format: DataOutput, out: &mut Output) -> Result<(), CliError> {
     let admin = Admin::connect(&args.node).await?;
     let (first, rest) = admin.watch().await?;
     if !args.watch {
-        return match args.output {
+        return match format {
             DataOutput::Json => out.print_json(&json(&first)).await,
             DataOutput::Table => out.print_told(&text(&first)).await,
         };
     }
     let watched = async {
-        let mut shown = show(args.output, &first);
+        let mut shown = show(format, &first);
         out.print(&shown).await?;
         let mut later = std::pin::pin!(views(admin.target().clone(), rest));
         while let Some(cluster) = later.next().await {
-            let now = show(args.output, &cluster);
+            let now = show(format, &cluster);
             if now != shown {
                 out.print(&now).await?;
                 shown = now;

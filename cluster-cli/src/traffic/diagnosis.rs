@@ -6,8 +6,10 @@ use std::collections::BTreeMap;
 use outpost_proto::{graph::CallFigures, text::seconds};
 use serde::Serialize;
 
-use super::{advice::BUSY, rates::Rates};
+use super::rates::Rates;
 
+/// The share of its cores above which a node counts as busy.
+const BUSY: f64 = 0.7;
 /// The share of a call's duration from which a cause is named.
 const NOTABLE: f64 = 0.05;
 

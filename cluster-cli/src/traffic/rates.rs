@@ -29,7 +29,6 @@ pub(crate) struct Rates {
 /// The calls of one method that one caller makes on one node.
 #[derive(Debug)]
 pub(crate) struct Flow {
-    pub(crate) node: String,
     pub(crate) from: String,
     pub(crate) module: String,
     pub(crate) method: String,
@@ -68,7 +67,7 @@ impl Rates {
                 |now| Sum::between(known.get(&key(now)).copied().unwrap_or(&none), now, &node.bounds_us, window / 1e6);
             for (calls, sum) in node.calls.iter().map(|it| (it, sum(it))).filter(|(_, sum)| sum.calls() > 0.0) {
                 let MethodTraffic { from, module, method, trace_id, .. } = calls.clone();
-                rates.flows.push(Flow { node: node.name.clone(), from, module, method, trace_id, sum });
+                rates.flows.push(Flow { from, module, method, trace_id, sum });
             }
             for it in node.served.iter() {
                 served.entry(&it.module).or_default().add(&sum(it));

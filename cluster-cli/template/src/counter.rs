@@ -15,7 +15,7 @@ pub async fn new(tallies: Entities<Tally>) -> Result<Server, BoxError> {
 }
 
 /// The state of one name. With `serde(default)`, a later version may add fields.
-#[derive(Default, Serialize, Deserialize)]
+#[derive(Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Tally {
     value: u32,

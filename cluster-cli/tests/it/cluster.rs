@@ -47,7 +47,7 @@ async fn a_cluster_is_shown_in_tables_and_json() {
     let voters = fake.run(&["voters"]).await.ok();
     assert!(voters.contains(" node-2  follower  2\n"), "{voters}");
 
-    assert_eq!(fake.run(&["where", "cart"]).await.ok(), "node-1\n");
+    assert_eq!(fake.run(&["modules", "--where", "cart"]).await.ok(), "node-1\n");
     let why = fake.run(&["why", "cart"]).await.ok();
     assert!(why.contains("node-2  could be  another is its host") && why.contains("(registration)"), "{why}");
     let history = fake.run(&["history"]).await.ok();
@@ -59,7 +59,7 @@ async fn a_cluster_is_shown_in_tables_and_json() {
 async fn unknown_names_get_a_suggestion() {
     let fake = Fake::start().await;
     for (args, message) in [
-        (&["where", "chekout"][..], "there is no module `chekout`; did you mean `checkout`?"),
+        (&["modules", "--where", "chekout"][..], "there is no module `chekout`; did you mean `checkout`?"),
         (&["why", "chekout"], "did you mean `checkout`?"),
         (&["move", "cart", "--to", "nod-2"], "there is no node `nod-2`; did you mean `node-2`"),
         (&["cordon", "node-9"], "the nodes are:\n  node-1"),
@@ -78,7 +78,7 @@ async fn where_explains_why_a_module_has_no_host() {
         cart.hosts.clear();
         cart.problems = vec!["no node has zone = b".to_owned()];
     });
-    let err = fake.run(&["where", "cart"]).await.failed(1);
+    let err = fake.run(&["modules", "--where", "cart"]).await.failed(1);
     assert!(err.contains("no node has zone = b") && err.contains("outpost why cart"), "{err}");
 }
 
@@ -168,14 +168,6 @@ async fn adopt_waits_until_the_fence_lets_the_module_in() {
     fake.change_module("cart", |cart| cart.impaired_by = vec!["store".to_owned()]);
     assert!(ran(child).await.ok().ends_with("cart takes the data of cluster c7 as its own\n"));
     assert_eq!(fake.asked(), ["adopt cart from c7"]);
-}
-
-#[tokio::test]
-async fn unpark_fails_if_a_node_has_not_answered() {
-    let ran = Fake::start().await.run(&["unpark", "cart", "--retry", "--all"]).await;
-    assert_eq!(ran.out, "2 calls will be made again\n");
-    let err = ran.failed(1);
-    assert!(err.contains("may still be parked") && err.contains("node-3: the node is dead"), "{err}");
 }
 
 #[tokio::test]

@@ -252,9 +252,13 @@ pub(crate) fn end_move(module: &mut ClusterModule) {
 
 #[tonic::async_trait]
 impl Admin for Operators {
-    /// One change, by ada.
+    /// Twenty calls wait on their way from cart to checkout.
     async fn tree(&self, _: Request<TreeRequest>) -> Result<Response<TreeResponse>, Status> {
-        Err(Status::unimplemented("the tests of this are run against a node"))
+        let backlog =
+            v1::Backlog { kind: "call".to_owned(), target: "checkout".to_owned(), waiting: 20, ..Default::default() };
+        let cart = v1::SupervisedModule { name: "cart".to_owned(), backlogs: vec![backlog], ..Default::default() };
+        let node = v1::SupervisedNode { name: "node-1".to_owned(), modules: vec![cart], ..Default::default() };
+        Ok(Response::new(TreeResponse { nodes: vec![node] }))
     }
 
     async fn traffic(&self, _: Request<v1::TrafficRequest>) -> Result<Response<v1::TrafficResponse>, Status> {
@@ -265,8 +269,12 @@ impl Admin for Operators {
         Err(Status::unimplemented("the tests of this are run against a node"))
     }
 
-    async fn unpark(&self, _: Request<v1::UnparkRequest>) -> Result<Response<v1::UnparkResponse>, Status> {
-        Ok(Response::new(v1::UnparkResponse { count: 2, problems: vec!["node-3: the node is dead".to_owned()] }))
+    async fn change_deliveries(
+        &self,
+        _: Request<v1::ChangeDeliveriesRequest>,
+    ) -> Result<Response<v1::ChangeDeliveriesResponse>, Status> {
+        let problems = vec!["node-3: the node is dead".to_owned()];
+        Ok(Response::new(v1::ChangeDeliveriesResponse { count: 2, problems }))
     }
 
     async fn run_job(&self, _: Request<v1::RunJobRequest>) -> Result<Response<v1::Changed>, Status> {
@@ -278,8 +286,11 @@ impl Admin for Operators {
         self.commit(|_| {})
     }
 
+    /// There is no entity, and each request finds one more pending call than the one before.
     async fn entities(&self, _: Request<v1::EntitiesRequest>) -> Result<Response<v1::EntitiesResponse>, Status> {
-        Err(Status::unimplemented("a real node answers this in tests"))
+        let pending_calls = self.asked.lock().unwrap().len() as u64;
+        self.log("entities".to_owned());
+        Ok(Response::new(v1::EntitiesResponse { pending_calls, ..Default::default() }))
     }
 
     async fn put_entities(
@@ -295,7 +306,7 @@ impl Admin for Operators {
         self.commit(|_| {})
     }
 
-    async fn reminders(&self, _: Request<v1::RemindersRequest>) -> Result<Response<v1::RemindersResponse>, Status> {
+    async fn deliveries(&self, _: Request<v1::DeliveriesRequest>) -> Result<Response<v1::DeliveriesResponse>, Status> {
         Err(Status::unimplemented("the tests of this are run against a node"))
     }
 
@@ -303,6 +314,7 @@ impl Admin for Operators {
         Err(Status::unimplemented("the tests of this are run against a node"))
     }
 
+    /// One change, by ada.
     async fn audit(&self, _: Request<AuditRequest>) -> Result<Response<AuditResponse>, Status> {
         let entry = AuditEntry {
             index: 7,
@@ -371,7 +383,6 @@ impl Admin for Operators {
             return Ok(Response::new(PlanResponse { index, ..PlanResponse::default() }));
         }
         let change = PlannedChange {
-            count: 1,
             module: "cart".to_owned(),
             from: vec!["node-1".to_owned()],
             to: vec!["node-2".to_owned()],

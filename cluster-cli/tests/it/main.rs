@@ -4,11 +4,11 @@
 
 mod cli;
 mod cluster;
+mod deliveries;
 mod dev;
 mod entities;
 mod fake;
 mod json;
 mod moving;
 mod tool;
-mod topics;
 mod traffic;

@@ -225,7 +225,10 @@ async fn move_goes_on_after_its_wait_times_out() {
 async fn move_can_be_aborted_until_its_handover() {
     let fake = Fake::start().await;
     let none = fake.run(&["move", "cart", "--abort"]).await.failed(1);
-    assert!(none.contains("no move of it is under way\n  `outpost moves` lists what is under way"), "{none}");
+    assert!(
+        none.contains("no move of it is under way\n  `outpost modules --moving` lists what is under way"),
+        "{none}"
+    );
     fake.others_move_cart();
     let other = fake.run(&["move", "cart", "--abort", "--id", "90"]).await.failed(1);
     assert!(other.contains("the move that is under way is 101"), "{other}");
@@ -247,9 +250,9 @@ async fn move_can_be_aborted_until_its_handover() {
 #[tokio::test]
 async fn moves_command_lists_running_moves() {
     let fake = Fake::start().await;
-    assert_eq!(fake.run(&["moves"]).await.ok(), "no move is under way\n");
-    assert_eq!(fake.run(&["moves", "-o", "json"]).await.ok(), "[]\n");
-    let mut child = fake.command(&["moves", "--watch", "-o", "json"]).spawn().unwrap();
+    assert_eq!(fake.run(&["modules", "--moving"]).await.ok(), "no move is under way\n");
+    assert_eq!(fake.run(&["modules", "--moving", "-o", "json"]).await.ok(), "[]\n");
+    let mut child = fake.command(&["modules", "--moving", "--watch", "-o", "json"]).spawn().unwrap();
     let mut lines = BufReader::new(child.stdout.take().unwrap()).lines();
     line_with(&mut lines, "[]").await;
     fake.others_move_cart();
@@ -257,7 +260,7 @@ async fn moves_command_lists_running_moves() {
     fake.phase("cart", "copying", 123 * MIB / 10);
     let line = line_with(&mut lines, "\"phase\":\"copying\"").await;
     assert!(line.contains("\"module\":\"cart\"") && line.contains("\"id\":101"), "{line}");
-    let table = fake.run(&["moves"]).await.ok();
+    let table = fake.run(&["modules", "--moving"]).await.ok();
     let row = " cart    101  node-1  node-2  copying  2023-11-14T22:13:20Z  12.3 MiB  bob@desk";
     assert_eq!(table.lines().nth(1), Some(row), "{table}");
     let why = fake.run(&["why", "cart"]).await.ok();

@@ -1,7 +1,6 @@
-//! `graph`, `advise`, the price of a plan and the dashboard's server, against real nodes. `tests/dashboard.py` has the pages.
+//! `graph` and the dashboard's server, against real nodes. `tests/dashboard.py` has the pages.
 
 use outpost::Sources;
-use serde_json::Value;
 use shop::v1::{Review, ReviewsHandle, UploadRequest};
 use tokio::{
     io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader},
@@ -14,7 +13,7 @@ use crate::{
 };
 
 #[tokio::test]
-async fn advice_from_measured_calls_can_be_planned_and_applied() {
+async fn graph_shows_whether_calls_cross_between_nodes() {
     let folder = tempfile::tempdir().unwrap();
     let sources = |name| {
         Sources::on_free_ports()
@@ -47,13 +46,9 @@ async fn advice_from_measured_calls_can_be_planned_and_applied() {
     let looks = async {
         let graph = ["graph", "--who-calls", "catalog", "--window", "200ms", "-o", "mermaid"];
         shop.until(&graph, "m_reviews ==>|").await;
-        let advice = shop.until(&["advise", "--window", "200ms", "--min-rate", "1"], "together they save").await;
-        assert!(advice.starts_with("# reviews and catalog: ") && advice.contains("replicas = \"every\""), "{advice}");
-        assert_eq!(shop.run(&["where", "catalog"]).await.ok(), "a\n", "advice changes nothing");
-        let plan = shop.run_with_stdin(&["plan", "-", "--format", "toml", "-o", "json"], &advice).await;
-        assert!(plan.out.parse::<Value>().unwrap()["price"]["cores"].as_f64().unwrap() < 0.0, "{plan:?}");
+        assert_eq!(shop.run(&["modules", "--where", "catalog"]).await.ok(), "a\n");
         assert!(shop.run(&["apply", "-", "--format", "toml"]).await.failed(2).contains("stdin is empty"));
-        apply(&advice).await;
+        apply("module.catalog.replicas = 'every'\nmodule.recommendations.replicas = 1").await;
         shop.until(&graph, "m_reviews -->|").await;
     };
     tokio::select! {

@@ -19,7 +19,7 @@ pub(crate) async fn new(
     Ok(AuctionServer::new(auctions.serve(Auctions { sold, lots })))
 }
 
-#[derive(Debug, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Auction {
     /// Empty until the auction opens.

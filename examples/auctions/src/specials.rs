@@ -20,7 +20,7 @@ async fn open(ctx: Context, auctions: AuctionHandle) -> Result<(), BoxError> {
     let special =
         OpenRequest { id: format!("special-{day}"), title: "The special of the day".to_owned(), seconds: DAY };
     match auctions.open(special).await {
-        // A run that a crash has cut short is made again.
+        // A job runs at least once, so the auction may exist already.
         Err(status) if status.code() != Code::AlreadyExists => Err(status.into()),
         _ => Ok(()),
     }

@@ -1,7 +1,11 @@
 //! Runs the program on real nodes in this process, and turns their clock.
 
 use std::{
-    sync::mpsc,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering::SeqCst},
+        mpsc,
+    },
     time::{Duration, UNIX_EPOCH},
 };
 
@@ -56,13 +60,36 @@ async fn last_bidder_gets_an_invoice_and_a_mail_after_a_week() -> Result<(), Sta
 #[tokio::test]
 async fn invoice_comes_after_a_crash_and_although_mail_fails() -> Result<(), Status> {
     let broken = Mailer(Box::new(|_| Err(Status::unavailable("the provider is down"))));
-    // The kit waits until the mail is parked, which by default takes an hour.
-    let mut cluster = nodes(3).provide(broken).set("outbox.attempts", "2").start(crate::app).await;
+    let mut cluster = nodes(3).provide(broken).start(crate::app).await;
     cluster.move_module("auctions", "n3").await;
     bid_for_mug(&cluster).await?;
     cluster.kill("n3");
     cluster.advance(7 * DAY).await;
     assert_eq!(owed(&cluster, "ada").await?, 500);
+    Ok(())
+}
+
+#[tokio::test]
+async fn mail_is_sent_after_its_provider_was_down_for_a_day() -> Result<(), Status> {
+    let (mailbox, letters) = mpsc::channel::<Letter>();
+    let is_down = Arc::new(AtomicBool::new(true));
+    let provider_is_down = Arc::clone(&is_down);
+    let mailer = Mailer(Box::new(move |letter| {
+        if provider_is_down.load(SeqCst) {
+            return Err(Status::unavailable("the provider is down"));
+        }
+        mailbox.send(letter).map_err(|_| Status::internal("the test is over"))
+    }));
+    let cluster = nodes(1).provide(mailer).start(crate::app).await;
+    bid_for_mug(&cluster).await?;
+    cluster.advance(7 * DAY).await;
+
+    // Each `advance` causes one more attempt, however far it goes.
+    cluster.advance(DAY).await;
+    assert_eq!(letters.try_iter().count(), 0);
+    is_down.store(false, SeqCst);
+    cluster.advance(Duration::from_secs(600)).await;
+    assert_eq!(letters.try_iter().count(), 1);
     Ok(())
 }
 

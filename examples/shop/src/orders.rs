@@ -77,7 +77,7 @@ pub struct Orders {
 }
 
 /// The value of one key in the store. Each key uses one of the two fields.
-#[derive(Debug, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Entry {
     /// The order as it was placed, with its tracking id.
@@ -157,7 +157,7 @@ impl orders_server::Orders for Orders {
             // The message leaves after the commit.
             self.changes.send(&order_id, as_of(order.clone(), clock::unix_ms(), self.step_ms))
         };
-        self.book.change(&order_id, change).await?.map(Response::new)
+        self.book.try_change(&order_id, change).await.map(Response::new)
     }
 }
 

@@ -46,7 +46,7 @@ async fn new(wallets: Entities<Money>, outbox: Outbox, balances: Broadcast<Balan
 }
 
 /// The state of one wallet, in cents.
-#[derive(Debug, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
 struct Money {
     free: u64,
@@ -56,6 +56,14 @@ struct Money {
 impl Money {
     fn balance(&self) -> Balance {
         Balance { free: self.free, held: self.holds.values().sum() }
+    }
+
+    fn withdraw(&mut self, cents: u32) -> Result<(), Status> {
+        if self.free < u64::from(cents) {
+            return Err(Status::failed_precondition(format!("only {} cents are free", self.free)));
+        }
+        self.free -= u64::from(cents);
+        Ok(())
     }
 }
 
@@ -90,19 +98,17 @@ impl KeyedWallet for Wallets {
 
     async fn transfer(&self, wallet: &mut Entity<Money>, request: TransferRequest) -> Result<Balance, Status> {
         let TransferRequest { to, cents, .. } = request;
-        let left =
-            wallet.free.checked_sub(cents.into()).ok_or_else(|| Status::failed_precondition("too little is free"))?;
+        wallet.withdraw(cents)?;
         self.outbox.send(wallet, WalletCall::deposit(&DepositRequest { owner: to, cents }))?;
-        wallet.free = left;
         self.changed(wallet)
     }
 
     async fn hold(&self, wallet: &mut Entity<Money>, request: HoldRequest) -> Result<Balance, Status> {
         let HoldRequest { owner, hold, cents, seconds } = request;
-        may_hold(wallet, &hold, cents.into())?;
+        may_hold(wallet, &hold)?;
+        wallet.withdraw(cents)?;
         let release = WalletCall::release(&HoldId { owner, hold: hold.clone() });
         wallet.remind(&hold, release.after(Duration::from_secs(seconds.into())))?;
-        wallet.free -= u64::from(cents);
         wallet.holds.insert(hold, cents.into());
         self.changed(wallet)
     }
@@ -118,15 +124,13 @@ impl KeyedWallet for Wallets {
     }
 }
 
-fn may_hold(wallet: &Money, hold: &str, cents: u64) -> Result<(), Status> {
+fn may_hold(wallet: &Money, hold: &str) -> Result<(), Status> {
     if !(1..=64).contains(&hold.len()) {
         Err(Status::invalid_argument("`hold` must have 1 to 64 bytes"))
     } else if wallet.holds.contains_key(hold) {
         Err(Status::already_exists(format!("there is a hold `{hold}` already")))
     } else if wallet.holds.len() >= MAX_HOLDS {
         Err(Status::resource_exhausted(format!("a wallet has {MAX_HOLDS} holds at most")))
-    } else if wallet.free < cents {
-        Err(Status::failed_precondition(format!("only {} cents are free", wallet.free)))
     } else {
         Ok(())
     }
@@ -134,8 +138,7 @@ fn may_hold(wallet: &Money, hold: &str, cents: u64) -> Result<(), Status> {
 
 /// Ends a hold and its reminder, and returns its cents.
 fn end_hold(wallet: &mut Entity<Money>, hold: &str) -> Result<u64, Status> {
-    let cents = *wallet.holds.get(hold).ok_or_else(|| Status::not_found("there is no such hold"))?;
-    wallet.holds.remove(hold);
+    let cents = wallet.holds.remove(hold).ok_or_else(|| Status::not_found("there is no such hold"))?;
     wallet.cancel(hold);
     Ok(cents)
 }

@@ -27,7 +27,7 @@ use super::{balance::Hosts, outliers::Host};
 use crate::{
     context::arrival::Arrival,
     host::{fair_queue::FairQueue, queue::QueueLimits},
-    link::{Link, backoff},
+    link::{Link, RETRY},
 };
 
 /// Hosts are asked in groups of this size, with a pause between two groups. So calls fill the first hosts, and the last
@@ -157,6 +157,6 @@ async fn seat_at(link: &Arc<Link>, module: &ModuleName) -> Box<dyn Any + Send + 
             Ok(stream) => return Box::new(stream),
             Err(_) => failures = failures.saturating_add(1),
         }
-        sleep(backoff::pause(failures.min(3))).await;
+        sleep(RETRY.jittered(failures.min(3))).await;
     }
 }

@@ -22,7 +22,7 @@ use tonic::{Code, Status, body::Body};
 
 use crate::{
     context::{headers, message::Response},
-    link::backoff,
+    link::RETRY,
 };
 use replay::MAX_REMEMBERED;
 
@@ -86,7 +86,7 @@ impl Tries {
             Delivery::Dedupe => found,
         };
         // The budget counts the error even if this call may not be made again.
-        (budget.failed() && harmless && self.0 < MAX_TRIES).then(|| backoff::pause(self.0))
+        (budget.failed() && harmless && self.0 < MAX_TRIES).then(|| RETRY.jittered(self.0))
     }
 }
 

@@ -18,7 +18,10 @@ use super::{
     log::{Log, requests::ProposeError},
     view::{self, LeaseView},
 };
-use crate::membership::{Lifecycle, Members, Stage};
+use crate::{
+    machine::Backoff,
+    membership::{Lifecycle, Members, Stage},
+};
 
 /// The interval at which the leader looks when nothing has changed, since leases end without a sign.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -309,13 +312,11 @@ fn target(planned: &scheduler::PlanStep) -> Option<&NodeId> {
     }
 }
 
-/// The first pause after a move that was given up. The pause doubles each time.
-const FIRST_PAUSE: Duration = Duration::from_secs(1);
-/// The longest pause after a move that was given up.
-const MAX_PAUSE: Duration = Duration::from_secs(60);
-/// The longest pause after moves for which callers waited in vain. If a state takes longer than callers may wait, for
+/// The backoff after a move was aborted.
+const BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(60));
+/// The backoff after a move for which callers waited in vain. If a state takes longer than callers may wait, for
 /// example, the next move will fail, too.
-const MAX_PAUSE_OF_CALLERS: Duration = Duration::from_secs(3600);
+const BACKOFF_AFTER_HANDOVER: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(3600));
 
 impl Moves {
     fn look(&mut self, state: &State, now: Instant) {
@@ -339,9 +340,8 @@ impl Moves {
                 // The module is where it was.
                 Some(assignment) if assignment.hosts() == [&from] => {
                     let times = self.given_up.get(&module).map_or(0, |given_up| given_up.times);
-                    let longest = if handed_over { MAX_PAUSE_OF_CALLERS } else { MAX_PAUSE };
-                    let pause = (FIRST_PAUSE * 2_u32.pow(times.min(12))).min(longest);
                     let times = times + 1;
+                    let pause = if handed_over { BACKOFF_AFTER_HANDOVER } else { BACKOFF }.delay(times);
                     let until = now + pause;
                     self.given_up.insert(module, AbandonedMove { times, until, avoid: (to, until + pause) });
                 }

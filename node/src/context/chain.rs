@@ -9,15 +9,23 @@ use outpost_proto::{cluster::v1::entity_chain::Entity, shard::Key};
 
 use super::{CURRENT, CallContext, caller::BaggageGuard};
 
-/// Work that waits until the change of an entity is committed. It is dropped if the change may not be.
-pub(crate) type AfterTurn = Box<dyn FnOnce() + Send + Sync>;
+/// What is known of the commit of an entity's change.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Commit {
+    Succeeded,
+    /// The store may or may not have the change.
+    Unknown,
+}
+
+/// Work that waits for the commit of an entity's change. It is dropped if the change is rolled back.
+pub(crate) type AfterCommit = Box<dyn FnOnce(Commit) + Send + Sync>;
 
 /// The entity whose method runs.
 pub(crate) struct Frame {
     service: &'static str,
     key: Key,
     held: Option<BaggageGuard>,
-    pub(crate) after_turn: Vec<AfterTurn>,
+    pub(crate) after_commit: Vec<AfterCommit>,
 }
 
 debug_fields!(Frame { service, key });
@@ -29,7 +37,7 @@ thread_local! {
 impl Frame {
     #[inline]
     pub(crate) fn new(service: &'static str, key: Key) -> Option<Self> {
-        Some(Self { service, key, held: None, after_turn: Vec::new() })
+        Some(Self { service, key, held: None, after_commit: Vec::new() })
     }
 
     /// Runs `body` inside the entity of a frame.
@@ -53,9 +61,9 @@ pub(crate) fn is_in_entity() -> bool {
     CURRENT.get().in_entity
 }
 
-/// Leaves work for the end of the current entity's turn.
-pub(crate) fn after_turn(work: AfterTurn) {
-    FRAME.with_borrow_mut(|frame| frame.as_mut().map(|frame| frame.after_turn.push(work)));
+/// Leaves work for the commit of the current entity's change.
+pub(crate) fn after_commit(work: AfterCommit) {
+    FRAME.with_borrow_mut(|frame| frame.as_mut().map(|frame| frame.after_commit.push(work)));
 }
 
 /// Swaps the thread's frame, and the context's mark that there is one.

@@ -22,6 +22,8 @@ pub(crate) const CALL_ID: HeaderName = HeaderName::from_static(keys::CALL_ID);
 pub(crate) const ENTRY: &str = "outbox-entry-bin";
 /// In an answer, the nonce of the entry that the receiver has deleted.
 pub(crate) const TAKEN: &str = "outbox-taken";
+/// In a response, the nonce of the entry whose change an entity has committed in memory.
+pub(crate) const COMMITTED: &str = "outbox-committed";
 
 /// Returns the size of header fields in bytes, as HTTP/2 counts it (RFC 9113, section 10.5.1).
 pub(crate) fn size(headers: &HeaderMap) -> usize {

@@ -102,6 +102,11 @@ impl Ticket {
 }
 
 impl Gate {
+    /// Returns the lease of the node. The gate of a replicated module does not check it.
+    pub(crate) fn lease(&self) -> &LeaseEnd {
+        &self.lease
+    }
+
     /// Returns a closed gate, which can be opened for a lease.
     pub(crate) fn closed(lease: Arc<LeaseEnd>, sealing: Arc<SealingModules>) -> Self {
         Self { state: AtomicU8::new(CLOSED), lease, sealing, ..Self::default() }

@@ -17,6 +17,7 @@ use tokio::time::Instant;
 
 use super::{
     census::Census,
+    deliveries::DeliverySources,
     gate::{Gate, Pass},
     module::HostedModule,
 };
@@ -57,6 +58,7 @@ pub(crate) struct Usage {
     /// The gate of the instance that serves.
     gate: Option<Arc<Gate>>,
     pub(crate) census: Option<Arc<dyn Census>>,
+    pub(crate) deliveries: DeliverySources,
     /// The size that the instance's state has last reported.
     pub(crate) bytes: u64,
 }
@@ -71,22 +73,19 @@ impl Usage {
         self.census.as_ref().map_or(0, |census| census.entities())
     }
 
-    pub(crate) fn parked_reminders(&self) -> u64 {
-        self.census.as_ref().map_or(0, |census| census.parked())
-    }
-
-    pub(crate) fn backlogs(&self) -> Vec<outpost_proto::admin::v1::Backlog> {
-        self.census.as_ref().map(|census| census.backlogs()).unwrap_or_default()
-    }
-
     pub(crate) fn is_here(&self) -> bool {
         self.gate.is_some()
     }
 
     /// Notes the instance that serves from now on, if one does.
-    pub(crate) fn served_by(&mut self, gate: Option<&Arc<Gate>>, census: Option<Arc<dyn Census>>) {
+    pub(crate) fn served_by(
+        &mut self,
+        gate: Option<&Arc<Gate>>,
+        census: Option<Arc<dyn Census>>,
+        deliveries: DeliverySources,
+    ) {
         if self.gate.as_ref().map(Arc::as_ptr) != gate.map(Arc::as_ptr) {
-            *self = Self { past: self.calls(), gate: gate.cloned(), census, bytes: 0 };
+            *self = Self { past: self.calls(), gate: gate.cloned(), census, deliveries, bytes: 0 };
         }
     }
 }

@@ -60,6 +60,8 @@ pub enum Rule {
     KeyKeepsItsOrder,
     /// `outpost status` lists the problems of modules.
     StatusNamesCauses,
+    /// A method that returns an error commits nothing.
+    ErrorRollsBack,
 }
 
 #[cfg(not(outpost_simulation))]

@@ -44,7 +44,7 @@ use tokio::{
     time::timeout,
 };
 
-use crate::{BoxError, host::dedupe::Dedupe, machine::disk, module::ErasedState};
+use crate::{BoxError, host::dedupe::Dedupe, machine::disk, state::snapshot::ErasedState};
 use loss::CheckpointRead;
 pub(crate) use shelf::Shelf;
 pub(crate) use writer::Writer;

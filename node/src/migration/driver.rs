@@ -14,7 +14,7 @@ use std::{
     collections::{BTreeMap, BTreeSet, HashMap},
     panic::{self, AssertUnwindSafe},
     sync::{
-        Arc, OnceLock,
+        Arc,
         atomic::{AtomicU64, Ordering},
     },
     time::Duration,
@@ -54,6 +54,7 @@ use crate::{
     context::{call_path::SealingModules, panics::panic_text},
     host::{
         dedupe::{Dedupe, book::Bounds},
+        deliveries::DeliverySources,
         gate::Gate,
         shard::Shard,
     },
@@ -64,8 +65,8 @@ use crate::{
     },
     membership::{CallsInside, InstanceReport, Members, Membership, Stage},
     module::{
-        BuiltService, Context, ErasedFactory, Limits, OutboxTerms, Ownership, Propose, Proposer, StartError,
-        StateMaker, Supply, Throttles, start,
+        BuiltService, Context, ErasedFactory, Limits, Ownership, Propose, Proposer, Shared, StartError, StateMaker,
+        Supply, start,
     },
     observe::counters::Durations,
     routing::{ClusterView, Routes},
@@ -95,7 +96,7 @@ type FactoryCall = Result<(usize, Arc<dyn ErasedFactory>, Supply, FactoryRun), S
 #[derive(Clone)]
 pub(crate) struct Runnable {
     pub(crate) shard: Arc<Shard>,
-    pub(crate) throttles: Arc<OnceLock<Throttles>>,
+    pub(crate) shared: Shared,
     /// The turns to be activated, which all shards of the module share. Each activation may use a connection of one pool.
     pub(crate) activations: Arc<Semaphore>,
 
@@ -107,8 +108,6 @@ pub(crate) struct Runnable {
     pub(crate) state: Option<StateMaker>,
     /// The node's store, if the module keeps its state there.
     pub(crate) store: Option<Arc<NodeStore>>,
-    /// The terms of the module's outbox, if it sends or delivers entries.
-    pub(crate) outbox: Option<Arc<OutboxTerms>>,
     pub(crate) class: StateClass,
     /// The interval between checkpoints, if the state is checkpointed.
     pub(crate) checkpoint_every: Duration,
@@ -635,15 +634,14 @@ impl Driver {
                 running.tasks.clone(),
                 running.ownership.clone(),
                 clock,
+                runnable.shared.clone(),
             ),
             table: Arc::clone(&self.deps.table),
             config: runnable.config.clone(),
             state: running.state.clone(),
             class: runnable.class,
-            throttles: Arc::clone(&runnable.throttles),
             rows: runnable.store.clone().map(|store| Arc::new(ShardStore::new(store, module.clone()))),
-            outbox: runnable.outbox.clone(),
-            courier: None,
+            extensions: http::Extensions::new(),
             resources: self.deps.resources.clone(),
             topics: Arc::clone(&self.deps.topics),
         };
@@ -737,15 +735,7 @@ impl Driver {
             let child_since = self.core.child_since(&module, &state);
             let has_served = instance.checkpoints.take().map(|(writer, _task)| writer);
             let writer = has_served.or_else(|| child_since.and_then(|_| self.checkpoint_writer(&instance)));
-            // Another node may have newer entities than a released instance, or than a mere copy.
-            let saves = !matches!(own, LocalState::Given | LocalState::Nothing);
-            let supervisor = self.modules.get(&module).map(|runnable| Arc::clone(&runnable.supervisor));
             ends.spawn(async move {
-                let saved = if saves { instance.running.save_entities(grace).await } else { Ok(()) };
-                // A checkpoint has the entities too.
-                if let (Err(error), Some(supervisor), None) = (saved, supervisor, &writer) {
-                    supervisor.state_lost(&module, &error.to_string());
-                }
                 let left = instance.running.stop(grace).await;
                 // No other node has this state. With a last checkpoint, the next start loses nothing.
                 if let Some(writer) = writer {
@@ -785,7 +775,7 @@ impl Drop for Driver {
             for slot in &runnable.slots {
                 slot.set(Target::Stopped);
             }
-            runnable.shard.usage().served_by(None, None);
+            runnable.shard.usage().served_by(None, None, DeliverySources::default());
         }
     }
 }

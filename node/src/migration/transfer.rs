@@ -55,8 +55,8 @@ use super::error::{is_move_over, move_over, no_state};
 use crate::{
     BoxError,
     host::dedupe::Dedupe,
-    module::{ErasedState, Hooks, SnapshotReader, SnapshotWriter},
     security::{self, NodeTls, Peer},
+    state::snapshot::{ErasedState, Hooks, SnapshotReader, SnapshotWriter},
 };
 
 /// The longest time that a source waits for a step of its target, and that a target waits for a connection or for the

@@ -33,19 +33,18 @@ use tonic::{Status, Streaming, transport::Channel};
 use super::{Deps, Runnable, error::has_no_state, transfer::connect};
 use crate::{
     consensus::Log,
-    machine::clock,
+    machine::{Backoff, clock},
     membership::Members,
-    module::{SnapshotReader, StateMaker},
+    module::StateMaker,
     security::NodeTls,
+    state::snapshot::SnapshotReader,
     supervision::{Problem, Supervisor},
 };
 
 /// The pause before a shard is looked at again that no node serves just now.
 const LOOK_AGAIN: Duration = Duration::from_millis(100);
-/// The first pause after a trial that has failed. The pause doubles each time.
-const FIRST_PAUSE: Duration = Duration::from_secs(1);
-/// The longest pause after a trial that has failed.
-const MAX_PAUSE: Duration = Duration::from_secs(30);
+/// The backoff after a failed trial.
+const BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(30));
 
 /// The trial of one node.
 #[derive(Debug)]
@@ -123,7 +122,7 @@ impl Trial {
         // A refusal means that a later process has replaced this one.
         while let Err(error) = self.log.propose_own(Command::PassTrial(self.me.clone())).await {
             tracing::debug!(%error, "the placement log did not take the end of the trial");
-            sleep(FIRST_PAUSE).await;
+            sleep(BACKOFF.delay(1)).await;
         }
     }
 
@@ -132,7 +131,7 @@ impl Trial {
     async fn read_all(&self) {
         let mut undecided_since = Instant::now();
         let mut progress = Progress::default();
-        let mut pause = FIRST_PAUSE;
+        let mut failures = 0;
         loop {
             let mut worst = Verdict::Readable;
             for subject in &self.subjects {
@@ -144,8 +143,8 @@ impl Trial {
                 Verdict::Undecided if undecided_since.elapsed() >= self.limit => break,
                 Verdict::Undecided => sleep(LOOK_AGAIN).await,
                 Verdict::Unreadable => {
-                    sleep(pause).await;
-                    pause = (pause * 2).min(MAX_PAUSE);
+                    failures += 1;
+                    sleep(BACKOFF.delay(failures)).await;
                     undecided_since = Instant::now();
                 }
             }

@@ -19,7 +19,7 @@ use twox_hash::XxHash3_64;
 
 use super::Context;
 use crate::{
-    context::chain,
+    context::chain::{self, Commit},
     topics::{
         hub::{Hub, Subscriber},
         inbox::{Gap, Keep},
@@ -100,7 +100,7 @@ impl<M: Name + Default + 'static> Broadcast<M> {
     /// Sends a message to the subscribers of a key. Waits for nobody.
     ///
     /// In a method that may change an entity, and in the `change` of a durable value, the message leaves after the commit.
-    /// If the commit fails, the subscribers get a gap in its place.
+    /// If the method fails, nothing is sent. If the commit fails, the subscribers get a gap in its place.
     ///
     /// # Errors
     /// RESOURCE_EXHAUSTED if the encoded message has more than 1 MiB.
@@ -114,8 +114,14 @@ impl<M: Name + Default + 'static> Broadcast<M> {
         let sender = self.owner.as_ref().map(sender);
         if chain::is_in_entity() {
             let hub = Arc::clone(&self.hub);
-            let mut held = HeldMessage { hub, topic: Arc::clone(&self.topic), key, sender, message: Some(message) };
-            chain::after_turn(Box::new(move || held.send()));
+            let topic = Arc::clone(&self.topic);
+            chain::after_commit(Box::new(move |commit| match commit {
+                Commit::Succeeded => {
+                    topic.send(&key, message, sender);
+                    hub.enforce_limit();
+                }
+                Commit::Unknown => topic.send_gap(&key),
+            }));
         } else {
             self.topic.send(&key, message, sender);
             self.hub.enforce_limit();
@@ -177,32 +183,6 @@ fn sender(owner: &Context) -> TopicSender {
         first: owner.range().first().into(),
         last: owner.range().last().into(),
         epoch: owner.epoch(),
-    }
-}
-
-/// A message that waits for a commit. If it is dropped, the change may be stored all the same, so that is a gap.
-struct HeldMessage<M> {
-    hub: Arc<Hub>,
-    topic: Arc<Topic>,
-    key: Key,
-    sender: Option<TopicSender>,
-    message: Option<M>,
-}
-
-impl<M: Name + 'static> HeldMessage<M> {
-    fn send(&mut self) {
-        if let Some(message) = self.message.take() {
-            self.topic.send(&self.key, message, self.sender);
-            self.hub.enforce_limit();
-        }
-    }
-}
-
-impl<M> Drop for HeldMessage<M> {
-    fn drop(&mut self) {
-        if self.message.is_some() {
-            self.topic.send_gap(&self.key);
-        }
     }
 }
 

@@ -18,12 +18,12 @@ impl CheckpointRequests {
         self.follows_crash.store(true, Relaxed);
     }
 
-    pub(super) fn follows_crash(&self) -> bool {
+    pub(crate) fn follows_crash(&self) -> bool {
         self.follows_crash.load(Relaxed)
     }
 
     /// Asks for a checkpoint. The future ends when one is stored that has all changes until now.
-    pub(super) fn ask(&self) -> impl Future<Output = ()> {
+    pub(crate) fn ask(&self) -> impl Future<Output = ()> {
         self.asked.send_modify(|asked| *asked += 1);
         let request = self.last_asked();
         async move {

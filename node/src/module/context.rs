@@ -24,8 +24,11 @@ use tokio::{
 };
 use tokio_util::sync::WaitForCancellationFuture;
 
-use super::{Restart, Tasks, checkpoint_requests::CheckpointRequests, fence::Fence};
-use crate::{BoxError, call::channel::Channel, context::trace::root, machine::ClusterClock, supervision::Supervisor};
+use super::{Restart, Tasks, checkpoint_requests::CheckpointRequests, fence::Fence, shared::Shared};
+use crate::{
+    BoxError, call::channel::Channel, context::trace::root, host::deliveries::DeliverySources, machine::ClusterClock,
+    supervision::Supervisor,
+};
 
 /// The failed health checks in a row that fail a module. Kubernetes' probes have the same default.
 const FAILED_CHECKS: u32 = 3;
@@ -94,9 +97,10 @@ pub struct Context {
     module: ModuleName,
     range: HashRange,
     channel: Channel,
-    pub(super) tasks: Tasks,
-    pub(super) ownership: Ownership,
-    pub(super) clock: ClusterClock,
+    pub(crate) tasks: Tasks,
+    pub(crate) ownership: Ownership,
+    pub(crate) clock: ClusterClock,
+    pub(crate) shared: Shared,
 }
 
 impl Context {
@@ -107,8 +111,9 @@ impl Context {
         tasks: Tasks,
         ownership: Ownership,
         clock: ClusterClock,
+        shared: Shared,
     ) -> Self {
-        Self { module, range, channel, tasks, ownership, clock }
+        Self { module, range, channel, tasks, ownership, clock, shared }
     }
 
     /// Creates a context outside of any node, for a module's own tests. Its channel knows no service, its epoch is 1, its
@@ -119,7 +124,15 @@ impl Context {
         ownership.set(Epoch(1));
         let tasks = Tasks::new(module.clone(), Supervisor::detached(module.clone()), Arc::default());
         tasks.serve();
-        Self::new(module, HashRange::ALL, Channel::new(Arc::default()), tasks, ownership, ClusterClock::default())
+        Self::new(
+            module,
+            HashRange::ALL,
+            Channel::new(Arc::default()),
+            tasks,
+            ownership,
+            ClusterClock::default(),
+            Shared::default(),
+        )
     }
 
     /// Returns the epoch at which this instance serves the module, or 0 before it has served.
@@ -145,25 +158,14 @@ impl Context {
         }
     }
 
-    /// Sets the work that saves the instance's entities, if its node stops and no other node takes them.
-    pub(super) fn on_last_save(&self, save: impl Fn() -> Work + Send + Sync + 'static) {
-        self.ownership.0.hooks.lock().last_save = Some(Arc::new(save));
-    }
-
-    /// Sets the work that prepares the instance's entities. It runs after all hooks of [`Context::on_activate`], since it
-    /// reads the store whose fence they raise.
-    pub(super) fn after_activation(&self, prepare: impl Fn(u64) -> Work + Send + Sync + 'static) {
-        self.ownership.0.hooks.lock().after_activation = Some(Arc::new(prepare));
-    }
-
     /// Sets the work that raises the fence in the node's store. It runs before all hooks of [`Context::on_activate`], so that
     /// they may use that store.
-    pub(super) fn before_activation(&self, prepare: impl Fn(u64) -> Work + Send + Sync + 'static) {
-        self.ownership.0.hooks.lock().on_activate.insert(0, Arc::new(prepare));
+    pub(crate) fn before_activation(&self, prepare: impl Fn(u64) -> Work + Send + Sync + 'static) {
+        self.ownership.0.hooks.lock().insert(0, Arc::new(prepare));
     }
 
     /// Returns the id of the store that the placement log has recorded.
-    pub(super) fn recorded_store(&self) -> Option<String> {
+    pub(crate) fn recorded_store(&self) -> Option<String> {
         self.ownership.0.state.borrow().store.as_ref().map(|store| store.id.clone())
     }
 
@@ -184,7 +186,7 @@ impl Context {
             let run = hook(epoch);
             Box::pin(async move { run.await.map_err(Into::into) })
         };
-        self.ownership.0.hooks.lock().on_activate.push(Arc::new(hook));
+        self.ownership.0.hooks.lock().push(Arc::new(hook));
     }
 
     /// Returns the hashes of the keys that this instance owns. A module that is not split owns all.
@@ -227,7 +229,7 @@ impl Context {
     where
         F: Future<Output = Result<(), BoxError>> + Send + 'static,
     {
-        let task = shared(task);
+        let task = callable(task);
         self.tasks.supervise(name, restart, move || {
             let task = task.clone();
             Box::pin(async move { task().await.map_err(|error| with_causes(&*error)) })
@@ -243,7 +245,7 @@ impl Context {
         F: Future<Output = Result<(), BoxError>> + Send + 'static,
     {
         let tasks = self.tasks.clone();
-        let check = shared(check);
+        let check = callable(check);
         self.supervise("health", Restart::Always, move || {
             let tasks = tasks.clone();
             let check = check.clone();
@@ -325,7 +327,7 @@ impl Context {
 }
 
 /// Lets each run of a task call the same function, even after the function has panicked.
-pub(super) fn shared<T>(function: impl FnMut() -> T + Send) -> impl Fn() -> T + Clone + Send {
+pub(crate) fn callable<T>(function: impl FnMut() -> T + Send) -> impl Fn() -> T + Clone + Send {
     let function = Arc::new(Mutex::new(function));
     move || function.lock()()
 }
@@ -334,7 +336,7 @@ debug_fields!(Context { module });
 
 type Work = BoxFuture<'static, Result<(), BoxError>>;
 
-/// The terms on which an instance of a module serves, and the hooks that run before and after it does. Cheap to clone.
+/// The terms on which an instance of a module serves, and the hooks that run before it does. Cheap to clone.
 #[derive(Debug, Clone)]
 pub(crate) struct Ownership(Arc<OwnershipState>);
 
@@ -348,10 +350,11 @@ struct OwnershipState {
     state: watch::Receiver<Arc<State>>,
     /// `None` outside of any node.
     proposer: Option<Proposer>,
-    hooks: Mutex<InstanceHooks>,
+    hooks: Mutex<Vec<ActivationHook>>,
     /// The names of the instance's jobs.
     jobs: Mutex<Vec<&'static str>>,
     checkpoints: CheckpointRequests,
+    deliveries: DeliverySources,
 }
 
 debug_fields!(OwnershipState { epoch });
@@ -367,21 +370,7 @@ pub(crate) struct Proposer {
 /// Proposes a command to the log. Returns the index of its entry, if it is known to have made its change.
 pub(crate) type Propose = dyn Fn(Command) -> BoxFuture<'static, Option<u64>> + Send + Sync;
 
-#[derive(Default)]
-struct InstanceHooks {
-    on_activate: Vec<ActivationHook>,
-    after_activation: Option<ActivationHook>,
-    last_save: Option<Arc<dyn Fn() -> Work + Send + Sync>>,
-}
-
 type ActivationHook = Arc<dyn Fn(u64) -> Work + Send + Sync>;
-
-impl InstanceHooks {
-    /// Returns the hooks of an activation, in their order.
-    fn of_activation(&self) -> Vec<ActivationHook> {
-        self.on_activate.iter().chain(&self.after_activation).cloned().collect()
-    }
-}
 
 /// The ownership of an instance outside of any node.
 impl Default for Ownership {
@@ -406,27 +395,32 @@ impl Ownership {
             hooks: Mutex::default(),
             jobs: Mutex::default(),
             checkpoints: CheckpointRequests::default(),
+            deliveries: DeliverySources::default(),
         }))
     }
 
-    pub(super) fn proposer(&self) -> Option<Proposer> {
+    pub(crate) fn proposer(&self) -> Option<Proposer> {
         self.0.proposer.clone()
     }
 
     /// Returns whether the instance has had no job of this name.
-    pub(super) fn add_job(&self, name: &'static str) -> bool {
+    pub(crate) fn add_job(&self, name: &'static str) -> bool {
         let mut jobs = self.0.jobs.lock();
         let is_new = !jobs.contains(&name);
         jobs.push(name);
         is_new
     }
 
-    pub(super) fn states(&self) -> watch::Receiver<Arc<State>> {
+    pub(crate) fn states(&self) -> watch::Receiver<Arc<State>> {
         self.0.state.clone()
     }
 
     pub(crate) fn checkpoints(&self) -> &CheckpointRequests {
         &self.0.checkpoints
+    }
+
+    pub(crate) fn deliveries(&self) -> &DeliverySources {
+        &self.0.deliveries
     }
 
     /// Raises the epoch. A restart may have raised it further already.
@@ -440,16 +434,11 @@ impl Ownership {
 
     /// Returns whether the module has hooks to run before it serves.
     pub(crate) fn has_hooks(&self) -> bool {
-        !self.0.hooks.lock().of_activation().is_empty()
+        !self.0.hooks.lock().is_empty()
     }
 
     pub(crate) fn drop_hooks(&self) {
         let _hooks = std::mem::take(&mut *self.0.hooks.lock());
-    }
-
-    /// Returns the work of [`Context::on_last_save`].
-    pub(crate) fn last_save(&self) -> Option<Work> {
-        self.0.hooks.lock().last_save.as_ref().map(|save| save())
     }
 
     /// Sets the epoch and the claim, and runs the hooks.
@@ -460,7 +449,7 @@ impl Ownership {
         self.set(epoch);
         let claim = self.0.state.borrow().claim(&self.0.module);
         *self.0.claim.lock() = claim;
-        let hooks = self.0.hooks.lock().of_activation();
+        let hooks = self.0.hooks.lock().clone();
         for hook in hooks {
             let run = AssertUnwindSafe(async move { hook(epoch.0).await }).catch_unwind();
             run.await.unwrap_or_else(|panic| {

@@ -3,7 +3,7 @@
 use std::{
     any::{Any, TypeId, type_name},
     future::Future,
-    sync::{Arc, OnceLock},
+    sync::Arc,
 };
 
 use bytes::Bytes;
@@ -14,18 +14,16 @@ use serde::{Serialize, de::DeserializeOwned};
 use tonic::{body::Body, server::NamedService};
 
 use super::{
-    Broadcast, Config, Context, Throttles,
-    courier::{Courier, OutboxTerms},
-    direct_of,
+    Broadcast, Config, Context, direct_of,
     resource::{Resource, Resources},
-    snapshot::{ErasedState, Snapshot, State},
     state_maker::StateMaker,
 };
 use crate::{
     BoxError,
-    call::{channel::Channel, handle::Handle, route::Route, table::Table},
+    call::{handle::Handle, route::Route, table::Table},
     config::ModuleConfig,
     host::local::{Local, Tonic},
+    state::snapshot::{ErasedState, Snapshot, State},
     store::shard_store::ShardStore,
     topics::hub::Hub,
 };
@@ -57,33 +55,17 @@ pub struct Supply {
     /// The state of this instance: a `T` if the factory takes `State<T>`.
     pub(crate) state: Option<ErasedState>,
     pub(crate) class: StateClass,
-    /// The limits that the entities of all shards of the module share on this node.
-    pub(crate) throttles: Arc<OnceLock<Throttles>>,
     /// The instance's rows in the node's store, if the module keeps its state there.
     pub(crate) rows: Option<Arc<ShardStore>>,
-    pub(crate) outbox: Option<Arc<OutboxTerms>>,
-    /// The courier of the instance, once a parameter has asked for it.
-    pub(crate) courier: Option<Arc<Courier>>,
+    /// The values that several parameters of this instance share.
+    pub(crate) extensions: http::Extensions,
     pub(crate) resources: Resources,
     pub(crate) topics: Arc<Hub>,
 }
 
-impl Supply {
-    /// Returns the courier of the instance, if its module delivers entries.
-    pub(super) fn courier(&mut self) -> Option<Arc<Courier>> {
-        if self.courier.is_none() {
-            let terms = self.outbox.clone()?;
-            let channel = Channel::of_module(Arc::clone(&terms.sender), Arc::clone(&self.table));
-            let written = Broadcast::of(&self.topics);
-            self.courier = Some(Courier::start(self.context.clone(), self.rows.clone()?, terms, channel, written));
-        }
-        self.courier.clone()
-    }
-}
-
 /// A type that a factory may take as a parameter: a generated handle, [`Config`], [`State`],
-/// [`Entities`](super::Entities), [`Durable`](super::Durable), [`DurableMap`](super::DurableMap),
-/// [`OwnStore`](super::OwnStore), [`Outbox`](super::Outbox), [`Topic`](super::Topic), [`Broadcast`],
+/// [`Entities`](crate::Entities), [`Durable`](crate::Durable), [`DurableMap`](crate::DurableMap),
+/// [`Outbox`](crate::Outbox), [`Topic`](crate::Topic), [`Broadcast`],
 /// [`Resource`] or [`Context`].
 ///
 /// `S` supplies the parameter. The functions of [`App::provide`](crate::App::provide) and
@@ -93,9 +75,9 @@ impl Supply {
     label = "this function takes a `{Self}`",
     note = "a module's factory takes generated handles (`CartHandle`), `outpost::Config<T>` where T: Serialize + \
             Deserialize + Clone, `outpost::State<T>` where T: Snapshot, `outpost::Entities<T>`, `outpost::Durable<T>`, \
-            `outpost::DurableMap<T>`, `outpost::OwnStore<T>`, `outpost::Outbox`, `outpost::Topic<M>`, \
+            `outpost::DurableMap<T>`, `outpost::Outbox`, `outpost::Topic<M>`, \
             `outpost::Broadcast<M>`, `outpost::Resource<T>`, and `outpost::Context`",
-    note = "a stored `T` needs `Default` and serde's traits, and `M` is a protobuf message with `prost::Name`",
+    note = "a stored `T` needs `Clone`, `Default` and serde's traits, and `M` is a protobuf message with `prost::Name`",
     note = "the factory of a resource takes `Config<T>`, `Resource<T>` or `Metrics`; a command takes `Resource<T>` or `Arguments`"
 )]
 pub trait Parameter<S = Supply>: Sized + Send {

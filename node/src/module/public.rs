@@ -114,7 +114,7 @@ impl Module {
             }
         }
         for state in &self.states {
-            if matches!(state.parameter, StateParameter::Entities | StateParameter::OwnStore) {
+            if state.parameter == StateParameter::Entities {
                 return Some(
                     "the module has entities, and clients could call the methods of their reminders".to_owned(),
                 );

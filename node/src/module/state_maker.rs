@@ -4,25 +4,24 @@ use std::{any::TypeId, sync::Arc};
 
 use outpost_placement::StateSchema;
 
-use super::snapshot::{ErasedState, Snapshot};
+use crate::state::snapshot::{ErasedState, Snapshot};
 
 /// The parameters of a factory that are a state.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum StateParameter {
     State,
     Entities,
-    OwnStore,
     DurableMap,
     Durable,
 }
 
 impl StateParameter {
     /// Returns whether a durable module keeps this state in the node's store.
-    pub(super) fn may_use_store(self) -> bool {
+    pub(crate) fn may_use_store(self) -> bool {
         self == Self::Entities || self.needs_store()
     }
 
-    pub(super) fn needs_store(self) -> bool {
+    pub(crate) fn needs_store(self) -> bool {
         matches!(self, Self::DurableMap | Self::Durable)
     }
 }
@@ -30,11 +29,11 @@ impl StateParameter {
 /// Makes the empty state of each new instance of a module. Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct StateMaker {
-    pub(super) parameter: StateParameter,
+    pub(crate) parameter: StateParameter,
     /// The type of each entity's state, if the state has entities.
-    pub(super) entity_type: Option<TypeId>,
-    pub(super) make: Arc<dyn Fn() -> ErasedState + Send + Sync>,
-    pub(super) schema: Arc<dyn Fn() -> Option<StateSchema> + Send + Sync>,
+    pub(crate) entity_type: Option<TypeId>,
+    pub(crate) make: Arc<dyn Fn() -> ErasedState + Send + Sync>,
+    pub(crate) schema: Arc<dyn Fn() -> Option<StateSchema> + Send + Sync>,
 }
 
 impl StateMaker {

@@ -37,7 +37,10 @@ use tokio_util::{
 
 use crate::{
     context::{CallContext, call_path::CallPath, panics::panic_text},
-    host::gate::{Gate, Pass},
+    host::{
+        gate::{Gate, Pass},
+        inbox::{OrderError, OrderResult},
+    },
     supervision::{Incident, Problem, Supervisor, TaskState},
 };
 
@@ -71,7 +74,7 @@ impl Restart {
 }
 
 /// A run of a task. The error is a text for people.
-pub(super) type Run = BoxFuture<'static, Result<(), String>>;
+pub(crate) type Run = BoxFuture<'static, Result<(), String>>;
 
 /// A time in which an instance serves without a break.
 #[derive(Debug, Clone)]
@@ -133,7 +136,7 @@ impl Tasks {
         }))
     }
 
-    pub(super) fn gate(&self) -> &Arc<Gate> {
+    pub(crate) fn gate(&self) -> &Arc<Gate> {
         &self.0.gate
     }
 
@@ -142,12 +145,12 @@ impl Tasks {
     }
 
     /// Returns whether the instance serves, and has not begun to move, to restart or to stop.
-    pub(super) fn serves(&self) -> bool {
+    pub(crate) fn serves(&self) -> bool {
         self.0.shift.borrow().as_ref().is_some_and(|shift| !shift.ending.is_cancelled())
     }
 
     /// Returns the context of work that the module begins by itself.
-    pub(super) fn own_context(&self) -> CallContext {
+    pub(crate) fn own_context(&self) -> CallContext {
         CallContext::default().within(CallPath::of(self.0.supervisor.module().as_str()))
     }
 
@@ -224,20 +227,20 @@ impl Tasks {
     }
 
     /// Asks for a restart that is no failure.
-    pub(super) fn renew(&self, reason: &'static str) {
+    pub(crate) fn renew(&self, reason: &'static str) {
         if self.0.replacement.set(Replacement::Renewal(reason)).is_ok() {
             self.0.supervisor.driver.notify_one();
         }
     }
 
     /// Reports that the module's health checks fail. If no restart follows, that is a problem until [`Tasks::healthy`].
-    pub(super) fn unhealthy(&self, reason: String) {
+    pub(crate) fn unhealthy(&self, reason: String) {
         if !self.fail(reason.clone()) {
             self.0.supervisor.problem_begins(Problem::Health, &self.0.shard, &reason);
         }
     }
 
-    pub(super) fn healthy(&self) {
+    pub(crate) fn healthy(&self) {
         self.0.supervisor.problem_ends(Problem::Health, &self.0.shard);
     }
 
@@ -246,19 +249,19 @@ impl Tasks {
         self.0.replacement.get()
     }
 
-    pub(super) async fn draining(&self) {
+    pub(crate) async fn draining(&self) {
         want_time();
         // This can't fail: `self` holds the sender.
         let _ = self.0.draining.subscribe().wait_for(|draining| *draining).await;
     }
 
-    pub(super) fn stopping(&self) -> WaitForCancellationFuture<'_> {
+    pub(crate) fn stopping(&self) -> WaitForCancellationFuture<'_> {
         want_time();
         self.0.stopping.cancelled()
     }
 
     /// Starts a task that runs once, whether or not the instance serves.
-    pub(super) fn spawn(&self, name: &'static str, run: Run) {
+    pub(crate) fn spawn(&self, name: &'static str, run: Run) {
         let this = self.clone();
         let mut listed = Listing::new(self, name, "");
         listed.set(TaskState::Running);
@@ -273,7 +276,7 @@ impl Tasks {
 
     /// Runs work that is inside the gate to its end, even if the result is dropped. A move and a stop wait for the work as
     /// for a call. The result is `None` if they have cut the work off, or if it has panicked.
-    pub(super) fn finish<T: Send + 'static>(
+    pub(crate) fn finish<T: Send + 'static>(
         &self,
         name: &'static str,
         mut pass: Pass,
@@ -307,8 +310,24 @@ impl Tasks {
         })
     }
 
+    /// Runs work of the module's own like [`Tasks::finish`]. The caller must be inside the gate.
+    pub(crate) fn finish_inside<T: Send + 'static>(
+        &self,
+        name: &'static str,
+        work: BoxFuture<'static, T>,
+    ) -> BoxFuture<'static, Option<T>> {
+        self.finish(name, self.gate().part(), self.own_context(), work).map(|ended| ended.ok()?).boxed()
+    }
+
+    /// Runs a part of an operator's order like [`Tasks::finish_inside`].
+    pub(crate) fn finish_order(&self, part: BoxFuture<'static, OrderResult>) -> BoxFuture<'static, OrderResult> {
+        self.finish_inside("an order", part)
+            .map(|ended| ended.unwrap_or_else(|| Err(OrderError::interrupted())))
+            .boxed()
+    }
+
     /// Starts a task that runs while the instance serves. `start` must run no code of the module before its first poll.
-    pub(super) fn supervise(&self, name: &'static str, restart: Restart, start: impl FnMut() -> Run + Send + 'static) {
+    pub(crate) fn supervise(&self, name: &'static str, restart: Restart, start: impl FnMut() -> Run + Send + 'static) {
         let this = self.clone();
         let listed = Listing::new(self, name, restart.as_str());
         let end = self.0.late.lock().as_ref().unwrap_or(&self.0.end).clone();

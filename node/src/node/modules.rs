@@ -26,11 +26,13 @@ use crate::{
     },
     config::{ModuleValues, Settings},
     context::web::mount::Mount,
+    delivery::attempt::Policy,
+    entity::StoreCatalog,
     host::{local::Tonic, queue::QueueLimits},
     link::external::{Contract, Externals},
     machine::{Lag, Threads},
     migration::Runnable,
-    module::{Program, StartError, StateMaker, entities::StoreCatalog},
+    module::{Program, Shared, StartError, StateMaker},
     security::{CallPolicy, ExternalTrust, FileFollower},
     server::{Facts, GrpcHealth, ModuleEntry, Reflection, Site},
     store::node_store::NodeStore,
@@ -127,16 +129,20 @@ fn runnables(
         let slots = module.services.iter().map(|service| {
             Arc::new(Slot::starting(service.clone(), Arc::clone(&entry.supervisor.facts), Arc::clone(waits)))
         });
+        let shared = Shared::default();
+        shared.get_or_insert_with(|| Policy::new(settings));
+        if let Some(routes) = subscribers::routes(module, app, program, dialect) {
+            shared.get_or_insert_with(|| routes);
+        }
         let runnable = Runnable {
             shard: Arc::clone(&entry.supervisor.facts.whole),
-            throttles: Arc::default(),
+            shared,
             activations: Arc::new(Semaphore::new(settings.node.max_activations.into())),
             index,
             factory: Arc::clone(&module.factory),
             config: configs.remove(name.as_str()).map(|config| Arc::new(Mutex::new(config))),
             state: module.states.first().cloned(),
             store: store.filter(|_| module.uses_store()).cloned(),
-            outbox: subscribers::terms(module, app, program, &settings.outbox, dialect),
             class: module.class(),
             checkpoint_every: module.checkpoint_every(),
             supervisor: Arc::clone(&entry.supervisor),

@@ -24,6 +24,7 @@ use tokio::{
 };
 
 use crate::{
+    machine::Backoff,
     membership::{Members, Membership, Unready},
     migration::{Checkpoints, Order},
     server::{Facts, View},
@@ -35,10 +36,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// A shortcoming is excused once no other node has done better for this long. Gossip needs some time to show which nodes
 /// run, and a module may be between two owners.
 const EXCUSED_AFTER: Duration = Duration::from_secs(5);
-/// The delay before a factory is first tried. Modules that are placed on the node start by themselves meanwhile.
-const FIRST_DELAY: Duration = Duration::from_millis(500);
-/// The delay between two tries of a factory doubles up to this.
-const MAX_DELAY: Duration = Duration::from_secs(10);
+/// The delay before each try of a factory. Modules that are placed on the node start by themselves during the first one.
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(500), Duration::from_secs(10));
 
 /// The checks of one starting node.
 pub(super) struct Readiness {
@@ -211,11 +210,11 @@ impl Readiness {
         if self.checkpoint_error.lock().is_none() {
             return;
         }
-        let mut delay = FIRST_DELAY;
+        let mut tries = 0;
         while let Err(error) = self.checkpoints.probe().await {
             *self.checkpoint_error.lock() = Some(format!("{error} (see `checkpoints.url` and `store.url`)"));
-            sleep(delay).await;
-            delay = (delay * 2).min(MAX_DELAY);
+            tries += 1;
+            sleep(BACKOFF.delay(tries)).await;
         }
         *self.checkpoint_error.lock() = None;
     }
@@ -223,10 +222,10 @@ impl Readiness {
     /// Tries the factory of a module with exponential backoff, until it has succeeded.
     async fn try_until_started(&self, supervisor: &Supervisor) {
         let Some(driver) = &self.driver else { return };
-        let mut delay = FIRST_DELAY;
+        let mut tries = 0;
         loop {
-            sleep(delay).await;
-            delay = (delay * 2).min(MAX_DELAY);
+            tries += 1;
+            sleep(BACKOFF.delay(tries)).await;
             if supervisor.starts().has_succeeded {
                 return;
             }

@@ -38,7 +38,7 @@ use crate::{
     config::{Configuration, ModuleValues, Settings},
     consensus::LogLoss,
     host::{dedupe::book::Bounds, local::Tonic},
-    machine::{ClusterClock, Runtimes, Standby, TcpListener, heap},
+    machine::{ClusterClock, Runtimes, Standby, TcpListener},
     migration::{Checkpoints, Deps, Driver, Order, Preference, Runnable, Trial},
     module::{Limits, Program, Resources, StartError, build_resources},
     observe::{
@@ -172,7 +172,6 @@ impl<'a> Startup<'a> {
         let mut tasks = JoinSet::new();
         // The node follows these files from the start, since a fault in one of them may keep it from joining.
         tasks.spawn(security::follow(followed.clone()).boxed());
-        heap::keep_pages();
         let intake = Intake::new(&settings.ingress);
         let telemetry = Telemetry::new(
             Arc::clone(&modules.facts),

@@ -2,13 +2,17 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
+use outpost_placement::StateClass;
 use outpost_proto::{admin::v1::Subscriber, options};
 
 use super::app::App;
 use crate::{
-    call::channel::DeclaredCalls,
-    config::OutboxSettings,
-    module::{Module, OutboxTerms, Program},
+    call::{
+        channel::DeclaredCalls,
+        shard::key_field::{KeyReader, Lookup},
+    },
+    delivery::routes::{Receiver, Routes},
+    module::{Module, Program},
     store::dialect::Dialect,
 };
 
@@ -53,14 +57,8 @@ pub(crate) fn loose_ends(app: &App) -> Vec<String> {
     texts
 }
 
-/// Returns the terms of a module's outbox, if it sends or delivers entries.
-pub(super) fn terms(
-    module: &Module,
-    app: &App,
-    program: &Program,
-    settings: &OutboxSettings,
-    dialect: Option<Dialect>,
-) -> Option<Arc<OutboxTerms>> {
+/// Returns the routes of a module's outbox, if it sends or delivers entries.
+pub(super) fn routes(module: &Module, app: &App, program: &Program, dialect: Option<Dialect>) -> Option<Routes> {
     let named = |name: &str| app.modules.iter().zip(&program.names).find(|(module, _)| module.name == name);
     let (sender, name) = named(module.delivers_for.as_ref().unwrap_or(&module.name))?;
     if !sender.has_outbox() {
@@ -71,13 +69,34 @@ pub(super) fn terms(
         subscribers.entry(event).or_default().push(method);
     }
     let courier = app.modules.iter().find(|module| module.delivers_for.as_ref() == Some(&sender.name));
-    Some(Arc::new(OutboxTerms {
+    let mut receivers = BTreeMap::new();
+    let mut keys = BTreeMap::new();
+    for module in &app.modules {
+        let is_checkpointed = module.class() == StateClass::Checkpointed;
+        for service in &module.services {
+            receivers.insert(service.clone(), Receiver { module: module.name.clone(), is_checkpointed });
+        }
+        keys.extend(key_readers(module));
+    }
+    Some(Routes {
         sender: Arc::new(DeclaredCalls { module: name.clone(), calls: program.calls[name].clone() }),
         courier: named(&courier.unwrap_or(sender).name)?.1.clone(),
         subscribers,
+        receivers,
+        keys,
         dialect,
-        max_backlog: settings.max_backlog,
-        attempts: settings.attempts.max(1),
-        suspect: tokio::sync::Mutex::default(),
-    }))
+    })
+}
+
+/// Returns the reader of each method's key. A module that is not sharded has keys if its `.proto` file names them.
+fn key_readers(module: &Module) -> Vec<(String, KeyReader)> {
+    let sets = module.services.iter().filter_map(|service| Some((service.as_str(), module.descriptors_of(service)?)));
+    let routing = module.sharding.clone().unwrap_or_default().resolve(&module.services, &sets.collect());
+    let mut readers = Vec::new();
+    for (path, lookup) in routing.map(|(router, _)| router.methods).unwrap_or_default() {
+        if let Lookup::Key(reader) = lookup {
+            readers.push((path, reader));
+        }
+    }
+    readers
 }

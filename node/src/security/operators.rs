@@ -58,7 +58,7 @@ impl Scope {
                 Self::Read
             }
             // These two show keys, which are the data of the application.
-            "Top" | "Reminders" => Self::Operate,
+            "Top" | "Deliveries" => Self::Operate,
             "Move" | "AbortMove" | "Scale" | "Pin" | "Unpin" | "Drain" | "Cordon" | "RunJob" => Self::Operate,
             _ => Self::Admin,
         }

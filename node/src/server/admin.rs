@@ -25,13 +25,14 @@ use outpost_placement::{
 use outpost_proto::{
     admin::v1::{
         self as proto, AbortMoveRequest, AdoptRequest, AdoptStoreRequest, ApplyRequest, AuditRequest, AuditResponse,
-        Changed, CordonRequest, DescribeRequest, DescribeResponse, DrainRequest, EntitiesRequest, EntitiesResponse,
-        EventsRequest, ExplainRequest, ExplainResponse, ForgetRequest, HistoryRequest, HistoryResponse, MoveRequest,
-        PinRequest, PlanRequest, PlanResponse, PutEntitiesRequest, PutEntitiesResponse, RemindersRequest,
-        RemindersResponse, RollbackRequest, RunJobRequest, ScaleRequest, SetVotersRequest, SplitRequest, SplitResponse,
-        TopRequest, TopResponse, TrafficRequest, TrafficResponse, TreeRequest, TreeResponse, UnparkRequest,
-        UnparkResponse, UnpinRequest, WatchRequest,
+        ChangeDeliveriesRequest, ChangeDeliveriesResponse, Changed, CordonRequest, DeliveriesRequest,
+        DeliveriesResponse, DeliveryFilter, DescribeRequest, DescribeResponse, DrainRequest, EntitiesRequest,
+        EntitiesResponse, EventsRequest, ExplainRequest, ExplainResponse, ForgetRequest, HistoryRequest,
+        HistoryResponse, MoveRequest, PinRequest, PlanRequest, PlanResponse, PutEntitiesRequest, PutEntitiesResponse,
+        RollbackRequest, RunJobRequest, ScaleRequest, SetVotersRequest, SplitRequest, SplitResponse, TopRequest,
+        TopResponse, TrafficRequest, TrafficResponse, TreeRequest, TreeResponse, UnpinRequest, WatchRequest,
         admin_server::{Admin, AdminServer},
+        change_deliveries_request::Action,
     },
     external::TARGET,
     id::{Incarnation, ModuleName, NodeId, Timestamp},
@@ -403,8 +404,8 @@ impl Admin for Operators {
         Ok(Response::new(reports::top(&self.facts, &self.view, request.get_ref()).await))
     }
 
-    async fn reminders(&self, request: Request<RemindersRequest>) -> Result<Response<RemindersResponse>, Status> {
-        Ok(Response::new(self.next_reminders(&asker(&request)?, request.get_ref()).await?))
+    async fn deliveries(&self, request: Request<DeliveriesRequest>) -> Result<Response<DeliveriesResponse>, Status> {
+        Ok(Response::new(self.list_deliveries(&asker(&request)?, request.get_ref()).await?))
     }
 
     async fn entities(&self, request: Request<EntitiesRequest>) -> Result<Response<EntitiesResponse>, Status> {
@@ -658,7 +659,9 @@ impl Admin for Operators {
                     return Err(cannot(format!("the move that is under way is {id}, to {}", to.node)).into());
                 }
                 None if state.shards.is_split(module.as_str()) => {
-                    return Err(cannot("name one of its shards, as `outpost moves` lists them".to_owned()).into());
+                    return Err(
+                        cannot("name one of its shards, as `outpost modules --moving` lists them".to_owned()).into()
+                    );
                 }
                 None => return Err(cannot("no move of it is under way".to_owned()).into()),
             };
@@ -764,20 +767,26 @@ impl Admin for Operators {
         self.carry_out(&asker, by, Command::AdoptStore { id }).await
     }
 
-    async fn unpark(&self, request: Request<UnparkRequest>) -> Result<Response<UnparkResponse>, Status> {
+    async fn change_deliveries(
+        &self,
+        request: Request<ChangeDeliveriesRequest>,
+    ) -> Result<Response<ChangeDeliveriesResponse>, Status> {
         let asker = asker(&request)?;
         let request = request.into_inner();
         let module = self.module_for(&asker, &self.state(), &request.module)?;
-        let (kind, what) = match &request {
-            UnparkRequest { discard: true, .. } => ("calls-discarded", "delete all saved calls"),
-            UnparkRequest { cancel: true, .. } => ("calls-cancelled", "cancel the parked calls"),
-            _ => ("calls-retried", "retry the parked calls"),
+        let (kind, what) = match request.action() {
+            Action::Retry => ("deliveries-retried", "retry the dead letters"),
+            Action::Discard => ("deliveries-discarded", "discard the dead letters"),
+            Action::DiscardPending => ("deliveries-discarded", "discard all pending deliveries"),
         };
-        let part =
-            |words: &str, value: &str| if value.is_empty() { String::new() } else { format!(" {words} {value:?}") };
-        let name = part("named", &request.name);
-        let key = part("of entity", &request.key);
-        let text = format!("an operator asks to {what}{name}{key} in {module}");
+        let mut text = format!("an operator asks to {what}");
+        let DeliveryFilter { kind: of_kind, name, key } = request.filter.clone().unwrap_or_default();
+        for (words, value) in [("of kind", of_kind), ("named", name), ("of entity", key)] {
+            if !value.is_empty() {
+                text += &format!(" {words} {value:?}");
+            }
+        }
+        text += &format!(" in {module}");
         let text = with_reason(text, &request.why);
         let notice = Proposal::of_notice(
             self.now(),
@@ -785,7 +794,7 @@ impl Admin for Operators {
             Notice { module, kind: kind.to_owned(), text: text.clone() },
         );
         self.record(&asker, kind, text, Proposal { by: request.by.clone(), ..notice }).await?;
-        Ok(Response::new(reports::unpark(&self.facts, &self.view, &request).await))
+        Ok(Response::new(reports::change_deliveries(&self.facts, &self.view, &request).await))
     }
 
     async fn run_job(&self, request: Request<RunJobRequest>) -> Result<Response<Changed>, Status> {

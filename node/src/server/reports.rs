@@ -1,4 +1,4 @@
-//! Collects what only each node knows: its supervision tree, its calls, its busy shards and keys, and its reminders. The
+//! Collects what only each node knows: its supervision tree, its calls, its busy shards and keys, and its deliveries. The
 //! nodes are asked when an operator looks.
 
 use std::{
@@ -11,17 +11,18 @@ use std::{
 use futures_util::future::join_all;
 use outpost_proto::{
     admin::v1::{
-        Backlog, BusyKey, BusyShard, MethodTraffic, NodeTraffic, PutEntitiesRequest, Reminder, RemindersRequest,
-        RemindersResponse, SupervisedNode, TopRequest, TopResponse, TrafficResponse, TreeResponse, UnparkRequest,
-        UnparkResponse,
+        BusyKey, BusyShard, ChangeDeliveriesRequest, ChangeDeliveriesResponse, DeliveriesRequest, DeliveriesResponse,
+        MethodTraffic, NodeTraffic, PutEntitiesRequest, SupervisedNode, TopRequest, TopResponse, TrafficResponse,
+        TreeResponse, change_deliveries_request::Action,
     },
     cluster::v1::{
-        NodePutRequest, NodePutResponse, NodeRemindersRequest, NodeTopRequest, NodeUnparkRequest, ReportRequest,
+        NodeChangeDeliveriesRequest, NodeDeliveriesRequest, NodePutRequest, NodePutResponse, NodeTopRequest,
+        ReportRequest,
         supervision_client::SupervisionClient,
         supervision_server::{Supervision, SupervisionServer},
     },
     id::NodeId,
-    shard::{AsKey as _, HashRange, Key},
+    shard::{AsKey as _, HashRange},
 };
 use tokio::{
     sync::{oneshot, watch},
@@ -33,7 +34,9 @@ use super::view::{Facts, View};
 use crate::{
     context::error::CallError,
     host::{
-        census::{Action, Order, OrderError, Selection, Unpark},
+        census::Import,
+        deliveries::Selection,
+        inbox::{OrderError, OrderResult},
         shard::Shard,
     },
     machine::clock,
@@ -44,7 +47,7 @@ use crate::{
 const TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a shard may take to carry an order out.
 const ORDER_TIMEOUT: Duration = Duration::from_secs(6);
-/// The most keys or reminders in an answer.
+/// The most keys or deliveries in an answer.
 pub(super) const MAX_LISTED: usize = 1000;
 /// The age up to which a trace is named as an example.
 const RECENT_MS: u64 = 60_000;
@@ -80,14 +83,20 @@ impl Supervision for Reporter {
         Ok(Response::new(own_top(self.facts(&cluster)?, &request.unwrap_or_default()).await))
     }
 
-    async fn reminders(&self, request: Request<NodeRemindersRequest>) -> Result<Response<RemindersResponse>, Status> {
-        let NodeRemindersRequest { cluster, request } = request.into_inner();
-        Ok(Response::new(own_reminders(self.facts(&cluster)?, &request.unwrap_or_default())))
+    async fn deliveries(
+        &self,
+        request: Request<NodeDeliveriesRequest>,
+    ) -> Result<Response<DeliveriesResponse>, Status> {
+        let NodeDeliveriesRequest { cluster, request } = request.into_inner();
+        Ok(Response::new(own_deliveries(self.facts(&cluster)?, &request.unwrap_or_default())))
     }
 
-    async fn unpark(&self, request: Request<NodeUnparkRequest>) -> Result<Response<UnparkResponse>, Status> {
-        let NodeUnparkRequest { cluster, request } = request.into_inner();
-        Ok(Response::new(own_unpark(self.facts(&cluster)?, &request.unwrap_or_default()).await))
+    async fn change_deliveries(
+        &self,
+        request: Request<NodeChangeDeliveriesRequest>,
+    ) -> Result<Response<ChangeDeliveriesResponse>, Status> {
+        let NodeChangeDeliveriesRequest { cluster, request } = request.into_inner();
+        Ok(Response::new(own_change(self.facts(&cluster)?, &request.unwrap_or_default()).await))
     }
 
     async fn put_entities(&self, request: Request<NodePutRequest>) -> Result<Response<NodePutResponse>, Status> {
@@ -250,53 +259,53 @@ async fn own_top(facts: &Facts, request: &TopRequest) -> TopResponse {
     TopResponse { shards: here.collect(), keys: keys.collect(), problems: Vec::new() }
 }
 
-pub(super) async fn reminders(facts: &Facts, view: &View, request: &RemindersRequest) -> RemindersResponse {
-    let ask = |mut node: SupervisionClient<Channel>, cluster| async move {
-        node.reminders(NodeRemindersRequest { cluster, request: Some(request.clone()) }).await
-    };
-    let answers = ask_all(view, TIMEOUT, async { own_reminders(facts, request) }, ask).await;
-    let problems = problems(&answers);
-    RemindersResponse {
-        problems,
-        ..next_of(request, answers.into_values().flatten().map(|it| (it.reminders, it.total)))
-    }
-}
-
-fn own_reminders(facts: &Facts, request: &RemindersRequest) -> RemindersResponse {
-    let key = (!request.key.is_empty()).then(|| Key::new(&request.key));
-    let selection = Selection { key, name: None, only_parked: request.parked };
-    let lists =
-        facts.module(&request.module).into_iter().flat_map(|module| module.whole.leaves()).filter_map(|shard| {
-            let census = shard.usage().census.clone()?;
-            let (mut next, total) = census.reminders(&selection, MAX_LISTED.min(request.limit as usize));
-            for reminder in &mut next {
-                reminder.shard = shard.name.to_string();
-            }
-            Some((next, total))
-        });
-    next_of(request, lists)
-}
-
-/// Merges lists of reminders, each with the number of all that it was taken from.
-pub(super) fn next_of(
-    request: &RemindersRequest,
-    lists: impl Iterator<Item = (Vec<Reminder>, u64)>,
-) -> RemindersResponse {
-    lists.fold(RemindersResponse::default(), |mut all, (next, total)| {
-        all.total += total;
-        all.reminders.extend(next);
-        all.reminders.sort_by_key(|reminder| reminder.due_ms);
-        all.reminders.truncate(MAX_LISTED.min(request.limit as usize));
-        all
+/// Returns the deliveries that the owners of a module's shards know.
+pub(super) async fn deliveries(facts: &Facts, view: &View, request: &DeliveriesRequest) -> DeliveriesResponse {
+    let answers = ask_all(view, TIMEOUT, async { own_deliveries(facts, request) }, |mut node, cluster| async move {
+        node.deliveries(NodeDeliveriesRequest { cluster, request: Some(request.clone()) }).await
     })
+    .await;
+    let mut all = DeliveriesResponse { problems: problems(&answers), ..DeliveriesResponse::default() };
+    for listed in answers.into_values().flatten() {
+        merge(&mut all, listed, request);
+    }
+    all
 }
 
-pub(super) async fn unpark(facts: &Facts, view: &View, request: &UnparkRequest) -> UnparkResponse {
-    let ask = |mut node: SupervisionClient<Channel>, cluster| async move {
-        node.unpark(NodeUnparkRequest { cluster, request: Some(request.clone()) }).await
-    };
-    let answers = ask_all(view, TIMEOUT + ORDER_TIMEOUT, own_unpark(facts, request), ask).await;
-    let mut all = UnparkResponse { count: 0, problems: problems(&answers) };
+fn own_deliveries(facts: &Facts, request: &DeliveriesRequest) -> DeliveriesResponse {
+    let selection = Selection::new(request.filter.as_ref(), request.only_dead_letters);
+    let mut own = DeliveriesResponse::default();
+    for shard in facts.module(&request.module).into_iter().flat_map(|module| module.whole.leaves()) {
+        let sources = shard.usage().deliveries.all();
+        for source in sources.iter().filter(|source| selection.has_kind(source.kind())) {
+            let mut listed = source.list(&selection, MAX_LISTED.min(request.limit as usize));
+            for delivery in &mut listed.deliveries {
+                delivery.shard = shard.name.to_string();
+            }
+            merge(&mut own, listed, request);
+        }
+    }
+    own
+}
+
+/// Adds a list to another, and keeps the deliveries that are due first.
+pub(super) fn merge(all: &mut DeliveriesResponse, part: DeliveriesResponse, request: &DeliveriesRequest) {
+    all.total += part.total;
+    all.deliveries.extend(part.deliveries);
+    all.deliveries.sort_by_key(|delivery| delivery.due_ms);
+    all.deliveries.truncate(MAX_LISTED.min(request.limit as usize));
+}
+
+pub(super) async fn change_deliveries(
+    facts: &Facts,
+    view: &View,
+    request: &ChangeDeliveriesRequest,
+) -> ChangeDeliveriesResponse {
+    let answers = ask_all(view, TIMEOUT + ORDER_TIMEOUT, own_change(facts, request), |mut node, cluster| async move {
+        node.change_deliveries(NodeChangeDeliveriesRequest { cluster, request: Some(request.clone()) }).await
+    })
+    .await;
+    let mut all = ChangeDeliveriesResponse { count: 0, problems: problems(&answers) };
     for answer in answers.into_values().flatten() {
         all.count += answer.count;
         all.problems.extend(answer.problems);
@@ -304,27 +313,26 @@ pub(super) async fn unpark(facts: &Facts, view: &View, request: &UnparkRequest) 
     all
 }
 
-async fn own_unpark(facts: &Facts, request: &UnparkRequest) -> UnparkResponse {
-    let selection = Selection {
-        key: (!request.key.is_empty()).then(|| Key::new(&request.key)),
-        name: (!request.name.is_empty()).then(|| request.name.clone()),
-        only_parked: true,
-    };
-    let action = match request {
-        UnparkRequest { discard: true, .. } => Unpark::Discard,
-        UnparkRequest { cancel: true, .. } => Unpark::Cancel,
-        _ => Unpark::Retry,
-    };
-    let order = |shard: Arc<Shard>| {
-        let is_meant = |backlog: &Backlog| backlog.parked > 0 || request.discard && backlog.waiting > 0;
-        let has_some = shard.usage().parked_reminders() > 0 || shard.usage().backlogs().iter().any(is_meant);
-        has_some.then(|| give_order(&shard, Action::Unpark(selection.clone(), action)))?
-    };
-    let shards = facts.module(&request.module).into_iter().flat_map(|module| module.whole.leaves());
-    let orders: Vec<_> = shards.cloned().filter_map(order).collect();
-    let mut own = UnparkResponse::default();
-    for answer in join_all(orders).await {
-        match answer {
+async fn own_change(facts: &Facts, request: &ChangeDeliveriesRequest) -> ChangeDeliveriesResponse {
+    let action = request.action();
+    let selection = Selection::new(request.filter.as_ref(), action != Action::DiscardPending);
+    let mut orders = Vec::new();
+    for shard in facts.module(&request.module).into_iter().flat_map(|module| module.whole.leaves()) {
+        let sources = shard.usage().deliveries.all();
+        for source in sources.iter().filter(|source| selection.has_kind(source.kind())) {
+            // Most shards have nothing to change, and need not ask the store.
+            let has_some = source
+                .backlogs()
+                .iter()
+                .any(|it| it.dead_letters > 0 || (it.waiting > 0 && !selection.only_dead_letters));
+            if has_some {
+                orders.push(result_of(shard, source.orders().add((selection.clone(), action))));
+            }
+        }
+    }
+    let mut own = ChangeDeliveriesResponse::default();
+    for result in join_all(orders).await {
+        match result {
             Ok(count) => own.count += count,
             Err(problem) => own.problems.push(problem.to_string()),
         }
@@ -332,20 +340,14 @@ async fn own_unpark(facts: &Facts, request: &UnparkRequest) -> UnparkResponse {
     own
 }
 
-/// Leaves an order for a shard, if it serves here. The result is the shard's count.
-fn give_order(shard: &Shard, action: Action) -> Option<impl Future<Output = Result<u64, OrderError>> + use<>> {
-    let census = shard.usage().census.clone()?;
-    let (done, answer) = oneshot::channel();
-    census.order(Order { action, done });
-    let name = shard.name.clone();
-    Some(async move {
-        let answer = timeout(ORDER_TIMEOUT, answer).await.ok().and_then(Result::ok);
-        match answer {
-            None => Err(OrderError::Failed(format!("{name}: it is not done yet, or moves"))),
-            Some(Err(OrderError::Failed(error))) => Err(OrderError::Failed(format!("{name}: {error}"))),
-            Some(answer) => answer,
-        }
-    })
+/// Waits until a shard has carried out an order.
+async fn result_of(shard: &Shard, result: oneshot::Receiver<OrderResult>) -> OrderResult {
+    let name = &shard.name;
+    match timeout(ORDER_TIMEOUT, result).await.ok().and_then(Result::ok) {
+        None => Err(OrderError::Failed(format!("{name}: it is not done yet, or moves"))),
+        Some(Err(OrderError::Failed(error))) => Err(OrderError::Failed(format!("{name}: {error}"))),
+        Some(result) => result,
+    }
 }
 
 /// Sends entities to all nodes, each of which writes those that it owns. A node that owns none need not answer.
@@ -368,17 +370,21 @@ pub(super) async fn put(facts: &Facts, view: &View, request: &PutEntitiesRequest
 
 async fn own_put(facts: &Facts, request: &PutEntitiesRequest) -> NodePutResponse {
     let hashes: Vec<HashRange> = request.entities.iter().map(|entity| HashRange::of(entity.key.key_hash())).collect();
-    let order = |shard: &Arc<Shard>| {
+    let module = facts.module(&request.module);
+    let mut orders = Vec::new();
+    for shard in module.into_iter().flat_map(|module| module.whole.leaves()) {
         let own = request.entities.iter().zip(&hashes).filter(|(_, hash)| shard.range.overlaps(**hash));
         let entities: Vec<_> = own.map(|(entity, _)| entity.clone()).collect();
-        let count = Some(entities.len() as u64).filter(|count| *count > 0)?;
+        let count = entities.len() as u64;
+        let Some(census) = shard.usage().census.clone() else { continue };
+        if count == 0 || facts.catalog(&request.module).is_none() {
+            continue;
+        }
         let overwrite = request.overwrite;
-        let action = if request.check_only { Action::Check(entities) } else { Action::Put { entities, overwrite } };
-        let written = give_order(shard, action)?;
-        Some(async move { (count, written.await) })
-    };
-    let module = facts.module(&request.module).filter(|_| facts.catalog(&request.module).is_some());
-    let orders: Vec<_> = module.into_iter().flat_map(|module| module.whole.leaves()).filter_map(order).collect();
+        let import = if request.check_only { Import::Check(entities) } else { Import::Put { entities, overwrite } };
+        let written = result_of(shard, census.imports().add(import));
+        orders.push(async move { (count, written.await) });
+    }
     let mut own = NodePutResponse::default();
     for (count, written) in join_all(orders).await {
         match written {

@@ -10,10 +10,8 @@ use super::{
     engine::{Columns, Engine, StoreError, Value},
     figures::StoreFigures,
     location::Location,
+    migrations::{self, FORMAT},
 };
-
-/// The version of the tables.
-const FORMAT: i64 = 1;
 
 /// The faults that a test puts between a node and its store.
 #[derive(Debug, Clone, Copy, Default)]
@@ -78,38 +76,34 @@ impl Database {
         self.bounded(self.engine.update(statement, values)).await
     }
 
-    /// Returns the id of the store. Creates the tables in a database that has none, and so makes a new store.
+    /// Returns the id of the store. Migrates an older schema. Creates the tables in a database that has none, and so makes a new
+    /// store.
     pub(super) async fn identify(&self) -> Result<String, StoreError> {
-        const READ: &str = "SELECT id, format FROM outpost_store";
-        let mut rows = match self.bounded(async { Ok(self.engine.query(READ, Vec::new()).await) }).await? {
-            Err(StoreError::Refused(_)) => Vec::new(),
-            read => read?,
-        };
-        if rows.is_empty() {
-            self.create().await?;
-            rows = self.query(READ, Vec::new()).await?;
+        let mut found = self.read_identity().await?;
+        let format = found.as_ref().map_or(0, |(_, format)| *format);
+        if format < FORMAT {
+            let migrated = self.bounded(self.engine.script(migrations::script(self.dialect(), format))).await;
+            found = self.read_identity().await?;
+            // An error does not matter if another node was first.
+            if found.as_ref().is_none_or(|(_, format)| *format < FORMAT) {
+                migrated?;
+            }
         }
-        let mut row = rows.pop().ok_or_else(|| StoreError::Away("`outpost_store` has no row".to_owned()))?;
-        let id = row.text();
-        match row.number() {
-            FORMAT => Ok(id),
-            other => Err(StoreError::Refused(format!(
+        match found {
+            Some((id, FORMAT)) => Ok(id),
+            Some((_, other)) => Err(StoreError::Refused(format!(
                 "its tables have format {other}, and this version of Outpost knows format {FORMAT}"
             ))),
+            None => Err(StoreError::Away("`outpost_store` has no row".to_owned())),
         }
     }
 
-    async fn create(&self) -> Result<(), StoreError> {
-        let dialect = self.dialect();
-        let id = format!("{:032x}", rand::random::<u128>());
-        // At a stricter level, a node would not see the row of the node that it has waited for.
-        let isolation =
-            if dialect == Dialect::Postgres { "SET TRANSACTION ISOLATION LEVEL READ COMMITTED;" } else { "" };
-        let statements = format!(
-            "{isolation} {}; {} INSERT INTO outpost_store SELECT '{id}', {FORMAT} WHERE NOT EXISTS (SELECT 1 FROM outpost_store)",
-            dialect.table(),
-            dialect.schema()
-        );
-        self.bounded(self.engine.script(statements)).await
+    /// Returns the id and the format of the store, or `None` if the database has no store.
+    async fn read_identity(&self) -> Result<Option<(String, i64)>, StoreError> {
+        const READ: &str = "SELECT id, format FROM outpost_store";
+        match self.bounded(async { Ok(self.engine.query(READ, Vec::new()).await) }).await? {
+            Err(StoreError::Refused(_)) => Ok(None),
+            rows => Ok(rows?.pop().map(|mut row| (row.text(), row.number()))),
+        }
     }
 }

@@ -40,12 +40,4 @@ impl Dialect {
             Self::Postgres => concat!(lock!(), "; ", create_table!()),
         }
     }
-
-    /// Returns the statements that create the rest of the built-in store.
-    pub(super) fn schema(self) -> &'static str {
-        match self {
-            Self::Sqlite => include_str!("sqlite.sql"),
-            Self::Postgres => include_str!("postgres.sql"),
-        }
-    }
 }

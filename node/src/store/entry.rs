@@ -4,10 +4,11 @@
 //! sender.
 
 use bytes::Bytes;
-use outpost_proto::shard::AsKey as _;
+use outpost_proto::delivery::Attempts;
+use prost::Message as _;
 
 /// The due time of an entry that waits for an operator.
-pub(crate) const PARKED: i64 = -1;
+pub(crate) const DEAD_LETTER: i64 = -1;
 
 /// The name of an entry. Its receiver gets it with the call, in this encoding.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
@@ -15,22 +16,29 @@ pub(crate) struct EntryId {
     /// The module whose shards deliver the entry.
     #[prost(string, tag = "1")]
     pub(crate) module: String,
-    /// The path of the method that gets it.
+    /// The module that gets it.
     #[prost(string, tag = "2")]
-    pub(crate) method: String,
+    pub(crate) receiver: String,
+    /// A hash of the sending key and the receiving key. The entries of a stream are delivered in order.
     #[prost(bytes, tag = "3")]
-    pub(crate) key: Vec<u8>,
-    /// The entry's place among those of its key. A later entry may have it again, once this one has gone.
+    pub(crate) stream: Vec<u8>,
+    /// The entry's place in its stream. A later entry may have it again, once this one has gone.
     #[prost(int64, tag = "4")]
     pub(crate) number: i64,
     /// A random number, which no other entry has.
     #[prost(sfixed64, tag = "5")]
     pub(crate) nonce: i64,
+    /// The hash of the sending key, which decides its shard.
+    #[prost(uint32, tag = "6")]
+    pub(crate) hash: u32,
+    /// The path of the method that gets it.
+    #[prost(string, tag = "7")]
+    pub(crate) method: String,
 }
 
 impl EntryId {
     pub(crate) fn hash(&self) -> u16 {
-        self.key.key_hash()
+        self.hash as u16
     }
 
     /// Returns the id by which a receiver knows a repeat.
@@ -42,6 +50,8 @@ impl EntryId {
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Entry {
     pub(crate) id: EntryId,
+    /// The key that has sent it.
+    pub(crate) key: Vec<u8>,
     /// The time of the sender's change, in milliseconds since 1970.
     pub(crate) at_ms: i64,
     pub(crate) request: Bytes,
@@ -49,14 +59,18 @@ pub(crate) struct Entry {
     pub(crate) trace: String,
     /// The encoded attempts.
     pub(crate) attempts: Vec<u8>,
-    /// The earliest time of the next attempt: 0 before the first one, or [`PARKED`].
+    /// The earliest time of the next attempt: 0 before the first one, or [`DEAD_LETTER`].
     pub(crate) due_ms: i64,
 }
 
 impl Entry {
+    pub(crate) fn attempts(&self) -> Attempts {
+        Attempts::decode(&*self.attempts).unwrap_or_default()
+    }
+
     /// Returns about how many bytes the entry takes.
     pub(crate) fn size(&self) -> usize {
-        size_of::<Self>() + self.id.method.len() + self.id.key.len() + self.request.len() + self.trace.len()
+        size_of::<Self>() + self.id.method.len() + self.key.len() + self.request.len() + self.trace.len()
     }
 }
 

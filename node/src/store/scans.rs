@@ -108,7 +108,7 @@ impl Database {
         self.count(COUNT, module).await
     }
 
-    async fn count(&self, statement: &'static str, module: &str) -> Result<u64, StoreError> {
+    pub(super) async fn count(&self, statement: &'static str, module: &str) -> Result<u64, StoreError> {
         Ok(self.query(statement, vec![module.into()]).await?.pop().map_or(0, |mut row| row.number().cast_unsigned()))
     }
 

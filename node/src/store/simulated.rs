@@ -13,7 +13,7 @@ use super::{
     batch::{Batch, Committed},
     dialect::Dialect,
     engine::{Columns, Engine, Loaded, Lookup, StoreError, Value},
-    entry::PARKED,
+    entry::DEAD_LETTER,
     sqlite::Sqlite,
 };
 use crate::machine::simulated::machine;
@@ -53,7 +53,7 @@ pub enum FirstEntry {
     /// It will be made.
     Due,
     /// It waits for an operator.
-    Parked,
+    DeadLetter,
 }
 
 /// Returns the state of an entity's first entry in the outbox. No node may run meanwhile.
@@ -61,7 +61,7 @@ pub enum FirstEntry {
 pub fn first_entry(module: &str, key: &Key) -> Option<FirstEntry> {
     const READ: &str = "SELECT due_ms FROM outpost_outbox WHERE module = ?1 AND key = ?2 ORDER BY number LIMIT 1";
     let read = |row: &rusqlite::Row<'_>| {
-        Ok(if row.get::<_, i64>(0)? == PARKED { FirstEntry::Parked } else { FirstEntry::Due })
+        Ok(if row.get::<_, i64>(0)? == DEAD_LETTER { FirstEntry::DeadLetter } else { FirstEntry::Due })
     };
     DATABASE.with(|database| database.peek(|sql| sql.query_one(READ, (module, key.as_bytes()), read).ok()))?
 }

@@ -283,16 +283,16 @@ fn commit(sql: &Connection, batch: &Batch) -> rusqlite::Result<Option<Committed>
 /// Returns whether the entry was there.
 fn delete_entry(sql: &Connection, id: &EntryId) -> rusqlite::Result<bool> {
     const DELETE: &str = "DELETE FROM outpost_outbox \
-                          WHERE module = ?1 AND hash = ?2 AND method = ?3 AND key = ?4 AND number = ?5 AND nonce = ?6";
-    let values = params![id.module, id.hash(), id.method, id.key, id.number, id.nonce];
+                          WHERE module = ?1 AND hash = ?2 AND receiver = ?3 AND stream = ?4 AND number = ?5 AND nonce = ?6";
+    let values = params![id.module, id.hash(), id.receiver, id.stream, id.number, id.nonce];
     Ok(sql.prepare_cached(DELETE)?.execute(values)? > 0)
 }
 
 fn report(sql: &Connection, Report { id, attempts, due_ms }: &Report) -> rusqlite::Result<()> {
     const UPDATE: &str = "UPDATE outpost_outbox SET attempts = ?7, due_ms = ?8 \
-                          WHERE module = ?1 AND hash = ?2 AND method = ?3 AND key = ?4 AND number = ?5 AND nonce = ?6";
+                          WHERE module = ?1 AND hash = ?2 AND receiver = ?3 AND stream = ?4 AND number = ?5 AND nonce = ?6";
     let Some(attempts) = attempts else { return delete_entry(sql, id).map(drop) };
-    let values = params![id.module, id.hash(), id.method, id.key, id.number, id.nonce, attempts, due_ms];
+    let values = params![id.module, id.hash(), id.receiver, id.stream, id.number, id.nonce, attempts, due_ms];
     sql.prepare_cached(UPDATE)?.execute(values).map(drop)
 }
 
@@ -302,8 +302,7 @@ fn write(sql: &Connection, module: &str, change: &Change, now_ms: i64) -> rusqli
                          reminder_count = ?8, due_ms = ?9";
     const DELETE: &str = "DELETE FROM outpost_entities WHERE module = ?1 AND hash = ?2 AND key = ?3";
     const ANSWER: &str = "INSERT INTO outpost_answers VALUES (?1, ?2, ?3, ?4, ?5) ON CONFLICT DO NOTHING";
-    const SEND: &str =
-        "INSERT INTO outpost_outbox VALUES (?1, ?2, ?3, ?4, ?5, ?6, ?7, ?8, ?9, x'', 0) ON CONFLICT DO NOTHING";
+    const SEND: &str = "INSERT INTO outpost_outbox VALUES (?1, ?2, ?3, ?4, ?5, ?6, ?7, ?8, ?9, x'', 0, ?10, ?11) ON CONFLICT DO NOTHING";
     let Change { key, row, reminder_count, due_ms, answer, sent, .. } = change;
     let hash = key.key_hash();
     let key = key.as_bytes();
@@ -318,7 +317,19 @@ fn write(sql: &Connection, module: &str, change: &Change, now_ms: i64) -> rusqli
         sql.prepare_cached(ANSWER)?.execute(params![module, key, call, now_ms, response])?;
     }
     for Entry { id, at_ms, request, trace, .. } in sent.iter().map(Arc::as_ref) {
-        let values = params![module, hash, id.method, key, id.number, id.nonce, at_ms, &request[..], trace];
+        let values = params![
+            module,
+            hash,
+            id.receiver,
+            id.stream,
+            id.number,
+            id.nonce,
+            at_ms,
+            &request[..],
+            trace,
+            id.method,
+            key
+        ];
         sql.prepare_cached(SEND)?.execute(values)?;
     }
     Ok(())

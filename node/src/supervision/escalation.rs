@@ -9,6 +9,8 @@ use std::{collections::VecDeque, time::Duration};
 
 use outpost_placement::RestartLimit;
 
+use crate::machine::Backoff;
+
 /// Time since the node began.
 pub(crate) type Tick = Duration;
 
@@ -52,7 +54,7 @@ impl Escalation {
             self.avoid(now);
         }
         let first = (limit.within / 10).clamp(Duration::from_millis(10), Duration::from_secs(1));
-        before.checked_sub(1).map_or(Duration::ZERO, |doublings| (first * (1 << doublings.min(12))).min(MAX_PAUSE))
+        if before == 0 { Duration::ZERO } else { Backoff::new(first, MAX_PAUSE).delay(before as u32) }
     }
 
     /// Notes that the module serves again, or has left.

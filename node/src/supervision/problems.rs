@@ -25,15 +25,11 @@ pub(crate) enum Problem {
     Store,
     /// A checkpoint is not written.
     Checkpoint,
-    /// The stored reminders or answers of an entity can't be read.
+    /// The stored reminders of an entity can't be read.
     DamagedEntity,
-    /// Reminders wait for an operator.
-    ParkedReminders,
-    /// Reminders call a method that the program lacks.
-    ReminderMethod,
-    /// One-way calls or events wait for an operator.
-    ParkedCalls,
-    /// One-way calls or events wait for too long, or are too many.
+    /// Deliveries wait for an operator.
+    DeadLetters,
+    /// Deliveries are late, keep failing, or are too many.
     Backlog,
     /// An entity is near its size limit, or a change has exceeded it.
     LargeEntity,
@@ -49,9 +45,7 @@ impl Problem {
         Self::Store,
         Self::Checkpoint,
         Self::DamagedEntity,
-        Self::ParkedReminders,
-        Self::ReminderMethod,
-        Self::ParkedCalls,
+        Self::DeadLetters,
         Self::Backlog,
         Self::LargeEntity,
         Self::Health,
@@ -66,9 +60,7 @@ impl Problem {
             Self::Store => "store",
             Self::Checkpoint => "checkpoint",
             Self::DamagedEntity => "damaged-entity",
-            Self::ParkedReminders => "parked-reminders",
-            Self::ReminderMethod => "reminder-method",
-            Self::ParkedCalls => "parked-calls",
+            Self::DeadLetters => "dead-letters",
             Self::Backlog => "backlog",
             Self::LargeEntity => "large-entity",
             Self::Health => "health",

@@ -561,8 +561,7 @@ impl Supervisor {
         hosting: &BTreeMap<ModuleName, InstanceReport>,
     ) -> admin::SupervisedModule {
         let terms = self.terms.borrow().clone();
-        let parked_reminders = self.facts.whole.leaves().iter().map(|shard| shard.usage().parked_reminders()).sum();
-        let backlogs = self.facts.whole.leaves().iter().flat_map(|shard| shard.usage().backlogs()).collect();
+        let backlogs = self.facts.whole.leaves().iter().flat_map(|shard| shard.usage().deliveries.backlogs()).collect();
         let limit = self.limit();
         let (record, now) = self.record();
         let worst = record.standings.values().map(|it| (it.down, it.escalation.is_exhausted(now, limit))).max();
@@ -592,7 +591,6 @@ impl Supervisor {
                 + terms.pool.map_or(0, |pool| pool.waiting() as u64),
             refused: self.facts.observer.metrics.over_budget.load(Ordering::Relaxed),
             shed: self.facts.observer.metrics.shed.load(Ordering::Relaxed),
-            parked_reminders,
             backlogs: admin::Backlog::merged(backlogs),
             problems: record.problems.report(self.class.is_some()),
             ..record.history.report()

@@ -218,7 +218,7 @@ mod tests {
 
     use super::{super::inbox::Keep, *};
 
-    /// INV-15.
+    /// INV-19.
     #[test]
     fn message_of_a_former_owner_that_comes_late_is_a_gap() {
         let topic = Topic::new("t", &Arc::default());

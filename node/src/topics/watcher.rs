@@ -17,11 +17,10 @@ use super::{
     shared_read::{Outcome, ReadRole, Snapshot},
     unread::AnyMessage,
 };
-use crate::context::error::may_pass;
+use crate::{context::error::may_pass, machine::Backoff};
 
-/// The first and the longest delay before a failed read is retried.
-const FIRST_BACKOFF: Duration = Duration::from_millis(50);
-const MAX_BACKOFF: Duration = Duration::from_secs(2);
+/// The backoff after a failed read.
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(2));
 
 /// A subscriber with a function that reads the state of its key.
 pub(crate) struct Watcher<R> {
@@ -82,7 +81,7 @@ impl<M: Send + Sync + 'static, R: FnMut() -> F, F: Future<Output = Result<Respon
     /// Reads the state. Afterwards, the inbox has the message of each change that the read has overtaken.
     async fn read_alone(&mut self) -> Result<Snapshot, Status> {
         let hub = self.subscriber.hub();
-        let mut backoff = FIRST_BACKOFF;
+        let mut failures = 0;
         loop {
             hub.sync().await;
             let position = hub.unread.position();
@@ -94,8 +93,8 @@ impl<M: Send + Sync + 'static, R: FnMut() -> F, F: Future<Output = Result<Respon
                     return Ok(Snapshot { state, position });
                 }
             }
-            sleep(backoff.mul_f64(0.5 + rand::random::<f64>())).await;
-            backoff = MAX_BACKOFF.min(backoff * 2);
+            failures += 1;
+            sleep(BACKOFF.jittered(failures)).await;
         }
     }
 }

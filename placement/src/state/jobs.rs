@@ -1,6 +1,9 @@
 //! Remembers the runs of jobs on a schedule, so that each is made once in the cluster.
 
-use outpost_proto::id::{Incarnation, ModuleName, Timestamp};
+use outpost_proto::{
+    delivery::Attempts,
+    id::{Incarnation, ModuleName, Timestamp},
+};
 use serde::{Deserialize, Serialize};
 
 use super::{EventDraft, Rejection, State};
@@ -10,15 +13,16 @@ use super::{EventDraft, Rejection, State};
 pub struct Job {
     /// The index of the entry that last changed the record.
     pub version: u64,
+    /// The cron expression and its time zone.
+    pub cron: String,
     /// No time up to this one is due any more.
     pub done_until: Timestamp,
     /// The beginning of the last run.
     pub began: Option<Timestamp>,
     /// The process that has begun a run, and has not ended it.
     pub runner: Option<Incarnation>,
-    /// How often that run was begun.
-    pub attempts: u32,
-    /// Whether an operator has asked for a run.
+    pub attempts: Attempts,
+    /// Whether a run is due now, whatever the calendar says: an operator has asked for it, or a move has cancelled the last one.
     pub is_requested: bool,
 }
 
@@ -34,14 +38,31 @@ impl Job {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum JobChange {
-    /// Adds a new job, or takes back the times of a clock that was ahead. The next run is the first one after this time.
-    Enroll(Timestamp),
-    /// Begins a run, if the record still has version `expect`.
-    Begin { expect: u64, by: Incarnation, at: Timestamp },
-    /// Ends the run of a process. The text is its error, if it has failed.
-    End { by: Incarnation, error: Option<String> },
+    /// Replaces the record, if it still has the version in `record`. A new job has version 0. `step` and `text` are for the event.
+    Set { record: Box<Job>, step: JobStep, text: String },
     /// Asks for a run now.
     Request,
+}
+
+/// What a change of a job's record means.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum JobStep {
+    Scheduled,
+    Requested,
+    Begun,
+    Done,
+}
+
+impl JobStep {
+    fn event(self) -> &'static str {
+        match self {
+            Self::Scheduled => "task-scheduled",
+            Self::Requested => "task-requested",
+            Self::Begun => "task-begun",
+            Self::Done => "task-done",
+        }
+    }
 }
 
 impl State {
@@ -63,34 +84,26 @@ impl State {
         name: &str,
         change: &JobChange,
     ) -> Result<EventDraft, Rejection> {
-        let refuse = |problem: String| Err(Rejection::Phase { module: module.clone(), problem });
-        let (job, kind, text) = match (self.job(module.as_str(), name).cloned(), change) {
-            (None, JobChange::Enroll(now)) => {
-                (Job { done_until: *now, ..Job::default() }, "task-scheduled", "is on the schedule".to_owned())
-            }
-            (Some(job), JobChange::Enroll(now)) if job.is_ahead_of(*now) => {
-                let text = "last ran by a clock that was ahead, and follows the present one".to_owned();
-                (Job { done_until: *now, began: None, ..job }, "task-scheduled", text)
-            }
-            (None, _) => {
-                let names = self.jobs.get(module.as_str()).into_iter().flat_map(|jobs| jobs.keys().cloned());
-                let names = Some(names.collect::<Vec<_>>().join(", ")).filter(|names| !names.is_empty());
-                return refuse(format!("it has no job `{name}`; its jobs: {}", names.as_deref().unwrap_or("none")));
-            }
-            (Some(job), JobChange::Begin { expect, by, at }) if job.version == *expect => {
-                let attempts = job.attempts + 1;
-                let job = Job { began: Some(*at), runner: Some(by.clone()), attempts, is_requested: false, ..job };
-                (job, "task-begun", format!("begins on {}", by.node))
-            }
-            (Some(job), JobChange::End { by, error }) if job.runner.as_ref() == Some(by) => {
-                let done_until = job.done_until.max(job.began.unwrap_or_default());
-                let text = error.as_ref().map_or("is done".to_owned(), |error| format!("has failed: {error}"));
-                (Job { done_until, runner: None, attempts: 0, ..job }, "task-done", text)
+        let known = self.job(module.as_str(), name).cloned();
+        let (job, kind, text) = match (known, change) {
+            (known, JobChange::Set { record, step, text }) => {
+                if known.unwrap_or_default().version != record.version {
+                    let problem = format!("another node has changed its job `{name}`");
+                    return Err(Rejection::Phase { module: module.clone(), problem });
+                }
+                (Job::clone(record), step.event(), text.as_str())
             }
             (Some(job), JobChange::Request) => {
-                (Job { is_requested: true, ..job }, "task-requested", "is to run now".to_owned())
+                let attempts = if job.attempts.is_dead_letter { Attempts::default() } else { job.attempts };
+                (Job { is_requested: true, attempts, ..job }, JobStep::Requested.event(), "is to run now")
             }
-            (Some(_), _) => return refuse(format!("another node has changed its job `{name}`")),
+            (None, JobChange::Request) => {
+                let names: Vec<&str> =
+                    self.jobs.get(module.as_str()).into_iter().flatten().map(|(name, _)| &**name).collect();
+                let names = if names.is_empty() { "none".to_owned() } else { names.join(", ") };
+                let problem = format!("it has no job `{name}`; its jobs: {names}");
+                return Err(Rejection::Phase { module: module.clone(), problem });
+            }
         };
         let job = Job { version: self.index, ..job };
         self.jobs.entry(module.to_string()).or_default().insert(name.to_owned(), job);
@@ -103,15 +116,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn job_that_was_enrolled_by_a_wrong_clock_follows_the_right_one() {
-        const DAY_MS: u64 = 86_400_000;
+    fn only_one_of_two_hosts_begins_a_run() {
         let office = ModuleName::parse("office").unwrap();
-        let mut state = State::default();
-        let mut enroll = |at_ms| state.change_job(&office, "report", &JobChange::Enroll(Timestamp(at_ms))).is_ok();
-        assert_eq!(
-            [400 * DAY_MS, 400 * DAY_MS - 1000, DAY_MS, 2 * DAY_MS].map(&mut enroll),
-            [true, false, true, false]
-        );
-        assert_eq!(state.job("office", "report").unwrap().done_until, Timestamp(DAY_MS));
+        let mut state = State { index: 7, ..State::default() };
+        let begin = JobChange::Set { record: Box::default(), step: JobStep::Begun, text: String::new() };
+        assert!(state.change_job(&office, "report", &begin).is_ok());
+        assert!(state.change_job(&office, "report", &begin).is_err());
+    }
+
+    #[test]
+    fn record_is_ahead_only_beyond_what_a_good_clock_may_be_corrected_by() {
+        let job = Job { done_until: Timestamp(86_400_000), ..Job::default() };
+        assert!(job.is_ahead_of(Timestamp(0)));
+        assert!(!job.is_ahead_of(Timestamp(86_399_000)));
     }
 }

@@ -52,13 +52,9 @@ pub(crate) fn items(service: &str, service_trait: &Ident, methods: &[Method]) ->
                 ::outpost::KeyedService::run_to_end(&self, async move {
                     #visit
                     let mut turn = visit.write(request.metadata()).await?;
-                    if turn.is_repeat() {
-                        return ::std::result::Result::Ok(::tonic::Response::new(::std::default::Default::default()));
-                    }
                     #recall
-                    let answer = #write;
-                    let receipt = turn.end(answer.as_ref().ok()).await?;
-                    answer.map(|message| receipt.with(message))
+                    let result = #write;
+                    turn.end(result).await
                 })
                 .await
             }
@@ -71,7 +67,7 @@ pub(crate) fn items(service: &str, service_trait: &Ident, methods: &[Method]) ->
     }
     let file: File = parse_quote! {
         /// The methods of the service, each with the entity of its key. One method at a time gets `&mut` of an entity,
-        /// and runs to its end even if its caller goes away. Methods with `idempotency_level = NO_SIDE_EFFECTS` get `&`,
+        /// and runs to its end even if its caller goes away. `Ok` commits its changes, and `Err` rolls them back. Methods with `idempotency_level = NO_SIDE_EFFECTS` get `&`,
         /// and run together.
         pub trait #keyed: ::std::marker::Send + ::std::marker::Sync + 'static {
             /// The state of one key.

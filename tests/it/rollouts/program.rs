@@ -66,7 +66,7 @@ trait Balance: EntityState {
     fn total(&self) -> Total;
 }
 
-#[derive(Default, Serialize, Deserialize)]
+#[derive(Clone, Default, Serialize, Deserialize)]
 struct Plain {
     count: u64,
 }
@@ -81,7 +81,7 @@ impl Balance for Plain {
     }
 }
 
-#[derive(Default, Serialize, Deserialize)]
+#[derive(Clone, Default, Serialize, Deserialize)]
 struct Labelled {
     count: u64,
     #[serde(default)]
@@ -128,7 +128,7 @@ impl<T: Balance> KeyedAccount for Accounts<T> {
 
     async fn peek(&self, account: &mut Entity<T>, _: Step) -> Result<Total, Status> {
         check_presence(self.peek)?;
-        if account.firing().is_some() {
+        if account.idempotency_key().is_some() {
             account.add(String::new());
         }
         Ok(account.total())

@@ -106,7 +106,7 @@ async fn reminder_of_a_removed_method_is_reported_and_fires_after_a_rollback() {
         let before = accounts.get(step("ada")).await.unwrap().get_ref().count;
         let is_reported = |view: &Cluster| {
             let troubles = module(view, "accounts")?.troubles.join("\n");
-            let has_problem = troubles.contains("reminders call /rollout.v1.Account/Peek, which this version lacks");
+            let has_problem = troubles.contains("this version of the program has no method /rollout.v1.Account/Peek");
             if has_problem == (peek == Method::Absent) { Ok(()) } else { Err(troubles) }
         };
         if peek == Method::Retired {

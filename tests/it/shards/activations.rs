@@ -1,8 +1,8 @@
 //! Shards take turns to be activated.
 
-use std::sync::atomic::{AtomicBool, AtomicUsize};
+use std::sync::atomic::AtomicUsize;
 
-use outpost::{BoxError, Context, Entities, HashRange, Key, OwnStore, Shards, Store, StoredEntity};
+use outpost::{BoxError, Context, Entities, Shards};
 use outpost_tests::keyed::v1::counter_server::CounterServer;
 
 use super::*;
@@ -13,38 +13,6 @@ use crate::rollouts::Unserved;
 struct Crowd {
     now: AtomicUsize,
     most: AtomicUsize,
-}
-
-/// A store that can be read only after its fence is raised.
-struct FencedStore(Arc<AtomicBool>);
-
-impl Store<i64> for FencedStore {
-    async fn load(&self, _: &Key) -> Result<Option<StoredEntity<i64>>, BoxError> {
-        Ok(None)
-    }
-
-    async fn save(&self, _: &Key, _: Option<StoredEntity<&i64>>) -> Result<(), BoxError> {
-        Ok(())
-    }
-
-    async fn reminders(&self, _: HashRange) -> Result<Vec<(Key, Vec<u8>)>, BoxError> {
-        if self.0.load(SeqCst) { Ok(Vec::new()) } else { Err("the fence is not raised".into()) }
-    }
-}
-
-#[tokio::test]
-async fn entities_read_their_store_after_a_hook_that_is_registered_later() {
-    let factory = async |ctx: Context, entities: OwnStore<i64>| {
-        let is_raised = Arc::new(AtomicBool::new(false));
-        let _served = entities.with(FencedStore(Arc::clone(&is_raised))).serve(());
-        ctx.on_activate(move |_| {
-            is_raised.store(true, SeqCst);
-            async { Ok::<_, BoxError>(()) }
-        });
-        Ok::<_, BoxError>(CounterServer::new(Unserved))
-    };
-    let cluster = nodes(1).start(move || app(Module::new("counter", factory))).await;
-    at_rest(&cluster, "counter", |_| true).await;
 }
 
 /// The last shards wait for longer than `node.start_timeout`.

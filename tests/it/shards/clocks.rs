@@ -19,7 +19,7 @@ async fn start_with_clocks(setup: Setup) -> (TestCluster, Errors) {
     let errors: Errors = NAMES.into_iter().map(|name| (name, Arc::default())).collect();
     let shared = errors.clone();
     let program = move |name: &str| {
-        let mut app = app(counter(&rig, IN_MEMORY).sharded(Shards::new(2)));
+        let mut app = app(counter(&rig, PLAIN).sharded(Shards::new(2)));
         set_clock_error(&mut app, Arc::clone(&shared[name]));
         app
     };

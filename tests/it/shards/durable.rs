@@ -5,16 +5,13 @@ mod histories;
 mod servers;
 mod values;
 
-use outpost::{Entities, Versions};
-use outpost_proto::admin::v1::{
-    AdoptStoreRequest, EntitiesRequest, ExplainRequest, PutEntitiesRequest, RemindersRequest, StoredEntity,
-};
+use outpost::{Entities, StateClass, Versions};
+use outpost_proto::admin::v1::{AdoptStoreRequest, EntitiesRequest, ExplainRequest, PutEntitiesRequest, StoredEntity};
 use outpost_tests::{postgres::Postgres, scrape::scrape};
 use tempfile::TempDir;
 
 use super::*;
 
-const PLAIN: Tune = Tune::Plain(|it| it);
 const DURABLE: Register = |it| it.durable().sharded(Shards::new(4));
 
 /// The database of one test.
@@ -194,11 +191,7 @@ async fn sleeping_reminders_wait_in_the_store_and_fire_once(engine: Engine) {
     assert!(join_all(reminders).await.iter().all(Result::is_ok));
     cluster.kill("n1");
     cluster.restart("n1").await;
-    let list = async |cluster: &TestCluster| {
-        let request = RemindersRequest { module: "counter".to_owned(), limit: 3, ..RemindersRequest::default() };
-        cluster.any_admin().reminders(request).await.unwrap().into_inner()
-    };
-    assert_eq!(list(&cluster).await.total, SOON as u64 + 1);
+    listed(&cluster, "counter", |list| list.total == SOON as u64 + 1).await;
 
     cluster.kill("n1");
     let shared = Arc::clone(&rig);

@@ -17,7 +17,7 @@ async fn start(setup: Setup) -> TestCluster {
                 Ok::<_, BoxError>(CounterServer::new(Unserved))
             })
         } else {
-            counter(&Arc::default(), IN_MEMORY)
+            counter(&Arc::default(), PLAIN)
         };
         app(module.sharded(Shards::new(6)))
     };

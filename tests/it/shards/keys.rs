@@ -82,9 +82,8 @@ async fn any_stays_on_the_node_and_each_hears_all_shards_once() {
 
 #[tokio::test]
 async fn bad_key_is_refused_with_its_field() {
-    let program = |_: &str| {
-        app(visits().sharded(Shards::new(2))).add(counter(&Arc::default(), IN_MEMORY).sharded(Shards::new(2)))
-    };
+    let program =
+        |_: &str| app(visits().sharded(Shards::new(2))).add(counter(&Arc::default(), PLAIN).sharded(Shards::new(2)));
     let cluster = balanced(1).set("ingress.max_message_size", "64KiB").start_each(program).await;
     let mut client = VisitsClient::new(cluster.client("n1"));
     let invalid = Code::InvalidArgument;

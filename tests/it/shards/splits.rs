@@ -7,7 +7,7 @@ use super::*;
 #[tokio::test(flavor = "multi_thread")]
 async fn whole_module_and_its_shard_split_under_load() {
     let setup = nodes(2).voters(1);
-    let (cluster, counters, _) = start(setup, IN_MEMORY, |it| it.sharded(Shards::new(1))).await;
+    let (cluster, counters, _) = start(setup, PLAIN, |it| it.sharded(Shards::new(1))).await;
     let once = async || {
         let mut request = tonic::Request::new(add("ada", 5));
         request.metadata_mut().insert("outpost-call-id", "first".parse().unwrap());
@@ -34,7 +34,7 @@ async fn whole_module_and_its_shard_split_under_load() {
 
 #[tokio::test]
 async fn split_is_given_up_if_a_new_shard_does_not_start() {
-    let (cluster, counters, rig) = start(nodes(1), IN_MEMORY, |it| it.sharded(Shards::new(1))).await;
+    let (cluster, counters, rig) = start(nodes(1), PLAIN, |it| it.sharded(Shards::new(1))).await;
     join_all((0..20).map(|key| counters.add(add(&key.to_string(), 3)))).await;
     rig.refuses_to_start.store(true, SeqCst);
     refused(split(&cluster, "counter", 4).await, Code::FailedPrecondition, "no licence");
@@ -50,7 +50,7 @@ async fn split_is_given_up_if_a_new_shard_does_not_start() {
 async fn shard_without_a_checkpoint_restores_its_part_of_its_parents() {
     let folder = tempfile::tempdir().unwrap();
     let setup = nodes(1).set("checkpoints.url", &format!("file://{}", folder.path().display()));
-    let (mut cluster, counters, _) = start(setup, IN_MEMORY, |it| {
+    let (mut cluster, counters, _) = start(setup, PLAIN, |it| {
         it.sharded(Shards::new(1)).state(StateClass::Checkpointed { every: Duration::from_secs(60) })
     })
     .await;
@@ -75,7 +75,7 @@ async fn shard_without_a_checkpoint_restores_its_part_of_its_parents() {
 
 #[tokio::test]
 async fn stop_right_after_a_split_checkpoints_the_new_shards() {
-    let (mut cluster, counters, _) = start(nodes(1), IN_MEMORY, |it| {
+    let (mut cluster, counters, _) = start(nodes(1), PLAIN, |it| {
         it.sharded(Shards::new(1)).state(StateClass::Checkpointed { every: Duration::from_secs(60) })
     })
     .await;

@@ -1,7 +1,5 @@
-//! Entities and a store that fails, hangs, is restored, or belongs to another cluster.
+//! Entities and a store that fails, is damaged, or belongs to another cluster.
 
-use futures_util::FutureExt as _;
-use outpost::{Shards, StateClass};
 use outpost_proto::admin::v1::AdoptRequest;
 use outpost_tests::{
     keyed::v1::counter_client::CounterClient,
@@ -11,10 +9,8 @@ use wallets::v1::{DepositRequest, wallet_client::WalletClient};
 
 use super::*;
 
-const FENCED: Tune = Tune::Own(|it, rows| it.with(rows.with_token()));
-
 /// Returns the cluster that a problem in `status` tells the operator to adopt from.
-pub(super) fn advised(troubles: &[String]) -> Option<String> {
+pub(crate) fn advised(troubles: &[String]) -> Option<String> {
     let (_, advice) = troubles.iter().find_map(|trouble| trouble.split_once(" --from "))?;
     Some(advice.split('`').next()?.to_owned())
 }
@@ -63,11 +59,12 @@ async fn second_process_on_the_default_store_is_told_that_the_first_runs() {
 
 #[tokio::test]
 async fn other_cluster_is_refused_at_any_epoch_until_it_adopts_the_data() {
-    let (first, counters, rig) = start(nodes(1), FENCED, |it| it.state(StateClass::Durable)).await;
+    let (first, counters, rig) = start(with_store(1), PLAIN, Module::durable).await;
     counters.add(add("ada", 100)).await.unwrap();
     let shared = Arc::clone(&rig);
-    let setup = nodes(1).set("cluster.epochs_above", "1000");
-    let second = setup.start(move || app(counter(&shared, FENCED).state(StateClass::Durable))).await;
+    let url = format!("sqlite:{}/store.db", first.folder().display());
+    let setup = nodes(1).set("store.url", &url).set("cluster.epochs_above", "1000");
+    let second = setup.start(move || app(counter(&shared, PLAIN).durable())).await;
     let advice = |view: &_| advised(&module(view, "counter")?.troubles).ok_or_else(String::new);
     let from = second.wait_until("the advice", advice).await;
     counters.add(add("ada", 1)).await.unwrap();
@@ -78,138 +75,64 @@ async fn other_cluster_is_refused_at_any_epoch_until_it_adopts_the_data() {
     second.handle::<CounterHandle>("n1").add(add("ada", 10)).await.unwrap();
     assert_eq!(told(&counters.add(add("ada", 1000)).await.unwrap_err()), "unknown not-saved");
     first.wait_until("the advice", advice).await;
-    assert_eq!(rig.stored("ada"), Some(111));
-}
-
-#[tokio::test]
-async fn fence_that_is_behind_activates_the_shard_anew() {
-    let (cluster, counters, rig) = start(nodes(2), FENCED, |it| it.state(StateClass::Durable)).await;
-    join_all(["ada", "bob"].map(|key| counters.add(add(key, 1)))).await;
-    let backup = rig.backup();
-    cluster.move_module("counter", "n2").await;
-    join_all(["ada", "bob"].map(|key| counters.add(add(key, 10)))).await;
-    rig.restore(backup);
-    counters.add(add("ada", 100)).await.unwrap_err();
-    until("a save", async || counters.add(add("ada", 0)).await.map_err(|status| status.to_string())).await;
-    assert_eq!([value(&counters, "ada").await, value(&counters, "bob").await], [1, 1], "memory follows the store");
-    healthy(&cluster).await;
-    let loss = |view: &_| module(view, "counter")?.lost.clone().ok_or_else(String::new);
-    assert!(cluster.wait_until("the loss", loss).await.text.contains("was restored or replaced"));
+    assert_eq!(stored(&first, "ada"), Some(111));
 }
 
 #[tokio::test]
 async fn failure_of_the_store_shows_until_it_ends_without_a_call() {
-    let (cluster, counters, rig) =
-        start(nodes(1), STORED, |it| it.sharded(Shards::new(4)).state(StateClass::Durable)).await;
+    let (cluster, counters, _) = start(with_store(1), PLAIN, |it| it.sharded(Shards::new(4)).durable()).await;
     counters.add(add("ada", 1)).await.unwrap();
-    rig.is_broken.store(true, SeqCst);
+    refuse_saves(&cluster, "true");
     counters.add(add("ada", 10)).await.unwrap_err();
-    shown(&cluster, r#"can't save entity "ada": the disk is full"#).await;
-    rig.is_broken.store(false, SeqCst);
+    shown(&cluster, r#"can't save entity "ada""#).await;
+    accept_saves(&cluster);
     healthy(&cluster).await;
-    assert_eq!(rig.stored("ada"), Some(1));
-}
-
-#[tokio::test]
-async fn save_that_may_arrive_late_blocks_only_its_key_until_a_new_epoch() {
-    let tune = Tune::Own(|it, rows| it.with(rows).store_timeout(Duration::from_millis(300)));
-    for never_returns in [true, false] {
-        let (cluster, counters, rig) = start(nodes(1), tune, |it| it.state(StateClass::Durable)).await;
-        let before = at_rest(&cluster, "counter", |_| true).await.epoch;
-        join_all(["ada", "bob"].map(|key| counters.add(add(key, 1)))).await;
-        // A shard restarts only while its store answers.
-        rig.loads.shut(true);
-        rig.saves.shut(never_returns);
-        rig.loses_answers.store(true, SeqCst);
-        assert_eq!(
-            told(&within("the save's end", counters.add(add("ada", 0))).await.unwrap_err()),
-            "unknown not-saved"
-        );
-        rig.saves.shut(false);
-        rig.loses_answers.store(false, SeqCst);
-        // The first save might still overwrite this one.
-        assert_eq!(told(&counters.add(add("ada", 10)).now_or_never().unwrap().unwrap_err()), "not-executed not-loaded");
-        counters.add(add("bob", 10)).await.unwrap();
-        rig.loads.shut(false);
-        at_rest(&cluster, "counter", |it| it.epoch > before).await;
-        until("a save", async || counters.add(add("ada", 100)).await.map_err(|status| status.to_string())).await;
-        assert_eq!([rig.stored("ada"), rig.stored("bob")], [Some(101), Some(11)]);
-        let events = cluster.events("counter").await;
-        assert!(events.iter().all(|(kind, _)| kind != "module-failed"), "{events:?}");
-    }
+    assert_eq!(stored(&cluster, "ada"), Some(1));
 }
 
 #[tokio::test]
 async fn damaged_row_harms_only_its_key() {
-    let (mut cluster, counters, rig) = start(nodes(1), STORED, |it| it.state(StateClass::Durable)).await;
+    let (mut cluster, counters, _) = start(with_store(1), PLAIN, Module::durable).await;
     join_all(["ada", "bob"].map(|key| counters.add(add(key, 1)))).await;
     cluster.kill("n1");
-    rig.set_reminders("ada", b"no reminders");
+    let set_reminders = "UPDATE outpost_entities SET reminders = ?1 WHERE key = CAST('ada' AS BLOB)";
+    database(&cluster).execute(set_reminders, ["no reminders".as_bytes()]).unwrap();
     cluster.restart("n1").await;
     let counters = cluster.handle("n1");
     assert_eq!(value(&counters, "bob").await, 1);
     assert_eq!(told(&counters.get(add("ada", 0)).await.unwrap_err()), "not-executed not-loaded");
     shown(&cluster, r#"entity "ada" are damaged"#).await;
-    rig.set_reminders("ada", b"");
+    database(&cluster).execute(set_reminders, ["".as_bytes()]).unwrap();
     assert_eq!(value(&counters, "ada").await, 1);
     healthy(&cluster).await;
 }
 
-#[tokio::test]
-async fn stop_of_the_last_node_saves_its_entities_or_says_that_it_could_not() {
-    let (mut cluster, counters, rig) = start(nodes(1), STORED, |it| it.sharded(Shards::new(2))).await;
-    counters.add(add("ada", 1)).await.unwrap();
-    assert_eq!(cluster.stop("n1").await.states_lost, 0);
-    assert_eq!(rig.stored("ada"), Some(1));
-    cluster.restart("n1").await;
-    let counters: CounterHandle = cluster.handle("n1");
-    join_all(["ada", "huge"].map(|key| counters.add(add(key, 10)))).await;
-    assert_eq!(cluster.stop("n1").await.states_lost, 1);
-    assert_eq!(rig.stored("ada"), Some(11));
-}
-
-/// Lets the owner crash after the effect of a call, and before its answer.
-async fn add_once_through_a_crash(tune: Tune, register: Register, step: Step, is_durable: bool) {
-    let setup = nodes(2).set("cluster.lease", "2s").set("cluster.call_wait", "20s");
-    let (mut cluster, _, rig) = start(setup, tune, register).await;
-    cluster.move_module("counter", "n2").await;
-    let mut client = CounterClient::new(cluster.client("n1"));
-    let latch = if is_durable { &rig.commits } else { &rig.calls };
-    latch.shut(true);
-    let (lost, ()) = tokio::join!(client.add_once(with_id(step.clone(), "once")), async {
-        latch.reached(1).await;
-        cluster.kill("n2");
-        latch.deserted().await;
-        latch.shut(false);
-    });
-    assert_eq!(told(&lost.unwrap_err()), "unknown broken");
-    assert_eq!(latch.arrivals(), 1, "the node has run the call again");
-    if is_durable {
-        assert_eq!(client.add_once(with_id(step, "once")).await.unwrap().get_ref().value, 0, "the first answer");
-        assert_eq!(rig.stored("ada"), Some(100));
-    }
-}
-
+/// A method in memory may have had an effect elsewhere, so the node must not repeat it.
 #[tokio::test]
 async fn dedupe_doubles_no_effect_through_a_crash() {
-    tokio::join!(
-        add_once_through_a_crash(STORED, |it| it.state(StateClass::Durable), add("ada", 100), true),
-        // A method in memory may have had an effect elsewhere.
-        add_once_through_a_crash(IN_MEMORY, |it| it, waiting(add("ada", 100)), false),
-    );
+    let setup = nodes(2).set("cluster.lease", "2s").set("cluster.call_wait", "20s");
+    let (mut cluster, _, rig) = start(setup, PLAIN, |it| it).await;
+    cluster.move_module("counter", "n2").await;
+    let mut client = CounterClient::new(cluster.client("n1"));
+    rig.calls.shut(true);
+    let (lost, ()) = tokio::join!(client.add_once(with_id(waiting(add("ada", 100)), "once")), async {
+        rig.calls.reached(1).await;
+        cluster.kill("n2");
+        rig.calls.deserted().await;
+        rig.calls.shut(false);
+    });
+    assert_eq!(told(&lost.unwrap_err()), "unknown broken");
+    assert_eq!(rig.calls.arrivals(), 1, "the node has run the call again");
 }
 
 #[tokio::test]
-async fn error_of_a_save_is_not_the_answer_of_an_id_whether_or_not_the_store_has_the_change() {
-    let (_cluster, counters, rig) = start(nodes(1), STORED, |it| it.state(StateClass::Durable)).await;
-    for (key, fault) in [("ada", &rig.is_broken), ("bob", &rig.loses_answers)] {
-        fault.store(true, SeqCst);
-        let saves = rig.saves.arrivals();
-        assert_eq!(told(&counters.add_once(with_id(add(key, 100), key)).await.unwrap_err()), "unknown not-saved");
-        assert_eq!(rig.saves.arrivals(), saves + 1, "the node has run the call again");
-        fault.store(false, SeqCst);
-        let retry = async || counters.add_once(with_id(add(key, 100), key)).await.map_err(|it| it.to_string());
-        assert_eq!(until("the retry", retry).await.get_ref().value, 0);
-        assert_eq!(rig.stored(key), Some(100));
-    }
+async fn error_of_a_save_is_not_the_response_of_a_call_id() {
+    let (cluster, counters, rig) = start(with_store(1), PLAIN, Module::durable).await;
+    let step = waiting(add("ada", 100));
+    refuse_saves(&cluster, "true");
+    assert_eq!(told(&counters.add_once(with_id(step.clone(), "once")).await.unwrap_err()), "unknown not-saved");
+    assert_eq!(rig.calls.arrivals(), 1, "the node has run the call again");
+    accept_saves(&cluster);
+    assert_eq!(counters.add_once(with_id(step, "once")).await.unwrap().get_ref().value, 0);
+    assert_eq!(stored(&cluster, "ada"), Some(100));
 }

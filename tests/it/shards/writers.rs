@@ -1,7 +1,6 @@
 //! A method that may change its entity runs to its end, and each error of an entity says whether the method has run.
 
 use futures_util::FutureExt as _;
-use outpost::{Shards, StateClass};
 use outpost_tests::keyed::v1::counter_client::CounterClient;
 
 use super::*;
@@ -13,7 +12,7 @@ fn in_halves(key: &str) -> Step {
 
 #[tokio::test]
 async fn caller_that_hangs_up_leaves_no_half_change_on_any_path() {
-    let (cluster, _, rig) = start(nodes(2), IN_MEMORY, |it| it).await;
+    let (cluster, _, rig) = start(nodes(2), PLAIN, |it| it).await;
     for budget in ["", "[module.counter]\nthreads = 1"] {
         cluster.try_apply(budget).await.unwrap();
         for node in ["n1", "n2"] {
@@ -38,7 +37,9 @@ async fn caller_that_hangs_up_leaves_no_half_change_on_any_path() {
 
 #[tokio::test]
 async fn deadline_ends_the_wait_of_the_caller_and_not_the_calls_of_the_method() {
-    let (_cluster, counters, rig) = start(nodes(1), STORED, |it| it.state(StateClass::Durable)).await;
+    let (cluster, counters, rig) = start(with_store(1), PLAIN, Module::durable).await;
+    // The entity is in memory from now on, so the method begins before the deadline.
+    counters.add(add("ada", 0)).await.unwrap();
     rig.calls.shut(true);
     let mut request = tonic::Request::new(Step { then: Some(Box::new(add("bob", 1))), ..in_halves("ada") });
     request.set_timeout(Duration::from_millis(50));
@@ -47,13 +48,13 @@ async fn deadline_ends_the_wait_of_the_caller_and_not_the_calls_of_the_method() 
     assert!(counters.add(add("ada", 1000)).now_or_never().is_none());
     rig.calls.shut(false);
     assert_eq!(value(&counters, "ada").await, 0);
-    assert_eq!([rig.stored("ada"), rig.stored("bob")], [Some(0), Some(1)]);
+    assert_eq!([stored(&cluster, "ada"), stored(&cluster, "bob")], [Some(0), Some(1)]);
 }
 
 #[tokio::test]
 async fn move_for_balance_is_given_up_for_a_slow_call() {
     let setup = balanced(2).set("cluster.seal_timeout", "50ms");
-    let (cluster, counters, rig) = start(setup, IN_MEMORY, |it| it.sharded(Shards::new(2))).await;
+    let (cluster, counters, rig) = start(setup, PLAIN, |it| it.sharded(Shards::new(2))).await;
     cluster.apply("[module.counter]\npin = { node = \"n1\", reason = \"a test\" }").await;
     let shards = at_rest(&cluster, "counter", |it| shares(it) == [2]).await;
     let key_of =
@@ -79,40 +80,17 @@ async fn move_for_balance_is_given_up_for_a_slow_call() {
     assert_eq!(join_all(keys.iter().map(|key| value(&counters, key))).await, [0, 0]);
 }
 
-#[tokio::test]
-async fn half_change_of_a_forced_cut_is_reported_with_its_key() {
-    let (cluster, counters, rig) = start(nodes(2).set("cluster.seal_timeout", "50ms"), IN_MEMORY, |it| it).await;
-    rig.calls.shut(true);
-    let moved = rig.calls.reached(1).then(|()| cluster.move_module("counter", "n2"));
-    let (cut, _) = tokio::join!(counters.add(in_halves("ada")), moved);
-    assert_eq!(told(&cut.unwrap_err()), "unknown moved");
-    assert_eq!(value(&counters, "ada").await, -30);
-    until("the report", async || {
-        let events = cluster.events("counter").await;
-        let is_it =
-            |(kind, text): &(String, String)| kind == "entity-torn" && text.contains(r#"cut off in entity "ada""#);
-        events.iter().any(is_it).then_some(()).ok_or_else(|| format!("{events:?}"))
-    })
-    .await;
-}
-
-#[tokio::test]
-async fn entity_that_a_method_replaces_is_saved_under_its_own_key() {
-    let (_cluster, counters, rig) = start(nodes(1), STORED, |it| it.state(StateClass::Durable)).await;
-    counters.add_once(with_id(add("ada", 1), "first")).await.unwrap();
-    counters.add(Step { replaces: true, ..add("ada", 70) }).await.unwrap();
-    assert_eq!([rig.stored("ada"), rig.stored("another key")], [Some(70), None]);
-    assert_eq!(value(&counters, "ada").await, 70);
-}
-
 /// INV-2 and INV-5.
 #[tokio::test]
 async fn errors_of_entities_tell_their_outcome_on_each_path() {
-    let tune = Tune::Own(|it, rows| it.with(rows).max_wait(Duration::from_millis(20)));
-    let (cluster, counters, rig) = start(nodes(2), tune, |it| it.state(StateClass::Durable)).await;
-    rig.is_damaged.store(true, SeqCst);
+    let tune: Tune = |it| it.max_wait(Duration::from_millis(20)).idle(Duration::from_millis(20));
+    let (cluster, counters, rig) = start(with_store(2), tune, Module::durable).await;
+    counters.add(add("damaged", 1)).await.unwrap();
+    evicted_to(&cluster, 0).await;
+    database(&cluster).execute_batch("UPDATE outpost_entities SET state = '[]'").unwrap();
+    refuse_saves(&cluster, "NEW.key = CAST('huge' AS BLOB)");
     rig.calls.shut(true);
-    assert!(counters.add(waiting(add("busy", 0))).now_or_never().is_none());
+    tokio::select! { _ = counters.add(waiting(add("busy", 0))) => unreachable!(), () = rig.calls.reached(1) => {} }
     let cases = [
         (add("busy", 1), "not-executed entity-busy"),
         (add("damaged", 1), "not-executed not-loaded"),

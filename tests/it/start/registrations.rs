@@ -9,7 +9,7 @@ use super::*;
 
 #[tokio::test]
 async fn contradiction_fails_the_start_and_names_what_to_remove() {
-    let entities = || counter(&Arc::new(Rig::default()), outpost_tests::keyed::Tune::Plain(|it| it));
+    let entities = || counter(&Arc::new(Rig::default()), |it| it);
     let plain = || Module::new("plain", async || Ok::<_, BoxError>(RelayServer::new(Teller::default())));
     let checkpointed = |seconds| StateClass::Checkpointed { every: Duration::from_secs(seconds) };
     let four = || Shards::new(4);

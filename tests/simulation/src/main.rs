@@ -127,6 +127,8 @@ enum Broken {
     BlindRepeat,
     /// A method that changes its entity ends with its caller.
     TornEntity,
+    /// A method that returns an error commits its changes.
+    CommittedError,
     /// A fenced store takes what another cluster writes at a higher epoch.
     TwoClusters,
     /// A durable entity takes an event as often as it comes.
@@ -164,6 +166,7 @@ impl Options {
             Broken::EarlyEviction => Rule::EntityStaysWhileUsed,
             Broken::BlindRepeat => Rule::RepeatNeedsMemory,
             Broken::TornEntity => Rule::WriterRunsOn,
+            Broken::CommittedError => Rule::ErrorRollsBack,
             Broken::TwoClusters => Rule::FenceKnowsItsCluster,
             Broken::DoubledEvent => Rule::ReceiverTakesTheEntry,
             Broken::OvertakenEvent => Rule::KeyKeepsItsOrder,

@@ -16,7 +16,7 @@ use std::{
 use futures_util::FutureExt as _;
 use outpost::{BoxError, Context, Entities, Entity, Key, Module, Shards, Topic, simulation};
 use tokio::time::{sleep, timeout};
-use tonic::{Request, Status};
+use tonic::{Code, Request, Status};
 
 use crate::{
     app::CALL,
@@ -39,6 +39,10 @@ const VAULT: &str = "vault";
 pub const SERVICES: [&str; 2] = ["register.v1.Tally", "register.v1.Vault"];
 /// The number of keys. They are few, so that calls meet.
 const KEYS: u32 = 6;
+/// The prefix of an entry that only a method which does not succeed leaves in its list.
+const UNCOMMITTED: &str = "uncommitted-";
+/// The code of the errors that methods return on purpose.
+const PLANNED: Code = Code::OutOfRange;
 
 type List = Vec<String>;
 
@@ -50,8 +54,8 @@ struct Notes {
     answered: BTreeMap<(&'static str, u32), Vec<(String, u64)>>,
     /// The answered calls that have set a reminder.
     promised: Vec<KeyedEntry>,
-    /// The first halves of the calls that were dropped although no move, restart or stop had begun.
-    torn: BTreeSet<String>,
+    /// The calls that were dropped although no move, restart or stop had begun, by their shard, epoch and key.
+    torn: BTreeMap<(String, u64, u32), String>,
 }
 
 thread_local! {
@@ -83,8 +87,8 @@ pub fn has_keys(name: &str) -> bool {
 struct Writer<'a> {
     ctx: &'a Context,
     place: (String, u64, u32),
-    /// The entry that stands for the first half of the method's change, until the change is whole.
-    half: Option<String>,
+    /// The id of the call, until the method has done its work.
+    unfinished: Option<String>,
 }
 
 impl Drop for Writer<'_> {
@@ -92,7 +96,9 @@ impl Drop for Writer<'_> {
         let may_be_cut = self.ctx.draining().now_or_never().is_some();
         NOTES.with_borrow_mut(|notes| {
             notes.writers.remove(&self.place);
-            notes.torn.extend(self.half.take().filter(|_| !may_be_cut));
+            if !may_be_cut && let Some(id) = self.unfinished.take() {
+                notes.torn.insert(self.place.clone(), id);
+            }
         });
     }
 }
@@ -100,33 +106,45 @@ impl Drop for Writer<'_> {
 struct Shard(Context);
 
 impl Shard {
-    async fn push(&self, list: &mut Entity<List>, KeyedEntry { key, id, work_ms, .. }: KeyedEntry) -> Listed {
+    async fn push(&self, list: &mut Entity<List>, entry: KeyedEntry) -> Result<Listed, Status> {
+        let KeyedEntry { key, id, work_ms, fails, .. } = entry;
         let shard = self.0.module().to_string();
         let epoch = self.0.epoch();
-        let half = format!("half-{id}");
-        let mut writer = Writer { ctx: &self.0, place: (shard.clone(), epoch, key), half: Some(half.clone()) };
+        let mut writer = Writer { ctx: &self.0, place: (shard.clone(), epoch, key), unfinished: Some(id.clone()) };
         if !NOTES.with_borrow_mut(|notes| notes.writers.insert(writer.place.clone())) || !self.0.range().contains(&key)
         {
             book::violation("INV-8", format!("{id} writes key {key} in `{shard}`, which has another writer"));
         }
-        if let Some(torn) = list.last().filter(|last| NOTES.with_borrow(|notes| notes.torn.contains(*last))) {
+        // A crash drops methods too, but its epoch ends with it.
+        if let Some(torn) = NOTES.with_borrow(|notes| notes.torn.get(&writer.place).cloned()) {
             book::violation(
                 "INV-8, torn",
-                format!("{id} finds {torn} in `{shard}`: a caller has ended a method half-way"),
+                format!("{id} follows {torn} in `{shard}`, which its caller has ended half-way"),
             );
         }
-        list.push(half);
+        check_committed(list);
+        list.push(format!("{UNCOMMITTED}{id}"));
         sleep(Duration::from_millis(work_ms.into())).await;
+        writer.unfinished = None;
+        if fails || (list.idempotency_key().is_some() && rand::random_ratio(1, 10)) {
+            return Err(Status::new(PLANNED, "a planned failure"));
+        }
         list.pop();
-        writer.half = None;
         if list.contains(&id) {
             book::violation("I4", format!("{id} has its effect twice in `{shard}`"));
         }
-        if let (None, Some(board)) = (list.firing(), turn()) {
+        if let (None, Some(board)) = (list.idempotency_key(), turn()) {
             book::executed(&id, board.name(), 0);
         }
         list.push(id);
-        Listed { ids: list.to_vec(), shard, epoch }
+        Ok(Listed { ids: list.to_vec(), shard, epoch })
+    }
+}
+
+/// Checks that a list has no change of a method that failed or was cut.
+fn check_committed(list: &List) {
+    if let Some(entry) = list.iter().find(|entry| entry.starts_with(UNCOMMITTED)) {
+        book::violation("INV-15", format!("a list has {entry}, although that method did not succeed"));
     }
 }
 
@@ -134,7 +152,7 @@ impl KeyedTally for Shard {
     type State = List;
 
     async fn append(&self, list: &mut Entity<List>, entry: KeyedEntry) -> Result<Listed, Status> {
-        Ok(self.push(list, entry).await)
+        self.push(list, entry).await
     }
 }
 
@@ -151,19 +169,26 @@ impl KeyedVault for Vault {
             // Wall clocks jump here, so the reminder is due at any time.
             list.remind(&entry.id, VaultCall::append(&echo(&entry)).at(UNIX_EPOCH))?;
         }
-        self.pushed.publish(list, &Pushed { key: entry.key + KEYS, id: entry.id.clone() })?;
-        Ok(self.shard.push(list, entry).await)
+        let id = if entry.fails { format!("{UNCOMMITTED}{}", entry.id) } else { entry.id.clone() };
+        self.pushed.publish(list, &Pushed { key: entry.key + KEYS, id })?;
+        self.shard.push(list, entry).await
     }
 
     async fn on_pushed(&self, twin: &mut Entity<List>, Pushed { id, .. }: Pushed) -> Result<Listed, Status> {
+        check_committed(twin);
+        if rand::random_ratio(1, 20) {
+            twin.push(format!("{UNCOMMITTED}{id}"));
+            return Err(Status::new(PLANNED, "a planned failure"));
+        }
         twin.push(id);
-        if rand::random_ratio(1, 20) { Err(Status::internal("a passing fault")) } else { Ok(Listed::default()) }
+        Ok(Listed::default())
     }
 }
 
 /// Returns the request of a call's reminder.
 fn echo(entry: &KeyedEntry) -> KeyedEntry {
-    KeyedEntry { id: format!("echo-{}", entry.id), reminds: false, ..*entry }
+    let prefix = if entry.fails { UNCOMMITTED } else { "" };
+    KeyedEntry { id: format!("{prefix}echo-{}", entry.id), reminds: false, fails: false, ..*entry }
 }
 
 /// Calls random keys at random nodes. Each answer must have all calls that were answered before its own began (I3).
@@ -183,8 +208,8 @@ pub async fn call(name: String, habit: Habit, board: Arc<Board>, orders: Rc<RefC
         let channel = channels.entry((node, calm)).or_insert_with(|| clients::channel(&board, node)).clone();
         let id = format!("{name}-{number}");
         let work_ms = if rand::random_ratio(1, 3) { rand::random_range(0..300) } else { 0 };
-        let entry =
-            KeyedEntry { key, id: id.clone(), work_ms, reminds: module == VAULT && !calm && rand::random_ratio(1, 4) };
+        let reminds = module == VAULT && !calm && rand::random_ratio(1, 4);
+        let entry = KeyedEntry { key, id: id.clone(), work_ms, reminds, fails: !calm && rand::random_ratio(1, 8) };
         let mut request = Request::new(entry.clone());
         request.metadata_mut().insert(CALL, id.parse().expect("an id is ASCII"));
         let limit = match habit {
@@ -206,7 +231,8 @@ pub async fn call(name: String, habit: Habit, board: Arc<Board>, orders: Rc<RefC
         orders.borrow_mut().under_way -= 1;
         let outcome = answer.map(|listed| answered(module, entry, listed.get_ref(), &earlier));
         book::ended(&id, clients::end_of(&outcome));
-        let is_outage = status::call_ended(Target { node, module, key: Some(key) }, limit, outcome.as_ref().err());
+        let error = outcome.as_ref().err().filter(|status| status.code() != PLANNED);
+        let is_outage = status::call_ended(Target { node, module, key: Some(key) }, limit, error);
         failing = (habit == Habit::Insists && is_outage).then_some((node, module, key));
         if let (Err(status), true) = (outcome, calm) {
             book::violation("I11", format!("{id} of `{module}` at {node} failed although no fault is left: {status}"));
@@ -242,8 +268,11 @@ fn check_twins() {
     for key in 0..KEYS {
         let original = list(key);
         let twin = list(key + KEYS);
-        let is_parked = simulation::first_entry(VAULT, &Key::new(&key)) == Some(simulation::FirstEntry::Parked);
-        if twin != original && !(is_parked && original.starts_with(&twin)) {
+        check_committed(&original);
+        check_committed(&twin);
+        let is_dead_letter =
+            simulation::first_entry(VAULT, &Key::new(&key)) == Some(simulation::FirstEntry::DeadLetter);
+        if twin != original && !(is_dead_letter && original.starts_with(&twin)) {
             let same = original.iter().zip(&twin).take_while(|(one, other)| one == other).count();
             let entries = [&original, &twin].map(|list| list.get(same));
             book::violation("INV-13", format!("key {key} and its twin differ after {same} entries: {entries:?}"));
@@ -251,19 +280,19 @@ fn check_twins() {
     }
 }
 
-/// Checks the twins, and that each reminder has fired, or is parked since it was under way at two crashes.
+/// Checks the twins, and that each reminder has fired, or is a dead letter since it was under way at two crashes.
 pub fn last_check() {
     check_twins();
     NOTES.with_borrow(|notes| {
         for KeyedEntry { key, id, .. } in &notes.promised {
             let (state, reminders) = simulation::stored_entity(VAULT, &Key::new(key)).unwrap_or_default();
-            let is_parked = || {
+            let is_dead_letter = || {
                 let reminders = String::from_utf8_lossy(&reminders);
                 // The reason follows the request, before the next reminder's method.
                 let own = reminders.split_once(id).and_then(|(_, rest)| rest.split(SERVICES[1]).next());
                 own.is_some_and(|own| own.contains("two crashes"))
             };
-            if !serde_json::from_slice::<List>(&state).unwrap_or_default().contains(id) && !is_parked() {
+            if !serde_json::from_slice::<List>(&state).unwrap_or_default().contains(id) && !is_dead_letter() {
                 book::violation("a reminder fires", format!("key {key} lacks {id}"));
             }
         }

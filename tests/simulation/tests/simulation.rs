@@ -86,6 +86,7 @@ fn simulation_detects_each_broken_rule() {
         ("early-eviction", SEEDS, ["INV-8", "I3"]),
         ("blind-repeat --with mute", SEEDS, ["INV-2, I4"; 2]),
         ("torn-entity", SEEDS, ["INV-8, torn"; 2]),
+        ("committed-error", FEW, ["INV-15"; 2]),
         ("two-clusters", SEEDS, ["INV-12", "I11"]),
         ("doubled-event", SEEDS, ["INV-13"; 2]),
         ("overtaken-event", SEEDS, ["INV-13"; 2]),

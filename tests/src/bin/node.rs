@@ -6,16 +6,17 @@
 //! - `resources`: resources, a command, and modules without a service;
 //! - `wallets`: the example;
 //! - `post`: a publisher of events, and two subscribers;
+//! - `job`: a module on every node, with a job that keeps logging and never ends;
 //! - `counter`: a durable number for each key, in four shards;
 //! - `whole`, `precopied`, `checkpointed`, or the address of a database: module `store` with that kind of state.
 //!   With `TEST_SHARDED`, a `whole` store is registered as sharded.
 
 use std::{process::ExitCode, sync::Arc, time::Duration};
 
-use outpost::{App, Shards, StateClass};
+use outpost::{App, BoxError, Context, Cron, Module, Shards, StateClass};
 use outpost_tests::{
     Obedient, app, database, fleet,
-    keyed::{Tune, counter},
+    keyed::counter,
     store::{PreCopied, Whole, durable, shards, store},
 };
 
@@ -32,7 +33,8 @@ fn main() -> ExitCode {
         "resources" => return outpost_tests::resources::app().main(),
         "post" => return outpost_tests::post::app(&Arc::default()).main(),
         "wallets" => return wallets::app().main(),
-        "counter" => counter(&Arc::default(), Tune::Plain(|it| it)).durable().sharded(Shards::new(4)),
+        "job" => Module::worker("office", office).on_every_node(),
+        "counter" => counter(&Arc::default(), |it| it).durable().sharded(Shards::new(4)),
         "whole" if std::env::var_os("TEST_SHARDED").is_some() => store::<Whole>(&process).sharded(shards(8)),
         "whole" => store::<Whole>(&process),
         "precopied" => store::<PreCopied>(&process),
@@ -46,4 +48,16 @@ fn main() -> ExitCode {
         },
     };
     App::new("store", "1.0.0").add(module).main()
+}
+
+async fn office(ctx: Context) -> Result<(), BoxError> {
+    ctx.cron("report", Cron::new("0 0 29 2 *", "UTC")?, tick);
+    Ok(())
+}
+
+async fn tick() -> Result<(), BoxError> {
+    loop {
+        eprintln!("the job ticks");
+        tokio::time::sleep(Duration::from_millis(20)).await;
+    }
 }

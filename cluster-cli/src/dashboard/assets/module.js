@@ -48,13 +48,14 @@ function supervision(all) {
   return table(columns, all.map(([node, module]) => ({ node, ...module })));
 }
 
-function backlogs(all) {
+function deliveries(all) {
   const rows = all.flatMap(([node, module]) => module.backlogs.map((it) => ({ node, ...it })));
   const columns = [
-    ["Method", (it) => it.method.slice(1)],
+    ["Kind", (it) => it.kind],
+    ["Target", (it) => (it.kind === "call" ? link(it.target) : it.target || "–")],
     ["Node", (it) => it.node],
     ["Waiting", (it) => rate(it.waiting), "number"],
-    ["Parked", (it) => (it.parked > 0 ? state("failed", it.parked) : 0), "number"],
+    ["Dead letters", (it) => (it.dead_letters > 0 ? state("failed", it.dead_letters) : 0), "number"],
     ["Lag", (it) => seconds(it.lag_ms == null ? null : it.lag_ms / 1000), "number"],
     ["Last error", (it) => it.error, "bad"],
   ];
@@ -74,7 +75,7 @@ export function modulePage(data, matches) {
     Object.entries({
       "Calls that it serves": callTable("From", "from", calls("to")),
       "Calls that it makes": callTable("To", "to", calls("from")),
-      "Events and one-way calls that it sends": backlogs(data.supervised ?? []),
+      Deliveries: deliveries(data.supervised ?? []),
       "Why it is where it is": placement(data, matches),
       Supervision: supervision(data.supervised ?? []),
       Events: events(data.events),

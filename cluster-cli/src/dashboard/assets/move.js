@@ -11,7 +11,7 @@ function content({ module, node, plan, phases, since, end, error }, confirm) {
   const own = phases?.filter((event) => event.index >= since && event.module.split("/")[0] === module).slice(-12);
   return [
     h("h2", {}, `Move ${module} to ${node}`),
-    h("div", {}, plan && [h("p", {}, `From ${plan.from.join(", ")}. ${plan.refusal ? "" : plan.state}`), h("p", { class: "lines" }, `Price: ${plan.price}`)]),
+    h("div", {}, plan && h("p", {}, `From ${plan.from.join(", ")}. ${plan.refusal ? "" : plan.state}`)),
     h("ol", { "aria-live": "polite" }, own?.map((event) => h("li", {}, h("code", {}, event.kind), ` ${event.text}`))),
     h("p", { role: "status", class: error ? "bad lines" : "good" }, error ?? end),
     quiet(phases && !end && !error && "The move goes on if you close this."),

@@ -60,12 +60,33 @@ groups:
           summary: "module {{ $labels.module }} does not start on {{ $labels.instance }}"
           description: Its factory fails again and again. The node's log has the error, and so has `outpost status`.
       - alert: OutpostModuleImpaired
-        expr: max by (job, namespace, module, kind) (outpost_module_problems) > 0
+        expr: max by (job, namespace, module, kind) (outpost_module_problems{kind!~"dead-letters|backlog"}) > 0
         for: 2m
         labels: {severity: critical}
         annotations:
           summary: "module {{ $labels.module }} has a problem: {{ $labels.kind }}"
-          description: Its state is not saved or can't be used, or its events are late or parked. `outpost status` has the error.
+          description: Its state is not saved or can't be used. `outpost status` has the error.
+      - alert: OutpostDeadLetters
+        expr: max by (job, namespace, module, kind, target) (outpost_deliveries_dead_letters) > 0
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "module {{ $labels.module }} has dead letters of kind {{ $labels.kind }}"
+          description: They wait for an operator. `outpost deliveries MODULE --dead` has the errors.
+      - alert: OutpostDeliveriesLate
+        expr: max by (job, namespace, module, kind, target) (outpost_deliveries_lag_seconds{kind!="job"}) > 60
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "module {{ $labels.module }} has late deliveries of kind {{ $labels.kind }}"
+          description: The receiver fails, is missing or is too slow. `outpost deliveries` has the last error.
+      - alert: OutpostJobFailing
+        expr: max by (job, namespace, module, target) (outpost_deliveries_lag_seconds{kind="job"}) > 60
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "job {{ $labels.target }} of module {{ $labels.module }} is failing"
+          description: This lasts until a run succeeds. `outpost deliveries MODULE` has the last error.
       - alert: OutpostModuleErrors
         expr: >-
           sum by (job, namespace, module) (

@@ -19,7 +19,7 @@ from grpc_health.v1 import health_pb2, health_pb2_grpc
 from grpc_tools import protoc
 
 PROTO_ROOT = Path(__file__).resolve().parents[2] / "proto"
-# Outside this repository, `outpost options-proto` prints the file that cart.proto imports from here.
+# Outside this repository, `outpost new --options-proto` prints the file that cart.proto imports from here.
 OPTIONS_ROOT = PROTO_ROOT.parents[2] / "proto/proto"
 GOOD_CARD = "4111 1111 1111 1111"
 DECLINED_CARD = "4000 0000 0000 0002"

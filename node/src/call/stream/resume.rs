@@ -14,7 +14,7 @@ use crate::{
         slot::Slot,
     },
     context::{CallContext, deadline, direct_answer::BoxStream},
-    link::backoff,
+    link::RETRY,
 };
 
 /// The most tries in a row that bring no message.
@@ -128,7 +128,7 @@ where
     fn after(&mut self, status: &Status) -> Result<Option<tokio::time::Sleep>, Status> {
         self.lost_hosts.note(status.metadata().as_ref(), &self.slot, self.path)?;
         self.failures += 1;
-        let pause = backoff::pause(self.failures);
+        let pause = RETRY.jittered(self.failures);
         let in_time = self.deadline.is_none_or(|deadline| Instant::now() + pause < deadline);
         let again = in_time && self.failures < MAX_TRIES && retry::ended_on_the_way(status);
         Ok(again.then(|| sleep(pause)))

@@ -24,7 +24,7 @@ use super::{
     peers::answer_within,
     shared::SharedState,
 };
-use crate::BoxError;
+use crate::{BoxError, machine::Backoff};
 
 /// The most changes that are applied to one copy of the state.
 const AT_ONCE: usize = 64;
@@ -34,8 +34,8 @@ pub(crate) async fn run(shared: Arc<SharedState>) {
     let mut leadership = shared.leadership.subscribe();
     let mut cluster = shared.cluster.subscribe();
     let mut decided = shared.decided.subscribe();
-    let first = shared.timing.heartbeat / 2;
-    let mut pause = first;
+    let backoff = Backoff::new(shared.timing.heartbeat / 3, shared.timing.ask * 3 / 2);
+    let mut failures = 1_u32;
     let mut behind = false;
     loop {
         // `shared` keeps both channels open.
@@ -45,19 +45,18 @@ pub(crate) async fn run(shared: Arc<SharedState>) {
             let watching = watch(&shared, node.as_ref(), address);
             let mut own = leadership.clone();
             tokio::select! {
-                progress = watching => if progress { pause = first },
+                progress = watching => if progress { failures = 1 },
                 _ = own.wait_for(|leadership| leadership.own) => {
                     info!("this node is a member of the placement log now");
                     continue;
                 }
             }
         }
-        // The pauses differ, since all watchers of a voter lose it at the same time.
         behind = tokio::select! {
-            () = sleep(pause.mul_f64(rand::random_range(0.5..1.0))) => false,
+            () = sleep(backoff.jittered(failures)) => false,
             () = falls_behind(&shared, &mut decided) => true,
         };
-        pause = if behind { first } else { (pause * 2).min(shared.timing.ask * 2) };
+        failures = if behind { 1 } else { failures.saturating_add(1) };
     }
 }
 

@@ -8,7 +8,7 @@ use tonic::Code;
 use tonic_health::pb::{HealthCheckRequest, health_check_response::ServingStatus, health_client::HealthClient};
 
 use super::{Server, Watcher, connection::Dialer, interface, subchannel::Subchannel};
-use crate::link::backoff;
+use crate::link::RETRY;
 
 const INTERVAL: Duration = Duration::from_secs(1);
 const CHECK_LIMIT: Duration = Duration::from_secs(2);
@@ -22,7 +22,7 @@ impl Watcher {
             self.set(server, Server { problem: Some(problem), ..Server::default() });
             // A server may end a good connection by its age. Calls wait for the next one.
             if failures > 0 {
-                sleep(backoff::pause(failures)).await;
+                sleep(RETRY.jittered(failures)).await;
             }
             failures = failures.saturating_add(1);
         }

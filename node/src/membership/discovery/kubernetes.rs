@@ -30,7 +30,12 @@ use tokio_rustls::rustls::crypto::aws_lc_rs;
 use tracing::{Dispatch, instrument::WithSubscriber as _};
 
 use super::{Findings, REFRESH_INTERVAL, RETRY_INTERVAL};
-use crate::config::{Service, seed::Port};
+use crate::{
+    config::{Service, seed::Port},
+    machine::Backoff,
+};
+
+const BACKOFF: Backoff = Backoff::new(RETRY_INTERVAL, REFRESH_INTERVAL);
 
 /// The time that the API server has to accept a connection. It is shorter than [`REFRESH_INTERVAL`], so a failure is
 /// reported within that interval.
@@ -54,7 +59,7 @@ pub(super) async fn watch(service: Service, own: &[SocketAddr], tell: impl Fn(Fi
     let mut events = pin!(watcher(api, wanted));
     let mut slices = Slices::default();
     let mut trouble = None;
-    let mut pause = RETRY_INTERVAL;
+    let mut failures = 0_u32;
     // kube's own log is off, since it would repeat a refusal at each attempt. The reader of `problems` logs each problem
     // once.
     loop {
@@ -65,7 +70,7 @@ pub(super) async fn watch(service: Service, own: &[SocketAddr], tell: impl Fn(Fi
             // silence means that the watch works.
             Err(_quiet) => {
                 if trouble.take().is_some() {
-                    pause = RETRY_INTERVAL;
+                    failures = 0;
                     tell(slices.found(&service, own));
                 }
                 continue;
@@ -74,11 +79,11 @@ pub(super) async fn watch(service: Service, own: &[SocketAddr], tell: impl Fn(Fi
         let failed = event.is_err();
         match event {
             Ok(event) => {
-                // `Init` only begins a list, which may still fail. If it reset the pause, as it resets kube's own backoff,
-                // the pause would never grow.
+                // `Init` only begins a list, which may still fail. If it reset our backoff, as it resets kube's own,
+                // the delay would never grow.
                 if !matches!(event, Event::Init) {
                     trouble = None;
-                    pause = RETRY_INTERVAL;
+                    failures = 0;
                 }
                 slices.apply(event);
             }
@@ -94,9 +99,8 @@ pub(super) async fn watch(service: Service, own: &[SocketAddr], tell: impl Fn(Fi
         found.problems.extend(trouble.clone());
         tell(found);
         if failed {
-            // The pause is random, since all nodes have lost the same server at the same time.
-            sleep(pause.mul_f64(rand::random_range(0.5..1.0))).await;
-            pause = (pause * 2).min(REFRESH_INTERVAL);
+            failures = failures.saturating_add(1);
+            sleep(BACKOFF.jittered(failures)).await;
         }
     }
 }

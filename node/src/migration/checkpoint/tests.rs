@@ -10,7 +10,8 @@ use parking_lot::Mutex;
 use super::*;
 use crate::{
     host::dedupe::book::Bounds,
-    module::{Ownership, SerdeState, Snapshot, SnapshotReader, SnapshotWriter, StartError, StateMaker},
+    module::{Ownership, StartError, StateMaker},
+    state::snapshot::{SerdeState, Snapshot, SnapshotReader, SnapshotWriter},
     supervision::Supervisor,
 };
 

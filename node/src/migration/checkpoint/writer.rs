@@ -19,7 +19,8 @@ use crate::{
     BoxError,
     host::dedupe::Dedupe,
     machine::disk,
-    module::{ErasedState, Ownership, SnapshotReader, SnapshotWriter, StateMaker},
+    module::{Ownership, StateMaker},
+    state::snapshot::{ErasedState, SnapshotReader, SnapshotWriter},
     supervision::{Problem, Supervisor},
 };
 

@@ -24,6 +24,7 @@ use tokio_util::sync::CancellationToken;
 use super::{CUT_OFF, ClosedGate, Driver, Opening};
 use crate::{
     context::call_path::CallPath,
+    host::deliveries::DeliverySources,
     host::gate::Cut,
     machine::probes::{self, Rule},
     migration::transfer::{Offer, ReceiveError, StateReceiver},
@@ -143,7 +144,9 @@ impl Driver {
             }
             instance.running.gate.open(epoch, term.unwrap_or_default());
             if let Some(runnable) = self.modules.get(module) {
-                runnable.shard.usage().served_by(Some(&instance.running.gate), instance.running.census().cloned());
+                let running = &instance.running;
+                let deliveries = running.ownership.deliveries().clone();
+                runnable.shard.usage().served_by(Some(&running.gate), running.census().cloned(), deliveries);
                 runnable.supervisor.instance_serves(module);
             }
             if let Some(state) = &instance.running.state {
@@ -269,7 +272,7 @@ impl Driver {
         instance.running.gate.give_up();
         if let Some(runnable) = self.modules.get(&module) {
             runnable.supervisor.module_left(&module);
-            runnable.shard.usage().served_by(None, None);
+            runnable.shard.usage().served_by(None, None, DeliverySources::default());
         }
         self.retiring.spawn(instance.end(self.deps.drain_timeout, self.deps.stream_grace).boxed());
     }

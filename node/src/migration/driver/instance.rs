@@ -26,7 +26,8 @@ use crate::{
         local::Local,
     },
     migration::checkpoint::Writer,
-    module::{ACTIVATION, BuiltService, ErasedState, Ownership, Tasks},
+    module::{ACTIVATION, BuiltService, Ownership, Tasks},
+    state::snapshot::ErasedState,
     supervision::Supervisor,
 };
 
@@ -159,19 +160,6 @@ impl FactoryRun {
     /// Returns the view into the instance's entities, if it has some.
     pub(super) fn census(&self) -> Option<&Arc<dyn Census>> {
         self.state.as_ref()?.census.as_ref()
-    }
-
-    /// Saves the entities to their store, since no node takes them. The module's tasks still run: a store may need one.
-    ///
-    /// # Errors
-    /// Some entities are not saved within `limit`.
-    pub(super) async fn save_entities(&self, limit: Duration) -> Result<(), BoxError> {
-        let Some(save) = self.ownership.last_save() else { return Ok(()) };
-        self.tasks.drain();
-        // Methods whose callers have gone may still run. The save names those that do not end.
-        let _ = timeout(limit / 2, self.gate.drained()).await;
-        let saved = timeout(limit, self.tasks.execute("the last save", CallContext::default(), save)).await;
-        saved.map_err(|_| format!("the store has not taken all entities within {limit:.0?} (node.stop_timeout)"))?
     }
 
     /// Sets the epoch, and runs the module's hooks on its threads.

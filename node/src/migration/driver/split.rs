@@ -21,8 +21,10 @@ use super::{Driver, FactoryRun, JobResult, Runnable};
 use crate::{
     BoxError,
     call::slot::Slot,
+    host::deliveries::DeliverySources,
     machine::probes::{self, Rule},
-    module::{BuiltService, ErasedState},
+    module::BuiltService,
+    state::snapshot::ErasedState,
 };
 
 /// The instance of a new shard, before the log has the shard.
@@ -41,7 +43,7 @@ impl Driver {
             let Some(parent) = self.modules.remove(name) else { continue };
             self.routes.forget(name);
             self.closed.remove(name);
-            parent.shard.usage().served_by(None, None);
+            parent.shard.usage().served_by(None, None, DeliverySources::default());
             parent.supervisor.module_left(name);
             let slots: Vec<&[Arc<Slot>]> = parent.slots.iter().map(|slot| slot.split(count)).collect();
             for (index, shard) in parent.shard.split(count).iter().enumerate() {

@@ -37,7 +37,7 @@ use crate::{
         log::{self, timing::Timing},
     },
     host::local::Tonic,
-    machine::{ClusterClock, LeaseEnd, Runtimes, Standby, TcpListener, clock, disk, hardware, watchdog},
+    machine::{Backoff, ClusterClock, LeaseEnd, Runtimes, Standby, TcpListener, clock, disk, hardware, watchdog},
     membership::{Identity, Member, Membership, Options, Seeds, identity, own_address},
     migration::{Offers, Source},
     module::StartError,
@@ -334,7 +334,8 @@ impl Applicant<'_> {
     /// log entry.
     async fn register(&self, registration: &Registration, log: &Log, versions: &Versions) -> Result<u64, StartError> {
         let interfaces = &self.declaration.interfaces;
-        let mut pause = Duration::from_millis(50);
+        let backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(2));
+        let mut failures = 0;
         // The state that this node knew when it stopped may be long outdated. So the node refuses nothing before the
         // log has reported its current index.
         let mut current = 0;
@@ -396,8 +397,8 @@ impl Applicant<'_> {
                 Err(ProposeError::NoLeader { .. }) => {}
                 Err(error) => tracing::warn!(%error, "the cluster did not take this node yet"),
             }
-            sleep(pause).await;
-            pause = (pause * 2).min(Duration::from_secs(2));
+            failures += 1;
+            sleep(backoff.delay(failures)).await;
         }
     }
 
@@ -435,7 +436,7 @@ impl Applicant<'_> {
             if found.iter().all(|it| it.allowed_by != *allowed_by) {
                 let problem = format!(
                     "{module}: {count} saved calls of `{sender}` wait for {method}, which this version removes; wait until \
-                     `outpost topics` shows none"
+                     `outpost deliveries` shows none"
                 );
                 found.push(Incompatibility { problem, allowed_by: allowed_by.clone() });
             }

@@ -5,17 +5,18 @@ use std::{collections::BTreeMap, time::Duration};
 use outpost_placement::{Notice, Proposal, State};
 use outpost_proto::{
     admin::v1::{
-        EntitiesRequest, EntitiesResponse, PutEntitiesRequest, PutEntitiesResponse, RemindersRequest, RemindersResponse,
+        DeliveriesRequest, DeliveriesResponse, EntitiesRequest, EntitiesResponse, PutEntitiesRequest,
+        PutEntitiesResponse,
     },
     id::ModuleName,
-    shard::{Key, MAX_KEY},
+    shard::MAX_KEY,
 };
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::{AdminError, Operators, reports, with_reason};
 use crate::{
-    host::census::{Catalog, Selection},
+    host::{census::Catalog, deliveries::Selection},
     security::Operator,
 };
 
@@ -66,34 +67,30 @@ impl Operators {
         self.catalog(&request.module)?.entities(recorded(&state), request).await.map_err(AdminError::Store)
     }
 
-    /// Returns the next reminders of a module. The owners of its shards know all that are parked, but only the store knows
-    /// the others.
-    pub(super) async fn next_reminders(
+    /// Lists the deliveries of a module: those that the owners of its shards know, and those that only the store knows.
+    pub(super) async fn list_deliveries(
         &self,
         asker: &Operator,
-        request: &RemindersRequest,
-    ) -> Result<RemindersResponse, AdminError> {
+        request: &DeliveriesRequest,
+    ) -> Result<DeliveriesResponse, AdminError> {
         let state = self.state();
         let (module, declared) = self.module(&state, &request.module)?;
         asker.may_change(&module)?;
-        if !request.outbox && (request.parked || !declared.uses_store) {
-            return Ok(reports::reminders(&self.facts, &self.view, request).await);
+        let mut listed = reports::deliveries(&self.facts, &self.view, request).await;
+        if !declared.uses_store {
+            return Ok(listed);
         }
-        let key = (!request.key.is_empty()).then(|| Key::new(&request.key));
+        let selection = Selection::new(request.filter.as_ref(), request.only_dead_letters);
         let limit = reports::MAX_LISTED.min(request.limit as usize);
-        let catalog = self.catalog(self.stored_module(asker, &state, &request.module)?.as_str())?;
-        let selection = Selection { key, name: None, only_parked: request.parked };
-        let listed = match request.outbox {
-            true => catalog.failed_calls(recorded(&state), &selection, limit).await,
-            false => catalog.reminders(recorded(&state), selection.key.as_ref(), limit).await,
-        };
-        let mut next = reports::next_of(request, [listed.map_err(AdminError::Store)?].into_iter());
+        let stored = self.catalog(module.as_str())?.deliveries(recorded(&state), &selection, limit).await;
+        let mut stored = stored.map_err(AdminError::Store)?;
         let shards = state.shards.of(module.as_str());
-        for reminder in &mut next.reminders {
-            let shard = shards.iter().find(|(_, range)| range.contains(&reminder.key));
-            reminder.shard = shard.map_or(&module, |(shard, _)| shard).to_string();
+        for delivery in &mut stored.deliveries {
+            let shard = shards.iter().find(|(_, range)| range.contains(&delivery.key));
+            delivery.shard = shard.map_or(&module, |(shard, _)| shard).to_string();
         }
-        Ok(next)
+        reports::merge(&mut listed, stored, request);
+        Ok(listed)
     }
 
     pub(super) async fn write_entities(

@@ -58,7 +58,7 @@ pub(crate) enum AdminError {
     Forbidden(#[from] OperatorDenial),
     #[error("{0}")]
     CommandRejected(#[from] Rejection),
-    #[error("module `{0}` has no entities in the store; only a module with `.durable()` and without `OwnStore` has")]
+    #[error("module `{0}` has no entities in the store; only a module with `.durable()` has")]
     NotStored(ModuleName),
     #[error("a key has {0} bytes; it must have 1 to 1024")]
     BadKey(usize),

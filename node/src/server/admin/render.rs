@@ -497,7 +497,6 @@ pub(crate) fn version(known: &SpecVersion) -> proto::PlacementVersion {
 
 pub(crate) fn foreseen(foreseen: Forecast) -> proto::PlannedChange {
     proto::PlannedChange {
-        count: 1,
         module: foreseen.module.to_string(),
         from: foreseen.from,
         to: foreseen.to,

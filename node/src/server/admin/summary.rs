@@ -61,11 +61,7 @@ pub(super) fn module(module: ClusterModule, shards: Vec<ClusterModule>) -> Clust
 pub(super) fn changes(changes: &[PlannedChange]) -> Vec<PlannedChange> {
     let ways = group(changes.iter().map(|change| (&*change.module, (&change.from, &change.to))));
     ways.filter_map(|(module, names, _)| {
-        Some(PlannedChange {
-            module,
-            count: names.len() as u32,
-            ..changes.iter().find(|it| it.module == names[0])?.clone()
-        })
+        Some(PlannedChange { module, ..changes.iter().find(|it| it.module == names[0])?.clone() })
     })
     .collect()
 }

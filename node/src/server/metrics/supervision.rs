@@ -38,23 +38,21 @@ pub(super) fn write(page: &mut Page<'_>, modules: &[SupervisedModule]) -> fmt::R
     };
     let about = Description("module_problems", "Shards of a module that have a problem now, by its kind.");
     page.gauge(about, problems().map(|(labels, problem)| (labels, problem.shards)))?;
-    let about = Description("module_parked_reminders", "Reminders that wait for an operator.");
-    page.gauge(about, modules.iter().map(|module| ([("module", &*module.name)], module.parked_reminders)))?;
-    let backlogs = || {
-        modules.iter().flat_map(|module| {
-            module
-                .backlogs
-                .iter()
-                .map(|it| ([("module", &*module.name), ("method", it.method.trim_start_matches('/'))], it))
-        })
-    };
-    let about = Description("outbox_waiting_calls", "One-way calls and events that are not delivered.");
-    page.gauge(about, backlogs().map(|(labels, backlog)| (labels, backlog.waiting)))?;
-    let about = Description("outbox_parked_calls", "One-way calls and events that wait for an operator.");
-    page.gauge(about, backlogs().map(|(labels, backlog)| (labels, backlog.parked)))?;
-    let about = Description("outbox_lag", "The age of the oldest one-way call or event that waits for no operator.");
-    let seconds = |lag_ms: Option<u64>| lag_ms.unwrap_or_default() as f64 / 1000.0;
-    page.gauge_in(Unit::Seconds, about, backlogs().map(|(labels, backlog)| (labels, seconds(backlog.lag_ms))))?;
+    let mut backlogs = Vec::new();
+    for module in modules {
+        for it in &module.backlogs {
+            backlogs.push(([("module", &*module.name), ("kind", &*it.kind), ("target", &*it.target)], it));
+        }
+    }
+    let about =
+        Description("deliveries_waiting", "Events, one-way calls, reminders and jobs that are due and not delivered.");
+    page.gauge(about, backlogs.iter().map(|(labels, backlog)| (*labels, backlog.waiting)))?;
+    let about = Description("deliveries_dead_letters", "Deliveries that wait for an operator.");
+    page.gauge(about, backlogs.iter().map(|(labels, backlog)| (*labels, backlog.dead_letters)))?;
+    let about =
+        Description("deliveries_lag", "How long the oldest delivery has been due or failing, without dead letters.");
+    let lags = backlogs.iter().map(|(labels, backlog)| (*labels, backlog.lag_ms.unwrap_or_default() as f64 / 1000.0));
+    page.gauge_in(Unit::Seconds, about, lags)?;
     let about = Description("module_problem_failures", "Failures that have begun or prolonged a problem.");
     page.counter(about, problems().map(|(labels, problem)| (labels, problem.failures)))?;
 

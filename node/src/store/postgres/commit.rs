@@ -1,4 +1,4 @@
-//! Sends a batch to the function `outpost_commit`, as one array for each column.
+//! Sends a batch to the function `outpost_commit_2`, as one array for each column.
 
 use std::{borrow::Cow, sync::LazyLock};
 
@@ -14,11 +14,11 @@ use crate::store::{
 };
 
 /// The number of the function's parameters.
-const PARAMETERS: usize = 39;
+const PARAMETERS: usize = 41;
 
 static COMMIT: LazyLock<String> = LazyLock::new(|| {
     let parameters: Vec<String> = (1..=PARAMETERS).map(|number| format!("${number}")).collect();
-    format!("SELECT * FROM outpost_commit({})", parameters.join(", "))
+    format!("SELECT * FROM outpost_commit_2({})", parameters.join(", "))
 });
 
 /// The values of the parameters, in their order.
@@ -37,8 +37,8 @@ impl<'a> Arguments<'a> {
     fn ids<R>(&mut self, rows: &[R], id: impl Fn(&R) -> &'a EntryId) {
         self.column(Type::TEXT_ARRAY, rows, |row| &id(row).module);
         self.column(Type::INT8_ARRAY, rows, |row| i64::from(id(row).hash()));
-        self.column(Type::TEXT_ARRAY, rows, |row| &id(row).method);
-        self.column(Type::BYTEA_ARRAY, rows, |row| &id(row).key);
+        self.column(Type::TEXT_ARRAY, rows, |row| &id(row).receiver);
+        self.column(Type::BYTEA_ARRAY, rows, |row| &id(row).stream);
         self.column(Type::INT8_ARRAY, rows, |row| id(row).number);
         self.column(Type::INT8_ARRAY, rows, |row| id(row).nonce);
     }
@@ -110,6 +110,8 @@ fn add_sent<'a>(arguments: &mut Arguments<'a>, batch: &'a Batch) {
     arguments.column(Type::INT8_ARRAY, &sent, |(_, entry)| entry.at_ms);
     arguments.column(Type::BYTEA_ARRAY, &sent, |(_, entry)| &entry.request[..]);
     arguments.column(Type::TEXT_ARRAY, &sent, |(_, entry)| &entry.trace);
+    arguments.column(Type::TEXT_ARRAY, &sent, |(_, entry)| &entry.id.method);
+    arguments.column(Type::BYTEA_ARRAY, &sent, |(_, entry)| &entry.key);
 }
 
 fn add_edits<'a>(arguments: &mut Arguments<'a>, batch: &'a Batch) {

@@ -5,7 +5,7 @@ mod processes;
 
 use std::sync::Mutex;
 
-use outpost_proto::admin::v1::{Backlog, TreeRequest, UnparkRequest};
+use outpost_proto::admin::v1::{Backlog, TreeRequest};
 use outpost_tests::post::{
     self, Arrival, Desk,
     v1::{Batch, JournalHandle, Note, SinkHandle, SourceHandle, sink_client::SinkClient},
@@ -25,7 +25,7 @@ const JOURNAL: &str = "/post.v1.Journal/OnNote";
 on_both_engines!(
     #[ignore = "slow"]
     events_arrive_once_and_in_order_through_moves_a_split_and_a_crash,
-    failing_event_is_parked_with_the_later_ones_of_its_key_only,
+    dead_letter_blocks_only_the_later_events_of_its_key,
     stuck_subscriber_delays_nobody_and_its_backlog_has_a_bound,
     repeated_delivery_changes_no_durable_entity,
     #[ignore = "slow"]
@@ -68,26 +68,20 @@ impl Post {
         arrivals.iter().filter(|it| it.is_taken && it.note.key == key).map(|it| it.note.number).collect()
     }
 
-    async fn backlog(&self, method: &str) -> Backlog {
+    async fn backlog(&self, receiver: &str) -> Backlog {
         let tree = self.cluster.any_admin().tree(TreeRequest::default()).await.unwrap().into_inner();
         let modules = tree.nodes.into_iter().flat_map(|node| node.modules);
-        let parts = modules.flat_map(|module| module.backlogs).filter(|it| it.method == method);
+        let parts = modules.flat_map(|module| module.backlogs).filter(|it| it.kind == "call" && it.target == receiver);
         Backlog::merged(parts.collect()).pop().unwrap_or_default()
     }
 
-    async fn unpark(&self, request: UnparkRequest) -> u64 {
-        let request = UnparkRequest { module: "source".to_owned(), ..request };
-        let answer = self.cluster.any_admin().unpark(request).await.unwrap().into_inner();
-        assert_eq!(answer.problems, [""; 0]);
-        answer.count
+    async fn change(&self, action: Action, key: &str, name: &str) -> u64 {
+        let filter = DeliveryFilter { key: key.to_owned(), name: name.to_owned(), ..DeliveryFilter::default() };
+        change_deliveries(&self.cluster, "source", action, filter).await
     }
 
     async fn shown(&self, part: &str) {
-        let look = |view: &_| {
-            let troubles = module(view, "source")?.troubles.join("\n");
-            if troubles.contains(part) { Ok(()) } else { Err(troubles) }
-        };
-        self.cluster.wait_until(part, look).await;
+        shown_for(&self.cluster, "source", part).await;
     }
 }
 
@@ -144,8 +138,8 @@ async fn events_arrive_once_and_in_order_through_moves_a_split_and_a_crash(engin
     assert_eq!(engine.sql("SELECT count(*) FROM outpost_outbox").await, ["0"]);
 }
 
-async fn failing_event_is_parked_with_the_later_ones_of_its_key_only(engine: Engine) {
-    let mut post = Post::start(engine.nodes(1).set("outbox.attempts", "3")).await;
+async fn dead_letter_blocks_only_the_later_events_of_its_key(engine: Engine) {
+    let mut post = Post::start(engine.nodes(1).set("delivery.attempts", "3")).await;
     post.desk.refused().extend([("ada".to_owned(), 2), ("eve".to_owned(), 1)]);
     for key in ["ada", "eve", "bob"] {
         post.publish(key, 3).await;
@@ -158,20 +152,18 @@ async fn failing_event_is_parked_with_the_later_ones_of_its_key_only(engine: Eng
 
     post.cluster.kill("n1");
     post.cluster.restart("n1").await;
-    post.shown("are parked; see `outpost topics source --failed`").await;
+    post.shown("see `outpost deliveries source --dead`").await;
     post.cluster.idle().await;
-    let Backlog { waiting, parked, .. } = post.backlog(JOURNAL).await;
-    assert_eq!([waiting, parked], [5, 2]);
+    let Backlog { waiting, dead_letters, .. } = post.backlog("journal").await;
+    assert_eq!([waiting, dead_letters], [5, 2]);
     let metrics = scrape(post.cluster.node("n1")).await;
-    assert_eq!(metrics.get("outpost_outbox_parked_calls", &[("method", &JOURNAL[1..])]), Some(2.0));
-    let request = RemindersRequest { module: "source".to_owned(), limit: 9, outbox: true, ..Default::default() };
-    let failed = post.cluster.any_admin().reminders(request).await.unwrap().into_inner();
-    assert_eq!((failed.total, &*failed.reminders[0].error), (4, "InvalidArgument: the note is smudged"));
+    assert_eq!(metrics.get("outpost_deliveries_dead_letters", &[("kind", "call"), ("target", "journal")]), Some(2.0));
+    let failed = listed(&post.cluster, "source", |_| true).await;
+    assert_eq!((failed.total, &*failed.deliveries[0].error), (4, "InvalidArgument: the note is smudged"));
 
     post.desk.refused().clear();
-    let skip = UnparkRequest { key: "eve".to_owned(), name: JOURNAL.to_owned(), cancel: true, ..Default::default() };
-    assert_eq!(post.unpark(skip).await, 1);
-    assert_eq!(post.unpark(UnparkRequest::default()).await, 3);
+    assert_eq!(post.change(Action::Discard, "eve", JOURNAL).await, 1);
+    assert_eq!(post.change(Action::Retry, "", "").await, 3);
     post.cluster.idle().await;
     assert_eq!([post.journal("ada"), post.journal("eve")], [vec![1, 2, 3], vec![2, 3]]);
     assert_eq!([post.sunk("ada").await, post.sunk("eve").await], [3, 3]);
@@ -179,18 +171,17 @@ async fn failing_event_is_parked_with_the_later_ones_of_its_key_only(engine: Eng
 }
 
 async fn stuck_subscriber_delays_nobody_and_its_backlog_has_a_bound(engine: Engine) {
-    let post = Post::start(engine.nodes(1).set("outbox.max_backlog", "200")).await;
+    let post = Post::start(engine.nodes(1).set("delivery.max_backlog", "200")).await;
     post.desk.latch.shut(true);
     // The backlog takes several pages, by its number and by its bytes.
     for round in 1..=4 {
         post.sources.publish(Batch { padding: 3000, ..notes("ada", 50) }).await.unwrap();
-        let has_all = async || {
-            (post.backlog("/post.v1.Sink/OnNote").await.delivered == round * 50).then_some(()).ok_or_else(String::new)
-        };
+        let has_all =
+            async || (post.backlog("sink").await.delivered == round * 50).then_some(()).ok_or_else(String::new);
         until("the other subscriber", has_all).await;
     }
-    refused(post.sources.publish(notes("ada", 1)).await, Code::ResourceExhausted, "`outbox.max_backlog`");
-    post.shown("calls of /post.v1.Journal/OnNote pile up").await;
+    refused(post.sources.publish(notes("ada", 1)).await, Code::ResourceExhausted, "`delivery.max_backlog`");
+    post.shown("events and calls for `journal` are late").await;
     post.desk.latch.shut(false);
     post.cluster.idle().await;
     assert_eq!(post.journal("ada"), Vec::from_iter(1..=200));
@@ -198,9 +189,8 @@ async fn stuck_subscriber_delays_nobody_and_its_backlog_has_a_bound(engine: Engi
 
     post.desk.latch.shut(true);
     post.publish("ada", 100).await;
-    let discard = UnparkRequest { name: JOURNAL.to_owned(), discard: true, ..Default::default() };
-    assert_eq!(post.unpark(discard).await, 100);
-    assert_eq!(post.backlog(JOURNAL).await.waiting, 0);
+    assert_eq!(post.change(Action::DiscardPending, "", JOURNAL).await, 100);
+    assert_eq!(post.backlog("journal").await.waiting, 0);
 }
 
 /// Adds an interceptor that keeps the metadata of the last one-way call.
@@ -239,16 +229,6 @@ async fn repeated_delivery_changes_no_durable_entity(engine: Engine) {
     // Another cluster is a client, and its entries are in another store.
     SinkClient::new(post.cluster.client("n1")).take(again()).await.unwrap();
     assert_eq!(post.sunk("ada").await, -1, "an answered change was left out");
-}
-
-#[tokio::test]
-async fn repeated_delivery_changes_no_entity_in_a_store_of_its_own() {
-    let tap = Arc::default();
-    let shared = Arc::clone(&tap);
-    let rig = Arc::default();
-    let app = move |_: &_| with_tap(app(post::source()).add(post::sink_with_own_store(&rig)), &shared);
-    let post = Post::of(nodes(1), app).await;
-    drop(repeat_first_call(&post, &tap).await);
 }
 
 async fn transfers_in_all_directions_keep_the_sum(engine: Engine) {
@@ -292,7 +272,7 @@ async fn event_is_saved_with_its_change_or_not_at_all() {
 
 #[tokio::test]
 async fn subscriber_that_is_down_costs_no_attempt() {
-    let setup = nodes(2).set("outbox.attempts", "1").set("cluster.call_wait", "50ms");
+    let setup = nodes(2).set("delivery.attempts", "1").set("cluster.call_wait", "50ms");
     let mut post = Post::start(setup).await;
     post.cluster.apply("[module.journal]\npin = { node = \"n2\", reason = \"a test\" }").await;
     post.cluster.kill("n2");
@@ -300,12 +280,12 @@ async fn subscriber_that_is_down_costs_no_attempt() {
     post.cluster.wait_until("no host", is_down).await;
     post.publish("ada", 3).await;
     until("an error", async || {
-        Some(post.backlog(JOURNAL).await).filter(|it| !it.error.is_empty()).ok_or_else(String::new)
+        Some(post.backlog("journal").await).filter(|it| !it.error.is_empty()).ok_or_else(String::new)
     })
     .await;
     post.cluster.restart("n2").await;
     post.cluster.host_of("journal").await;
-    post.cluster.idle().await;
+    post.cluster.advance(Duration::from_secs(600)).await;
     assert_eq!(post.journal("ada"), [1, 2, 3]);
 }
 
@@ -327,7 +307,7 @@ async fn shard_that_is_down_delays_no_call_for_another_shard() {
     }
     let stuck = keys.iter().filter(|key| sink.shard_of(*key).name == "sink/0").count() as u64;
     let others_pass = async || {
-        let Backlog { waiting, error, .. } = post.backlog("/post.v1.Sink/Take").await;
+        let Backlog { waiting, error, .. } = post.backlog("sink").await;
         if waiting == stuck && error.contains("sink/0") {
             Ok(())
         } else {
@@ -343,7 +323,7 @@ async fn store_that_keeps_delivered_entries_causes_no_repeats() {
     let post = Post::of(engine.nodes(1), |desk| app(post::lone_source()).add(post::journal(desk))).await;
     engine.sql("CREATE TRIGGER keep BEFORE DELETE ON outpost_outbox BEGIN SELECT RAISE(ABORT, 'kept'); END").await;
     post.publish("ada", 3).await;
-    let is_shown = async || post.backlog(JOURNAL).await.error.ends_with("kept").then_some(()).ok_or_else(String::new);
+    let is_shown = async || post.backlog("journal").await.error.ends_with("kept").then_some(()).ok_or_else(String::new);
     until("the store's error", is_shown).await;
     engine.sql("DROP TRIGGER keep").await;
     post.cluster.idle().await;
@@ -357,7 +337,9 @@ async fn new_subscriber_gets_later_events_and_the_backlog_of_a_removed_one_waits
     let program = move |desk: &Arc<Desk>| {
         app(post::lone_source()).add(if is_new.load(SeqCst) { post::sink(desk) } else { post::journal(desk) })
     };
-    let mut post = Post::of(nodes(1).set("outbox.attempts", "2"), program).await;
+    // A backlog is late once it has more than half of its limit.
+    let setup = nodes(1).set("delivery.attempts", "1").set("delivery.max_backlog", "4");
+    let mut post = Post::of(setup, program).await;
     post.desk.latch.shut(true);
     post.publish("ada", 3).await;
     post.cluster.kill("n1");
@@ -366,10 +348,11 @@ async fn new_subscriber_gets_later_events_and_the_backlog_of_a_removed_one_waits
     assert!(refusal.contains("3 saved calls of `source` wait for"), "{refusal}");
     post.sources = post.cluster.handle("n1");
     post.publish("bob", 2).await;
-    post.shown("are parked").await;
-    post.cluster.idle().await;
-    assert_eq!([post.sunk("ada").await, post.sunk("bob").await], [0, 2]);
-    assert_eq!(post.backlog(JOURNAL).await.waiting, 3);
+    post.shown("no module serves `post.v1.Journal`").await;
+    until("bob's events", async || (post.sunk("bob").await == 2).then_some(()).ok_or_else(String::new)).await;
+    assert_eq!(post.sunk("ada").await, 0);
+    let Backlog { waiting, dead_letters, .. } = post.backlog("journal").await;
+    assert_eq!([waiting, dead_letters], [3, 0]);
 }
 
 #[tokio::test]

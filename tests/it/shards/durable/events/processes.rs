@@ -87,8 +87,8 @@ async fn check(engine: Engine, crashes: usize) {
     let mut retried = 0;
     until("an empty outbox", async || {
         // Kills come so often here that a call may be under way at two of them.
-        let retry = UnparkRequest { module: "source".to_owned(), ..UnparkRequest::default() };
-        retried += fleet.admin(0).unpark(retry).await.map_err(|it| it.to_string())?.get_ref().count;
+        let retry = ChangeDeliveriesRequest { module: "source".to_owned(), ..ChangeDeliveriesRequest::default() };
+        retried += fleet.admin(0).change_deliveries(retry).await.map_err(|it| it.to_string())?.get_ref().count;
         let left = engine.sql("SELECT count(*) FROM outpost_outbox").await.remove(0);
         if left == "0" { Ok(()) } else { Err(left) }
     })
@@ -98,7 +98,7 @@ async fn check(engine: Engine, crashes: usize) {
         assert_eq!(sunk.get_ref().number, *last, "key {key} has lost or doubled a note, or has one out of order");
     }
     let notes: i64 = published.iter().sum();
-    println!("{notes} notes, {} moves, {crashes} crashes, {retried} parked calls", crashes * MOVES_PER_CRASH);
+    println!("{notes} notes, {} moves, {crashes} crashes, {retried} dead letters", crashes * MOVES_PER_CRASH);
 }
 
 async fn check_postgres(crashes: usize) {

@@ -1,0 +1,147 @@
+//! Adds up the backlogs of all nodes.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use outpost_proto::{
+    admin::v1::{Backlog, ClusterModule, DescribeResponse},
+    delivery::DeliveryKind,
+    text::seconds,
+};
+use serde::Serialize;
+use serde_json::json;
+
+use super::require_complete;
+use crate::{
+    admin::Admin,
+    args::{common::DataOutput, shards::ListArgs},
+    error::CliError,
+    output::Output,
+    text::{dash, table},
+};
+
+/// The deliveries of a cluster.
+#[derive(Debug, Default, Serialize)]
+pub(crate) struct Summary {
+    pub(crate) backlogs: Vec<ModuleBacklog>,
+    subscribers: Vec<Subscription>,
+    /// The nodes and modules whose backlogs are unknown.
+    pub(crate) problems: Vec<String>,
+}
+
+#[derive(Debug, Serialize)]
+pub(crate) struct ModuleBacklog {
+    pub(crate) module: String,
+    #[serde(flatten)]
+    pub(crate) backlog: Backlog,
+}
+
+#[derive(Debug, Serialize)]
+struct Subscription {
+    event: String,
+    /// The module that delivers the event.
+    from: String,
+    to: String,
+    method: String,
+}
+
+pub(super) async fn run(args: &ListArgs, out: &mut Output) -> Result<(), CliError> {
+    let summary = Summary::fetch(&Admin::connect(&args.node).await?).await?;
+    match args.output {
+        DataOutput::Json => out.print_json(&json!(summary)).await?,
+        DataOutput::Table => out.print_told(&summary.text()).await?,
+    }
+    require_complete("more deliveries may be waiting", &summary.problems)
+}
+
+impl Summary {
+    pub(crate) async fn fetch(admin: &Admin) -> Result<Self, CliError> {
+        let before = admin.cluster().await?;
+        let mut summary = Self { subscribers: subscriptions(admin.describe().await?), ..Self::default() };
+        let mut parts: BTreeMap<String, Vec<Backlog>> = BTreeMap::new();
+        for node in admin.tree().await?.nodes {
+            if !node.error.is_empty() {
+                summary.problems.push(format!("{}: {}", node.name, node.error));
+            }
+            for module in node.modules {
+                parts.entry(module.name).or_default().extend(module.backlogs);
+            }
+        }
+        // A subscriber has a row even before its first event.
+        for Subscription { from, to, .. } in &summary.subscribers {
+            let idle =
+                Backlog { kind: DeliveryKind::Call.as_str().to_owned(), target: to.clone(), ..Backlog::default() };
+            parts.entry(from.clone()).or_default().push(idle);
+        }
+        for (module, parts) in parts {
+            for backlog in Backlog::merged(parts) {
+                summary.backlogs.push(ModuleBacklog { module: module.clone(), backlog });
+            }
+        }
+        // Only an owner that serves has counted its backlog.
+        let after = admin.cluster().await?;
+        let modules = before.modules.iter().chain(&after.modules);
+        summary.problems.extend(unserved(modules.filter(|module| module.state_class == "durable")));
+        Ok(summary)
+    }
+
+    fn text(&self) -> String {
+        if self.backlogs.is_empty() {
+            return "found no subscriber, one-way call, due reminder or job\n".to_owned();
+        }
+        let heads = ["MODULE", "KIND", "TARGET", "WAITING", "DEAD", "LAG", "ERROR"];
+        let mut text = table(heads, self.backlogs.iter().map(ModuleBacklog::row));
+        if let Some(row) = self.backlogs.iter().find(|row| row.backlog.dead_letters > 0) {
+            text += &format!("there are dead letters; see `outpost deliveries {} --dead`\n", row.module);
+        }
+        if !self.subscribers.is_empty() {
+            text.push('\n');
+            text += &table(["EVENT", "FROM", "TO", "METHOD"], self.subscribers.iter().map(Subscription::row));
+        }
+        text
+    }
+}
+
+impl ModuleBacklog {
+    fn row(&self) -> [String; 7] {
+        let backlog = &self.backlog;
+        [
+            self.module.clone(),
+            backlog.kind.clone(),
+            dash(&backlog.target),
+            backlog.waiting.to_string(),
+            backlog.dead_letters.to_string(),
+            dash(&backlog.lag_ms.map(|lag_ms| seconds(lag_ms as f64 / 1000.0)).unwrap_or_default()),
+            dash(&backlog.error),
+        ]
+    }
+}
+
+impl Subscription {
+    fn row(&self) -> [String; 4] {
+        [self.event.clone(), self.from.clone(), self.to.clone(), self.method.trim_start_matches('/').to_owned()]
+    }
+}
+
+fn subscriptions(program: DescribeResponse) -> Vec<Subscription> {
+    let mut all = Vec::new();
+    for module in program.modules {
+        let from = if module.courier.is_empty() { module.name } else { module.courier };
+        for subscriber in module.subscribers {
+            all.push(Subscription {
+                event: subscriber.event,
+                from: from.clone(),
+                to: subscriber.module,
+                method: subscriber.method,
+            });
+        }
+    }
+    all
+}
+
+/// Describes those of the modules that have shards without a serving owner.
+pub(super) fn unserved<'a>(modules: impl Iterator<Item = &'a ClusterModule>) -> BTreeSet<String> {
+    modules
+        .filter(|module| !matches!(module.state.as_str(), "serving" | "impaired"))
+        .map(|module| format!("module {} is {}", module.name, module.state))
+        .collect()
+}

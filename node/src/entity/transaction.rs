@@ -1,0 +1,170 @@
+//! Changes one entity as a whole, or not at all.
+//!
+//! **Invariant (INV-15):** a method works on a copy of its entity, which also collects what the method sends. Only a commit
+//! replaces the entity. So an error, a panic and a cut all roll back in the same way: the copy is dropped.
+
+use std::{error::Error as _, sync::Arc};
+
+use futures_util::FutureExt as _;
+use tonic::Status;
+
+use super::{
+    live::{LiveEntities, Locked},
+    storage::Storage,
+    table::Cell,
+    value::{Entity, EntityState},
+};
+use crate::{
+    context::{
+        chain::{AfterCommit, Commit},
+        error::CallError,
+    },
+    machine::probes::{self, Rule},
+    store::{
+        batch::{Answer, Change},
+        entry::EntryId,
+    },
+};
+
+/// The source of a status that [`commit_anyway`] has marked.
+#[derive(Debug, thiserror::Error)]
+#[error("the method's changes are committed")]
+struct CommitAnyway;
+
+/// Marks an error so that the changes of the method are committed, although it fails.
+///
+/// Any other error rolls back all that a method of an [`Entity`] has done. The caller gets the status as it is. If an event or
+/// a reminder has made the call, it counts as delivered, and is not retried.
+///
+/// ```
+/// use outpost::Entity;
+/// use tonic::Status;
+///
+/// fn log_in(failed_logins: &mut Entity<u32>, is_right_password: bool) -> Result<(), Status> {
+///     if !is_right_password {
+///         **failed_logins += 1;
+///         return Err(outpost::commit_anyway(Status::unauthenticated("wrong password")));
+///     }
+///     **failed_logins = 0;
+///     Ok(())
+/// }
+/// ```
+#[must_use]
+pub fn commit_anyway(mut status: Status) -> Status {
+    status.set_source(Arc::new(CommitAnyway));
+    status
+}
+
+/// Returns whether a method's result commits. Removes the mark of [`commit_anyway`], so that `?` in a caller does not commit the
+/// caller's changes too.
+#[inline]
+pub(super) fn commits<R>(result: &mut Result<R, Status>) -> bool {
+    let Err(status) = result else { return true };
+    if !status.source().is_some_and(<dyn std::error::Error>::is::<CommitAnyway>) {
+        return probes::is_broken(Rule::ErrorRollsBack);
+    }
+    let details = status.details().to_vec().into();
+    *status = Status::with_details_and_metadata(status.code(), status.message(), details, status.metadata().clone());
+    true
+}
+
+/// The records by which the store recognizes a call that has had its effect. They are committed with the change.
+#[derive(Debug, Default)]
+pub(super) struct Receipts {
+    /// The response of a `DEDUPE` call.
+    pub(super) answer: Option<Answer>,
+    /// The outbox entry that has made the call. The commit deletes it.
+    pub(super) taken: Option<EntryId>,
+}
+
+/// A change of one entity. Dropping it rolls the change back.
+pub(super) struct Transaction<'a, T> {
+    entities: &'a LiveEntities<T>,
+    cell: &'a Cell<T>,
+    committed: Locked<'a, T>,
+    /// The copy that the method changes.
+    pub(super) entity: Entity<T>,
+}
+
+impl<'a, T: EntityState> Transaction<'a, T> {
+    /// Starts a change of an entity that is loaded.
+    #[inline]
+    pub(super) fn begin(entities: &'a LiveEntities<T>, cell: &'a Cell<T>, committed: Locked<'a, T>) -> Self {
+        let entity = committed.as_ref().expect("the entity is loaded").working_copy();
+        Self { entities, cell, committed, entity }
+    }
+
+    /// Starts a change that replaces an entity, even one that can't be loaded.
+    pub(super) fn replace(
+        entities: &'a LiveEntities<T>,
+        cell: &'a Cell<T>,
+        committed: Locked<'a, T>,
+        mut entity: Entity<T>,
+    ) -> Self {
+        entity.is_changed = true;
+        Self { entities, cell, committed, entity }
+    }
+
+    /// Commits the change, and sends its broadcasts.
+    ///
+    /// # Errors
+    /// The state can't be saved, and the change is rolled back. Or the store has failed, and the next load shows whether it has
+    /// the change. The same holds if the future is dropped.
+    #[inline]
+    pub(super) async fn commit(mut self, receipts: Receipts, broadcasts: Vec<AfterCommit>) -> Result<(), CallError> {
+        if self.entity.has_effect() || receipts.taken.is_some() {
+            self.entity.prepare_commit(|| self.entities.context.clock.now().0);
+            if let Some(storage) = &self.entities.storage {
+                return self.save(storage, receipts, broadcasts).boxed().await;
+            }
+            let has_reminders = self.committed.iter().chain([&self.entity]).any(|it| !it.reminders().is_empty());
+            if has_reminders {
+                self.entities.table.schedule.set(&self.cell.key, self.entity.reminders());
+            }
+            self.entities.table.changed(self.cell);
+            *self.committed = Some(self.entity);
+        }
+        // The lock is still held. So whoever reads the change next finds its messages sent.
+        for broadcast in broadcasts {
+            broadcast(Commit::Succeeded);
+        }
+        Ok(())
+    }
+
+    async fn save(self, storage: &Storage, receipts: Receipts, broadcasts: Vec<AfterCommit>) -> Result<(), CallError> {
+        let Self { entities: LiveEntities { table, .. }, cell, mut committed, mut entity } = self;
+        let Receipts { answer, taken } = receipts;
+        let sent = entity.take_sent();
+        let change = Change { answer, taken, ..storage.change(&mut entity, &table.versions)? };
+
+        // Until the store responds, it may have either version, and either version's reminders.
+        *committed = None;
+        let mut broadcasts = InDoubt(broadcasts);
+        table.schedule.add(&cell.key, entity.reminders());
+        table.changed(cell);
+        let is_applied = storage.save(change, sent).await?;
+        if !is_applied {
+            // The event's entry was gone. An earlier delivery may have deleted it, but so may this very change, if the store's
+            // response was lost and the write was retried. So only the next load can tell which version the store has.
+            return Ok(());
+        }
+
+        table.schedule.set(&cell.key, entity.reminders());
+        *committed = Some(entity);
+        for broadcast in broadcasts.0.drain(..) {
+            broadcast(Commit::Succeeded);
+        }
+        Ok(())
+    }
+}
+
+/// The broadcasts of a change that the store may or may not have.
+struct InDoubt(Vec<AfterCommit>);
+
+impl Drop for InDoubt {
+    fn drop(&mut self) {
+        for broadcast in self.0.drain(..) {
+            broadcast(Commit::Unknown);
+        }
+    }
+}

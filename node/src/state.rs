@@ -1,0 +1,7 @@
+//! Encodes the state of modules for moves, checkpoints and the store, so that other versions of the program can read it.
+
+pub(crate) mod format;
+pub(crate) mod json;
+pub(crate) mod schema;
+pub(crate) mod snapshot;
+pub(crate) mod unknown_fields;

@@ -1,0 +1,135 @@
+//! Defines [`Format`]: the two encodings of a state. It takes an encoded value apart one level at a time, so that the parts keep
+//! their exact bytes. Pure.
+
+use std::{borrow::Cow, fmt};
+
+use data_encoding::HEXLOWER;
+use serde::{
+    Deserialize, Deserializer as _, Serialize,
+    de::{DeserializeOwned, IgnoredAny, MapAccess, Visitor},
+};
+use serde_json::{Value, value::RawValue};
+
+use super::json;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Format {
+    /// The form in the node's store, and of a `SerdeState`.
+    Json,
+    /// The form of entities in a snapshot. JSON would write a NaN that it can't read.
+    MessagePack,
+}
+
+/// A field of a struct, an entry of a map, or the variant of an enum.
+#[derive(Debug)]
+pub(crate) struct Member<'a> {
+    /// The encoded key.
+    pub(crate) key: Cow<'a, [u8]>,
+    /// The encoded value.
+    pub(crate) value: Cow<'a, [u8]>,
+}
+
+impl Format {
+    pub(crate) fn encode(self, value: &impl Serialize) -> Result<Vec<u8>, String> {
+        match self {
+            Self::Json => json::encode(value),
+            Self::MessagePack => {
+                let mut encoded = Vec::with_capacity(64);
+                write_message_pack(value, &mut encoded).map_err(|error| error.to_string())?;
+                Ok(encoded)
+            }
+        }
+    }
+
+    /// Reads a value, and ignores the fields that `T` lacks.
+    pub(crate) fn decode<T: DeserializeOwned>(self, encoded: &[u8]) -> Result<T, String> {
+        match self {
+            Self::Json => json::decode(encoded),
+            Self::MessagePack => {
+                let mut reader = rmp_serde::Deserializer::from_read_ref(encoded).with_human_readable();
+                T::deserialize(&mut reader).map_err(|error| error.to_string())
+            }
+        }
+    }
+
+    /// Returns a value of this format in the format `to`.
+    pub(crate) fn convert(self, encoded: &[u8], to: Self) -> Result<Vec<u8>, String> {
+        if self == to { Ok(encoded.to_vec()) } else { to.encode(&self.decode::<Value>(encoded)?) }
+    }
+
+    /// Returns the members of a value in their order, or `None` if it is not an object.
+    pub(crate) fn members(self, mut encoded: &[u8]) -> Option<Vec<Member<'_>>> {
+        if self == Self::Json {
+            return serde_json::Deserializer::from_slice(encoded).deserialize_map(JsonMembers).ok();
+        }
+        let mut members = Vec::new();
+        for _ in 0..rmp::decode::read_map_len(&mut encoded).ok()? {
+            let key = take_value(&mut encoded)?.into();
+            members.push(Member { key, value: take_value(&mut encoded)?.into() });
+        }
+        Some(members)
+    }
+
+    /// Returns the elements of a value, or `None` if it is not a list.
+    pub(crate) fn elements(self, mut encoded: &[u8]) -> Option<Vec<&[u8]>> {
+        if self == Self::Json {
+            let elements: Vec<&RawValue> = serde_json::from_slice(encoded).ok()?;
+            return Some(elements.into_iter().map(|element| element.get().as_bytes()).collect());
+        }
+        (0..rmp::decode::read_array_len(&mut encoded).ok()?).map(|_| take_value(&mut encoded)).collect()
+    }
+
+    /// Returns a member's key as text, which is the same in both formats for each key that JSON can have.
+    pub(crate) fn name(self, member: &Member<'_>) -> String {
+        match self.decode(&member.key) {
+            Ok(Value::String(name)) => name,
+            Ok(other) => other.to_string(),
+            Err(_) => HEXLOWER.encode(&member.key),
+        }
+    }
+
+    /// Returns the object that has these members.
+    pub(crate) fn object(self, members: &[Member<'_>]) -> Vec<u8> {
+        if self == Self::Json {
+            let pairs: Vec<Vec<u8>> = members.iter().map(|it| [&*it.key, &*it.value].join(&b':')).collect();
+            return [b"{", &*pairs.join(&b','), b"}"].concat();
+        }
+        let mut object = Vec::new();
+        rmp::encode::write_map_len(&mut object, members.len() as u32).expect("a vector takes all that it is given");
+        for Member { key, value } in members {
+            object.extend_from_slice(key);
+            object.extend_from_slice(value);
+        }
+        object
+    }
+}
+
+/// Appends a value as MessagePack, with the names of its fields.
+pub(crate) fn write_message_pack(value: &impl Serialize, out: &mut Vec<u8>) -> Result<(), rmp_serde::encode::Error> {
+    value.serialize(&mut rmp_serde::Serializer::new(out).with_struct_map().with_human_readable())
+}
+
+/// Takes the first value of MessagePack from `rest`.
+fn take_value<'a>(rest: &mut &'a [u8]) -> Option<&'a [u8]> {
+    let all = *rest;
+    IgnoredAny::deserialize(&mut rmp_serde::Deserializer::new(&mut *rest)).ok()?;
+    Some(&all[..all.len() - rest.len()])
+}
+
+struct JsonMembers;
+
+impl<'de> Visitor<'de> for JsonMembers {
+    type Value = Vec<Member<'de>>;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("an object")
+    }
+
+    fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Self::Value, A::Error> {
+        let mut members = Vec::new();
+        while let Some((key, value)) = map.next_entry::<&RawValue, &RawValue>()? {
+            members.push(Member { key: key.get().as_bytes().into(), value: value.get().as_bytes().into() });
+        }
+        Ok(members)
+    }
+}

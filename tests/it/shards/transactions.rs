@@ -1,0 +1,251 @@
+//! INV-15: a method is a transaction, whoever calls it and however it ends.
+
+use futures_util::FutureExt as _;
+use outpost::{BoxError, Broadcast, DurableMap, Outbox, StateClass, Subscription, testing::Nothing};
+use outpost_tests::{
+    keyed::v1::counter_server::CounterCall,
+    script::{
+        self, Stage, append, send,
+        v1::{ActorHandle, Ending, Script, Via, actor_client::ActorClient},
+    },
+};
+
+use super::{deliveries::log_of, *};
+
+#[derive(Debug, Clone, Copy)]
+enum Caller {
+    Client,
+    Handle,
+    Delivery(Via),
+}
+
+/// Entities in memory have only the first three.
+const CALLERS: [Caller; 5] = [
+    Caller::Client,
+    Caller::Handle,
+    Caller::Delivery(Via::Reminder),
+    Caller::Delivery(Via::Event),
+    Caller::Delivery(Via::Call),
+];
+
+#[derive(Debug, Clone, Copy, PartialEq)]
+enum End {
+    Ok,
+    Err,
+    CommitAnyway,
+    Panic,
+    FailedCommit,
+    ForcedCut,
+}
+
+impl End {
+    fn commits(self) -> bool {
+        matches!(self, Self::Ok | Self::CommitAnyway)
+    }
+}
+
+struct Table {
+    cluster: TestCluster,
+    stage: Arc<Stage>,
+    is_durable: bool,
+}
+
+impl Table {
+    async fn start(setup: Setup, is_durable: bool) -> Self {
+        let stage = Arc::new(Stage::default());
+        let shared = Arc::clone(&stage);
+        let actor = if is_durable { script::durable } else { script::in_memory };
+        let cluster = setup.start(move || app(actor(&shared))).await;
+        cluster.idle().await;
+        if is_durable {
+            refuse_saves(&cluster, "NEW.state LIKE '%unsavable%'");
+        }
+        Self { cluster, stage, is_durable }
+    }
+
+    /// Returns a script that has each kind of effect before its end.
+    fn script(&self, caller: Caller, end: End) -> Script {
+        let key = format!("{caller:?}-{end:?}");
+        let mut sends = vec![append(&key, "reminder", Via::Reminder)];
+        if self.is_durable {
+            sends.push(append(&witness(&key), "event", Via::Event));
+            sends.push(append(&witness(&key), "call", Via::Call));
+        }
+        let ending = match end {
+            End::Ok | End::FailedCommit => Ending::Ok,
+            End::Err => Ending::Error,
+            End::CommitAnyway => Ending::CommitAnyway,
+            End::Panic => Ending::Panic,
+            End::ForcedCut => Ending::Wait,
+        };
+        let label = if end == End::FailedCommit { "unsavable" } else { "change" };
+        Script { sends, ending: ending.into(), is_retry_empty: true, ..append(&key, label, Via::Call) }
+    }
+
+    async fn call(&self, caller: Caller, end: End) {
+        let mut script = self.script(caller, end);
+        let actors: ActorHandle = self.cluster.handle("n1");
+        let response = match caller {
+            Caller::Client => ActorClient::new(self.cluster.client("n1")).run(script).await,
+            Caller::Handle => actors.run(script).await,
+            Caller::Delivery(via) => {
+                script.set_via(via);
+                let sender = if via == Via::Reminder { script.key.clone() } else { format!("{}-sender", script.key) };
+                actors.run(send(&sender, vec![script])).await.unwrap();
+                return;
+            }
+        };
+        match end {
+            End::Ok => drop(response.unwrap()),
+            End::Err => refused(response, Code::FailedPrecondition, "the provider is down"),
+            End::CommitAnyway => refused(response, Code::Unauthenticated, "wrong password"),
+            End::Panic => assert_eq!(response.unwrap_err().code(), Code::Internal),
+            End::FailedCommit => assert_eq!(told(&response.unwrap_err()), "unknown not-saved"),
+            End::ForcedCut => assert_eq!(told(&response.unwrap_err()), "unknown moved"),
+        }
+    }
+
+    /// Lets each caller run a script with this end, and checks all that is left of it.
+    async fn check(&self, end: End) {
+        let callers = if self.is_durable { &CALLERS[..] } else { &CALLERS[..3] };
+        let changes: Broadcast<String> = self.cluster.node("n1").broadcast();
+        let mut subscriptions = Vec::new();
+        for caller in callers {
+            subscriptions.push(changes.subscribe(&self.script(*caller, end).key).await);
+        }
+        self.stage.latch.shut(true);
+        tokio::join!(join_all(callers.iter().map(|caller| self.call(*caller, end))), async {
+            if end == End::ForcedCut {
+                self.stage.latch.reached(callers.len()).await;
+                self.cluster.move_module("actor", "n2").await;
+            }
+        });
+        self.cluster.idle().await;
+        for (caller, subscription) in callers.iter().zip(subscriptions) {
+            self.check_row(*caller, end, subscription).await;
+        }
+        listed(&self.cluster, "actor", |list| list.total == 0).await;
+    }
+
+    async fn check_row(&self, caller: Caller, end: End, mut subscription: Subscription<String>) {
+        let script = self.script(caller, end);
+        let row = format!("{}, durable: {}", script.key, self.is_durable);
+        let is_retried = matches!(caller, Caller::Delivery(_)) && !end.commits();
+        assert_eq!(self.stage.runs(&script), 1 + usize::from(is_retried), "the runs of {row}");
+
+        let changes: &[&str] = if end.commits() { &["change", "reminder"] } else { &[] };
+        assert_eq!(log_of(&self.cluster, &script.key).await, changes, "the state and the reminder of {row}");
+        let sent: &[&str] = if end.commits() && self.is_durable { &["event", "call"] } else { &[] };
+        assert_eq!(log_of(&self.cluster, &witness(&script.key)).await, sent, "the event and the call of {row}");
+
+        let mut messages = Vec::new();
+        let mut has_gap = false;
+        while let Some(received) = tokio::task::unconstrained(subscription.recv()).now_or_never() {
+            match received {
+                Ok(label) => messages.push(label.to_string()),
+                Err(_) => has_gap = true,
+            }
+        }
+        assert_eq!(messages, changes, "the broadcasts of {row}");
+        // A new connection between two nodes is a gap of its own.
+        if end != End::ForcedCut {
+            assert_eq!(has_gap, end == End::FailedCommit, "the gap of {row}");
+        }
+    }
+}
+
+/// Returns the key that gets the event and the one-way call of a key.
+fn witness(key: &str) -> String {
+    format!("{key}-witness")
+}
+
+#[tokio::test]
+async fn durable_method_commits_everything_or_nothing() {
+    let table = Table::start(with_store(1), true).await;
+    for end in [End::Ok, End::Err, End::CommitAnyway, End::Panic, End::FailedCommit] {
+        table.check(end).await;
+    }
+}
+
+#[tokio::test]
+async fn method_in_memory_commits_everything_or_nothing() {
+    let table = Table::start(nodes(1), false).await;
+    for end in [End::Ok, End::Err, End::CommitAnyway, End::Panic] {
+        table.check(end).await;
+    }
+}
+
+#[tokio::test]
+async fn forced_cut_commits_nothing() {
+    for is_durable in [true, false] {
+        let table = Table::start(with_store(2).set("cluster.seal_timeout", "200ms"), is_durable).await;
+        table.check(End::ForcedCut).await;
+    }
+}
+
+#[tokio::test]
+async fn rejected_request_causes_no_database_read() {
+    let table = Table::start(with_store(1).set("store.timeout", "500ms"), true).await;
+    let actors: ActorHandle = table.cluster.handle("n1");
+    actors.run(append("ada", "first", Via::Call)).await.unwrap();
+    for ending in [Ending::Error, Ending::Panic] {
+        actors.run(Script { ending: ending.into(), ..append("ada", "second", Via::Call) }).await.unwrap_err();
+    }
+    // Only a new read of the row would see this.
+    database(&table.cluster).execute_batch("UPDATE outpost_entities SET state = '[]'").unwrap();
+    table.cluster.store().fail();
+    assert_eq!(log_of(&table.cluster, "ada").await, ["first"]);
+}
+
+/// Starts a module with a map beside module `counter`, and returns its parameters.
+async fn map_beside_counters(register: Register) -> (TestCluster, DurableMap<i64>, Outbox) {
+    let parameters = watch::Sender::new(None);
+    let mut taken = parameters.subscribe();
+    let new = move |map: DurableMap<i64>, outbox: Outbox, _: CounterHandle| {
+        parameters.send_replace(Some((map, outbox)));
+        std::future::ready(Ok::<_, BoxError>(Nothing))
+    };
+    let program = move || app(Module::new("map", new.clone())).add(register(counter(&Arc::default(), PLAIN)));
+    let cluster = with_store(1).set("store.timeout", "500ms").start(program).await;
+    cluster.idle().await;
+    let (map, outbox) = taken.borrow_and_update().clone().unwrap();
+    (cluster, map, outbox)
+}
+
+#[tokio::test]
+async fn change_of_a_map_commits_everything_or_nothing_and_a_rejection_reads_nothing() {
+    let (cluster, map, outbox) = map_beside_counters(Module::durable).await;
+    let rows = [
+        (1, Ok(())),
+        (10, Err(Status::aborted("no"))),
+        (100, Err(outpost::commit_anyway(Status::aborted("no")))),
+        (1000, Err(Status::aborted("no"))),
+    ];
+    for (amount, result) in rows {
+        let is_ok = result.is_ok();
+        let changed = map.change_entity("ada", |sum| {
+            **sum += amount;
+            outbox.send(sum, CounterCall::add(&add("bob", amount)))?;
+            result
+        });
+        assert_eq!(changed.await.is_ok(), is_ok);
+    }
+    let rejected = map.try_change("ada", |sum| {
+        *sum = 0;
+        Err::<(), _>(Status::aborted("no"))
+    });
+    refused(rejected.await, Code::Aborted, "no");
+    cluster.idle().await;
+    assert_eq!([stored(&cluster, "ada"), stored(&cluster, "bob")], [Some(101); 2]);
+    cluster.store().fail();
+    assert_eq!(map.read("ada", |sum| *sum).await.unwrap(), 101);
+}
+
+/// The receiver would acknowledge a call that a crash can still lose.
+#[tokio::test]
+async fn one_way_call_to_a_checkpointed_module_is_refused() {
+    let (_cluster, map, outbox) =
+        map_beside_counters(|it| it.state(StateClass::Checkpointed { every: Duration::from_secs(60) })).await;
+    let sent = map.change_entity("ada", |sum| outbox.send(sum, CounterCall::add(&add("bob", 1))));
+    refused(sent.await, Code::FailedPrecondition, "checkpointed");
+}
