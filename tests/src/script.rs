@@ -32,7 +32,7 @@ use v1::{
 
 type Labels = Vec<String>;
 
-/// What a test shares with the actors of its nodes.
+/// The state that a test shares with the actors on its nodes.
 #[derive(Debug, Default)]
 pub struct Stage {
     /// The latch of scripts that end with `WAIT`.

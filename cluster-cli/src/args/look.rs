@@ -65,7 +65,7 @@ Examples:
   outpost modules -o json | jq -r '.[] | select(.state != \"serving\").name'
   outpost modules --local                              what runs on the node that is asked, with panics
   outpost modules -o mermaid > modules.mmd             a picture of who calls whom
-  outpost modules --where checkout                     its hosts; only their names if stdout is no terminal
+  outpost modules --where checkout                     its hosts; only their names if stdout is not a terminal
   outpost modules --where cart --key ada               the shard of a key, and its node
   outpost modules --moving -w                          the moves under way, again after each change";
 

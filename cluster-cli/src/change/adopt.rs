@@ -39,7 +39,7 @@ async fn adopt_store(mut operation: Operation, id: &str, args: &AdoptArgs, out: 
 
 /// Fails if calls are known to wait in the old store, and warns if that can't be known.
 ///
-/// Only a node that still reaches the old store can count them. The old store may be gone, so a missing count is no error.
+/// Only a node that still reaches the old store can count them. The old store may be gone, so a missing count is not an error.
 fn check_pending(summary: &Summary, leave_pending: bool) -> Result<(), CliError> {
     let mut pending = Vec::new();
     for ModuleBacklog { module, backlog } in &summary.backlogs {

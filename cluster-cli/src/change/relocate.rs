@@ -185,7 +185,7 @@ async fn follow_shards(
     let limit = args.wait.limit();
     let done = format!("all shards of {module} {} {to}", if limit.is_some() { "are on" } else { "go to" });
     let what = format!("the move of {module} to {to}");
-    let goes_on = "it goes on: see `outpost modules --moving`".to_owned();
+    let goes_on = "the move continues; see `outpost modules --moving`".to_owned();
     let wait =
         Wait { what, goal: Goal::Gathered { module, to: to.to_owned() }, index: changed.index, opening: None, goes_on };
     operation

@@ -19,7 +19,7 @@ pub(crate) async fn run(args: &SplitArgs, out: &mut Output) -> Result<(), CliErr
     let split =
         admin.ask("the request to split", admin.client().split(request)).await.map_err(|error| match error {
             CliError::TimedOut { what, limit, .. } => {
-                CliError::TimedOut { what, limit, remedy: "the split goes on; see `outpost modules --moving`" }
+                CliError::TimedOut { what, limit, remedy: "the split continues; see `outpost modules --moving`" }
             }
             other => other,
         })?;

@@ -286,7 +286,7 @@ impl Admin for Operators {
         self.commit(|_| {})
     }
 
-    /// There is no entity, and each request finds one more pending call than the one before.
+    /// The module is empty, and each request finds one more pending call than the one before.
     async fn entities(&self, _: Request<v1::EntitiesRequest>) -> Result<Response<v1::EntitiesResponse>, Status> {
         let pending_calls = self.asked.lock().unwrap().len() as u64;
         self.log("entities".to_owned());

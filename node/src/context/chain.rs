@@ -9,7 +9,7 @@ use outpost_proto::{cluster::v1::entity_chain::Entity, shard::Key};
 
 use super::{CURRENT, CallContext, caller::BaggageGuard};
 
-/// What is known of the commit of an entity's change.
+/// The outcome of an entity's commit.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Commit {
     Succeeded,

@@ -99,7 +99,10 @@ impl Context {
         assert!(self.ownership.add_job(name), "there are two jobs `{name}`; give each its own name");
         let settings = Job::default();
         // Exactly one shard has the first hash, also after a split.
-        let (Some(proposer), 0) = (self.ownership.proposer(), self.range().first()) else { return settings };
+        if self.range().first() != 0 {
+            return settings;
+        }
+        let Some(proposer) = self.ownership.proposer() else { return settings };
         self.tasks.supervisor().task_timed(name, RunTimes { is_job: true, ..RunTimes::default() });
         let work = callable(work);
         let job = CronJob {

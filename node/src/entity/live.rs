@@ -105,8 +105,8 @@ impl<T: EntityState> LiveEntities<T> {
 
     /// Writes an entity to the store that a version of the module has kept in memory.
     async fn adopt(self: Arc<Self>, key: Key) -> Result<(), BoxError> {
-        let cell = self.table.cells().get(&key);
-        let (Some(cell), Some(storage)) = (cell, &self.storage) else { return Ok(()) };
+        let Some(storage) = &self.storage else { return Ok(()) };
+        let Some(cell) = self.table.cells().get(&key) else { return Ok(()) };
         let mut locked = self.lock(&cell).await?;
         // This is the only copy, so it stays in the cell whatever becomes of the save.
         let Some(entity) = &mut *locked else { return Ok(()) };

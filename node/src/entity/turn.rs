@@ -314,9 +314,12 @@ impl<T: EntityState> Turn<'_, T> {
     /// The call has run, and its response was not kept. Or the store fails.
     pub async fn recall<R: Message + Default>(&mut self, metadata: &MetadataMap) -> Result<Option<R>, Status> {
         let Visit { entities, cell, baggage, .. } = self.visit;
-        let (Some(storage), Some(id), None) = (&entities.storage, metadata.get(CALL_ID), &self.origin) else {
+        // A delivery has its own protection against duplicates.
+        if self.origin.is_some() {
             return Ok(None);
-        };
+        }
+        let Some(storage) = &entities.storage else { return Ok(None) };
+        let Some(id) = metadata.get(CALL_ID) else { return Ok(None) };
         let client = baggage.and_then(BaggageId::client).map(|client| client.key()).unwrap_or_default();
         let call = digest(self.visit.method_name(), id.as_encoded_bytes(), &client);
         let Some(answer) = storage.recall(&cell.key, call).boxed().await.map_err(CallError::into_inside_status)? else {

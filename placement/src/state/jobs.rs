@@ -44,7 +44,7 @@ pub enum JobChange {
     Request,
 }
 
-/// What a change of a job's record means.
+/// The kind of event that a change of a job's record emits.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum JobStep {

@@ -23,7 +23,7 @@ const REPORT_MS: u64 = 1000;
 /// The interval at which `status` is read while it owes a problem.
 const POLL_MS: u64 = 100;
 
-/// What a client calls.
+/// The destination of a client's call.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Target {
     /// The node that the client connects to.

@@ -118,7 +118,7 @@ impl Alarms {
     }
 }
 
-/// What the entities tell the schedule.
+/// Entities call these methods when their reminders change.
 impl Schedule {
     /// Replaces the reminders of a key.
     pub(crate) fn set(&self, key: &Key, reminders: &[SavedReminder]) {
@@ -174,7 +174,7 @@ impl Schedule {
     }
 }
 
-/// What the firings and the paging ask of it.
+/// The firing and paging tasks call these methods.
 impl Schedule {
     /// Notes that the store is being asked for the reminders until a time.
     pub(super) fn keep_until(&self, until_ms: u64) {
@@ -249,7 +249,7 @@ impl Schedule {
     }
 }
 
-/// What operators see of it.
+/// The admin API calls these methods.
 impl Schedule {
     /// Returns the keys with a selected reminder that has failed or was postponed.
     pub(super) fn troubled_keys(&self, selection: &Selection) -> Vec<Key> {

@@ -65,7 +65,7 @@ pub(in crate::delivery::events) struct Cursor {
     unsaved: Vec<i64>,
 }
 
-/// What is left of a batch.
+/// The state of a stream after its batch has ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(in crate::delivery::events) enum Rest {
     Nothing,
