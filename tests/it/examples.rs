@@ -5,20 +5,29 @@ use std::{
     time::Duration,
 };
 
-use ledger::v1::{BalanceRequest, EntriesRequest, LedgerHandle, PostRequest, ledger_client::LedgerClient};
+use futures_util::future::join_all;
+use ledger::{
+    store::{Store, StoreError},
+    v1::{BalanceRequest, EntriesRequest, LedgerHandle, PostRequest, TurnoverHandle, ledger_client::LedgerClient},
+};
+use outpost::{
+    Topic,
+    fence::{Dialect, Fence, FenceError},
+};
 use outpost_testkit::{until, within};
-use outpost_tests::cluster::{TestCluster, nodes};
-use tempfile::TempDir;
+use outpost_tests::{
+    cluster::{TestCluster, nodes},
+    postgres::Postgres,
+};
 use tokio::{task::JoinSet, time::sleep};
 use tonic::{Code, Status};
 
 // ---- The ledger ----
 
 /// Three nodes with one database; a crash is noticed soon.
-async fn ledgers(database: &TempDir) -> TestCluster {
-    let path = database.path().join("ledger.db");
+async fn ledgers(database: &Postgres) -> TestCluster {
     let setup = nodes(3).voters(3).set("cluster.lease", "2s").set("cluster.call_wait", "20s");
-    setup.set("modules.ledger.database", path.to_str().unwrap()).start(ledger::app).await
+    setup.set("store.url", &database.url()).set("modules.ledger.database", &database.url()).start(ledger::app).await
 }
 
 /// Callers that book, each an entry of its own each time, and the same one again until it has an answer.
@@ -111,12 +120,24 @@ impl BookingLog {
         assert_eq!(there, acknowledged);
         let balance = handle.balance(BalanceRequest { account: ACCOUNT.into() }).await.unwrap().into_inner().balance;
         assert_eq!(balance, acknowledged.len() as i64);
+
+        let turnover: TurnoverHandle = cluster.handle(&cluster.names()[0]);
+        let credits =
+            async || turnover.get(BalanceRequest { account: ACCOUNT.into() }).await.unwrap().get_ref().credits;
+        // An event whose publisher has crashed right after the commit is found only by the next survey.
+        until("the event of each entry", async || match credits().await {
+            all if all >= acknowledged.len() as u64 => Ok(()),
+            some => Err(format!("{some} of {}", acknowledged.len())),
+        })
+        .await;
+        cluster.idle().await;
+        assert_eq!(credits().await, acknowledged.len() as u64);
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn ledger_moves_without_lost_entry_or_failed_call() {
-    let database = tempfile::tempdir().unwrap();
+    let Some(database) = Postgres::start().await else { return };
     let cluster = ledgers(&database).await;
     cluster.host_of("ledger").await;
     let bookings = Bookings::start(&cluster, &cluster.names());
@@ -132,7 +153,7 @@ async fn ledger_moves_without_lost_entry_or_failed_call() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn crash_loses_no_acknowledged_ledger_entry() {
-    let database = tempfile::tempdir().unwrap();
+    let Some(database) = Postgres::start().await else { return };
     let mut cluster = ledgers(&database).await;
     let home = cluster.host_of("ledger").await;
     let others: Vec<String> = cluster.names().into_iter().filter(|name| *name != home).collect();
@@ -144,6 +165,78 @@ async fn crash_loses_no_acknowledged_ledger_entry() {
     bookings.more(30).await;
     let booked = bookings.stop().await;
     booked.assert_kept(&cluster).await;
+}
+
+fn entry(id: &str, amount: i64) -> PostRequest {
+    PostRequest { id: id.to_owned(), account: ACCOUNT.to_owned(), amount }
+}
+
+fn fence(epoch: u64) -> Fence {
+    Fence::detached("ledger", "blue", epoch).unwrap()
+}
+
+/// Returns the ledger's store without a node, which would have created the table of fences.
+async fn ledger_store(database: &Postgres) -> Store {
+    database.sql(&format!("SET ROLE shop; {}", Dialect::Postgres.table())).await;
+    Store::new(&database.url(), Topic::detached()).unwrap()
+}
+
+#[tokio::test]
+async fn ledger_books_an_id_once_and_only_for_its_owner() {
+    let Some(database) = Postgres::start().await else { return };
+    let store = ledger_store(&database).await;
+    let early = store.post(&fence(4), &entry("1", 10)).await;
+    assert!(matches!(early, Err(StoreError::Fenced(FenceError::Behind { ours: 4, .. }))), "{early:?}");
+    store.raise(&fence(4)).await.unwrap();
+    store.raise(&fence(4)).await.unwrap();
+    for (id, balance) in [("1", 10), ("2", 20), ("1", 10)] {
+        assert_eq!(store.post(&fence(4), &entry(id, 10)).await.unwrap(), balance);
+    }
+    assert!(matches!(store.post(&fence(4), &entry("1", 11)).await, Err(StoreError::Taken)));
+    assert!(matches!(store.post(&fence(4), &entry("3", i64::MAX)).await, Err(StoreError::Overflow)));
+
+    store.raise(&fence(5)).await.unwrap();
+    for late in [store.post(&fence(4), &entry("4", 10)).await.map(drop), store.raise(&fence(4)).await] {
+        assert!(matches!(late, Err(StoreError::Fenced(FenceError::Replaced { ours: 4, stored: 5, .. }))), "{late:?}");
+    }
+    assert_eq!(store.post(&fence(5), &entry("5", 10)).await.unwrap(), 30);
+    assert_eq!(store.ids(ACCOUNT).await.unwrap(), ["1", "2", "5"]);
+}
+
+/// Several owners race, and each believes that it is the only one.
+#[tokio::test]
+async fn racing_ledger_owners_lose_no_acknowledged_entry() {
+    const OWNERS: u64 = 6;
+    let Some(database) = Postgres::start().await else { return };
+    let store = ledger_store(&database).await;
+    let own = async |epoch: u64| {
+        // Each owner starts once its predecessor is writing. A raise ends the session of an earlier owner, so any error stops one.
+        let before = format!("{}-", epoch - 1);
+        until("an entry of the previous owner", async || {
+            let ids = store.ids(ACCOUNT).await.unwrap_or_default();
+            if epoch == 1 || ids.iter().any(|id| id.starts_with(&before)) { Ok(()) } else { Err(format!("{ids:?}")) }
+        })
+        .await;
+        let own_store = Store::new(&database.url(), Topic::detached()).unwrap();
+        own_store.raise(&fence(epoch)).await.unwrap();
+        let mut acknowledged = Vec::new();
+        while epoch < OWNERS || acknowledged.len() < 5 {
+            let id = format!("{epoch}-{}", acknowledged.len());
+            if own_store.post(&fence(epoch), &entry(&id, 1)).await.is_err() {
+                break;
+            }
+            acknowledged.push(id);
+        }
+        acknowledged
+    };
+    let acknowledged = within("all owners", join_all((1..=OWNERS).map(own))).await;
+    assert_eq!(acknowledged[OWNERS as usize - 1].len(), 5, "nobody stops the last owner");
+    let booked = store.ids(ACCOUNT).await.unwrap();
+    assert!(booked.is_sorted_by_key(|id| id.as_bytes()[0]), "an owner booked after a later one: {booked:?}");
+    for id in acknowledged.concat() {
+        assert!(booked.contains(&id), "{id} is lost");
+    }
+    assert_eq!(store.balance(ACCOUNT).await.unwrap(), booked.len() as i64);
 }
 
 // ---- The wallets ----

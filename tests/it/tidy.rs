@@ -134,7 +134,7 @@ fn every_setting_is_documented_with_its_default() {
 /// A block that begins with the name of a file is from there, paragraph by paragraph.
 #[test]
 fn code_quoted_in_docs_exists_in_the_sources() {
-    let pages = [("state", 3), ("testing", 5), ("shards", 1), ("entities", 3), ("events", 3)];
+    let pages = [("state", 3), ("testing", 5), ("shards", 1), ("entities", 3), ("events", 4)];
     let pages = pages.map(|(name, count)| (format!("docs/{name}.md"), count));
     for (path, count) in pages.into_iter().chain([("README.md".to_owned(), 2)]) {
         let page = read(&path);

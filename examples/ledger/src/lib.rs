@@ -1,23 +1,19 @@
-//! A ledger that keeps nothing in memory: a module with a database of its own, which is fenced by the module's epoch.
+//! A ledger with its own table in PostgreSQL. The module's epoch fences the table, and each entry publishes an event.
 //!
 //! ```text
 //! node-1: ledger, epoch 4 ──┐  refused from the moment that epoch 5 was raised
-//!                           ├─▶ ledger.db: outpost_fence ('ledger', 5), entries
+//!                           ├─▶ one transaction: check the fence, insert the entry and its event ─▶ turnover
 //! node-2: ledger, epoch 5 ──┘
 //! ```
-//!
-//! SQLite keeps the ledger in a file that all nodes must reach, so the nodes must share one machine. With a database
-//! server, the module would differ only in its driver, and in its [`outpost::fence::Dialect`].
 
-use std::{path::PathBuf, sync::Arc};
-
-use outpost::{App, BoxError, Config, Context, Module, StateClass};
+use outpost::{App, BoxError, Config, Context, Module, StateClass, Topic};
 use serde::{Deserialize, Serialize};
 use tonic::{Request, Response, Status};
 
-mod store;
+pub mod store;
+mod turnover;
 
-use store::{Entry, Store, StoreError};
+use store::{Store, StoreError};
 
 /// The wire contract: messages, servers, clients and handles.
 #[allow(
@@ -31,7 +27,7 @@ pub mod v1 {
 }
 
 use v1::{
-    BalanceRequest, BalanceResponse, EntriesRequest, EntriesResponse, PostRequest, PostResponse,
+    BalanceRequest, BalanceResponse, EntriesRequest, EntriesResponse, PostRequest, PostResponse, Posted,
     ledger_server::{self, LedgerServer},
 };
 
@@ -41,75 +37,68 @@ const MAX_ID_BYTES: usize = 128;
 /// Returns the application.
 #[must_use]
 pub fn app() -> App {
-    App::new("ledger", env!("CARGO_PKG_VERSION")).add(Module::new("ledger", new).state(StateClass::Durable).public())
+    App::new("ledger", env!("CARGO_PKG_VERSION"))
+        .add(Module::new("ledger", new).state(StateClass::Durable).public())
+        .add(Module::new("turnover", turnover::new).durable().public_methods(["Get"]))
 }
 
 /// The configuration of the ledger, under `[modules.ledger]`.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct LedgerConfig {
-    /// The path of the database file, which is created if it does not exist.
-    pub database: PathBuf,
+    /// The URL of the database. It must be the one of `store.url`, which has the outbox.
+    pub database: String,
 }
 
 impl Default for LedgerConfig {
     fn default() -> Self {
-        Self { database: "ledger.db".into() }
+        Self { database: "postgres://localhost/ledger".into() }
     }
 }
 
 /// Builds the module. The factory may run while another node still serves, so it changes nothing before the activation.
 ///
 /// # Errors
-/// A database that can't be opened.
-pub async fn new(ctx: Context, config: Config<LedgerConfig>) -> Result<LedgerServer<Ledger>, BoxError> {
-    let path = config.into_inner().database;
-    let ledger = Ledger { ctx: ctx.clone(), store: Arc::new(blocking(move || Store::open(&path)).await??) };
-    let store = Arc::clone(&ledger.store);
+/// The URL of the database is not valid.
+pub async fn new(
+    ctx: Context,
+    config: Config<LedgerConfig>,
+    posted: Topic<Posted>,
+) -> Result<LedgerServer<Ledger>, BoxError> {
+    let store = Store::new(&config.into_inner().database, posted)?;
+    let ledger = Ledger { ctx: ctx.clone(), store: store.clone() };
     ledger.ctx.on_activate(move |_| {
-        let store = Arc::clone(&store);
+        let store = store.clone();
         let fence = ctx.fence();
-        async move { Ok::<_, BoxError>(blocking(move || store.raise(&fence)).await??) }
+        async move { store.raise(&fence).await }
     });
     Ok(LedgerServer::new(ledger))
 }
 
-/// Runs blocking work in the pool for such work, so that no other call waits for it. The work completes even if the
-/// caller goes away.
-async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, Status> {
-    tokio::task::spawn_blocking(work).await.map_err(|error| Status::internal(error.to_string()))
-}
-
-/// The module. It keeps nothing but its connection.
+/// The module. It keeps nothing in memory but its connections.
 #[derive(Debug)]
 pub struct Ledger {
     ctx: Context,
-    store: Arc<Store>,
+    store: Store,
 }
 
 #[tonic::async_trait]
 impl ledger_server::Ledger for Ledger {
     async fn post(&self, request: Request<PostRequest>) -> Result<Response<PostResponse>, Status> {
-        let PostRequest { id, account, amount } = request.into_inner();
-        check("id", &id)?;
-        check("account", &account)?;
-        let store = Arc::clone(&self.store);
-        let fence = self.ctx.fence();
-        let balance = blocking(move || store.post(&fence, &Entry { id, account, amount })).await??;
+        let entry = request.into_inner();
+        check("id", &entry.id)?;
+        check("account", &entry.account)?;
+        let balance = self.store.post(&self.ctx.fence(), &entry).await?;
         Ok(Response::new(PostResponse { balance }))
     }
 
     async fn balance(&self, request: Request<BalanceRequest>) -> Result<Response<BalanceResponse>, Status> {
-        let store = Arc::clone(&self.store);
-        let account = request.into_inner().account;
-        let balance = blocking(move || store.balance(&account)).await??;
+        let balance = self.store.balance(&request.get_ref().account).await?;
         Ok(Response::new(BalanceResponse { balance }))
     }
 
     async fn entries(&self, request: Request<EntriesRequest>) -> Result<Response<EntriesResponse>, Status> {
-        let store = Arc::clone(&self.store);
-        let account = request.into_inner().account;
-        let ids = blocking(move || store.ids(&account)).await??;
+        let ids = self.store.ids(&request.get_ref().account).await?;
         Ok(Response::new(EntriesResponse { ids }))
     }
 }
@@ -122,11 +111,12 @@ fn check(field: &str, value: &str) -> Result<(), Status> {
 }
 
 impl From<StoreError> for Status {
-    fn from(refused: StoreError) -> Self {
-        match &refused {
-            StoreError::Fenced(_) => Self::aborted(refused.to_string()),
-            StoreError::Taken | StoreError::TooMuch => Self::failed_precondition(refused.to_string()),
-            StoreError::Database(_) => Self::internal(refused.to_string()),
+    fn from(error: StoreError) -> Self {
+        match error {
+            StoreError::Fenced(_) => Self::aborted(error.to_string()),
+            StoreError::Taken | StoreError::Overflow => Self::failed_precondition(error.to_string()),
+            StoreError::Connect(_) | StoreError::Database(_) => Self::unavailable(error.to_string()),
+            StoreError::Event(status) => status,
         }
     }
 }

@@ -1,0 +1,38 @@
+//! Sums up the money that has come in and gone out of each account, from the ledger's events.
+
+use outpost::{BoxError, Entities, Entity, KeyedService};
+use serde::{Deserialize, Serialize};
+use tonic::Status;
+
+use crate::v1::{
+    BalanceRequest, Posted, TurnoverResponse,
+    turnover_server::{KeyedTurnover, TurnoverServer},
+};
+
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Totals {
+    credits: u64,
+    debits: u64,
+}
+
+pub(crate) async fn new(totals: Entities<Totals>) -> Result<TurnoverServer<KeyedService<Turnover, Totals>>, BoxError> {
+    Ok(TurnoverServer::new(totals.serve(Turnover)))
+}
+
+pub(crate) struct Turnover;
+
+impl KeyedTurnover for Turnover {
+    type State = Totals;
+
+    async fn get(&self, totals: &Entity<Totals>, _: BalanceRequest) -> Result<TurnoverResponse, Status> {
+        Ok(TurnoverResponse { credits: totals.credits, debits: totals.debits })
+    }
+
+    /// An event changes a durable entity exactly once, so no entry is counted twice.
+    async fn on_posted(&self, totals: &mut Entity<Totals>, posted: Posted) -> Result<(), Status> {
+        let total = if posted.amount < 0 { &mut totals.debits } else { &mut totals.credits };
+        *total = total.saturating_add(posted.amount.unsigned_abs());
+        Ok(())
+    }
+}
