@@ -396,3 +396,33 @@ async fn reminder_follows_a_calendar_and_catches_up_once() {
     let never = Batch { cron: "0 0 30 2 *".to_owned(), ..notes("ada", 1) };
     refused(post.sources.publish(never).await, Code::InvalidArgument, "is no cron expression");
 }
+
+/// The retry of such a commit finds the event's entry deleted, just as a duplicate delivery would.
+#[tokio::test]
+async fn event_is_kept_when_the_response_to_its_commit_is_lost() {
+    let Some(server) = Postgres::start().await else { return };
+    let proxy = outpost_tests::proxy::Proxy::before(([127, 0, 0, 1], server.port).into()).await;
+    let post = Post::start(nodes(1).set("store.url", &Postgres::url_at(proxy.address.port()))).await;
+    let hold_commits_of_the_sink = "
+        CREATE TABLE released (); GRANT ALL ON released TO shop;
+        CREATE FUNCTION hold() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN
+            WHILE NOT EXISTS (SELECT FROM released) LOOP PERFORM pg_sleep(0.01); END LOOP;
+            RETURN NEW;
+        END $$;
+        CREATE TRIGGER hold BEFORE INSERT ON outpost_entities FOR EACH ROW WHEN (NEW.module = 'sink') EXECUTE FUNCTION hold()";
+    server.sql(hold_commits_of_the_sink).await;
+    let finds_a_row = async |query: &str| match server.sql(query).await.is_empty() {
+        true => Err(format!("no row in {query}")),
+        false => Ok(()),
+    };
+
+    post.publish("ada", 1).await;
+    until("the commit", async || finds_a_row("SELECT 1 FROM pg_stat_activity WHERE wait_event = 'PgSleep'").await)
+        .await;
+    proxy.lose_answers();
+    server.sql("INSERT INTO released DEFAULT VALUES").await;
+    until("its end", async || finds_a_row("SELECT 1 FROM outpost_entities WHERE module = 'sink'").await).await;
+    proxy.cut();
+    post.cluster.idle().await;
+    assert_eq!(post.sunk("ada").await, 1);
+}
