@@ -9,8 +9,8 @@
 //! ```
 //!
 //! **Invariant:** whatever path a call takes, it has the same result, status, deadline, cancellation and metadata. All
-//! paths share the rooms [`context`](crate::context) and [`host`](crate::host), and each try ends in an
-//! [`attempt::Attempt`].
+//! paths share the rooms [`context`](crate::context) and [`host`](crate::host) and the [`steps`] around a module,
+//! and each try ends in an [`attempt::Attempt`].
 //!
 //! The method says what happens to a call whose answer was lost: [`retry`] decides whether the call is made again,
 //! [`dedupe`](crate::host::dedupe) keeps answers, so that no call is executed twice, and [`stream::resume`] continues a
@@ -31,17 +31,16 @@ pub(crate) mod memory;
 pub(crate) mod module;
 pub(crate) mod outliers;
 pub(crate) mod pool;
-pub(crate) mod quickness;
 pub(crate) mod retry;
 pub(crate) mod route;
 pub(crate) mod service;
 pub(crate) mod shard;
 pub(crate) mod slot;
 pub(crate) mod startup;
+mod steps;
 pub(crate) mod stream;
 pub(crate) mod table;
 pub(crate) mod target;
-pub(crate) mod task;
 mod unreached;
 pub(crate) mod upload;
 pub(crate) mod waiting;

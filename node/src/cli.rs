@@ -254,7 +254,7 @@ impl App {
                 let loaded = self.load(&sources)?;
                 Ok(print(&match output {
                     ConfigOutput::Toml => with_origins(&loaded),
-                    ConfigOutput::Json => json(loaded.entries()),
+                    ConfigOutput::Json => json(&loaded.entries),
                 }))
             }
             Verb::Run => {
@@ -431,8 +431,8 @@ async fn warn_of_plaintext(settings: &Settings) {
 }
 
 fn with_origins(loaded: &Configuration) -> String {
-    let width = loaded.entries().iter().map(|entry| entry.to_string().chars().count()).max().unwrap_or(0).min(60);
-    let lines = loaded.entries().iter().map(|entry| format!("{:width$}  # {}\n", entry.to_string(), entry.origin));
+    let width = loaded.entries.iter().map(|entry| entry.to_string().chars().count()).max().unwrap_or(0).min(60);
+    let lines = loaded.entries.iter().map(|entry| format!("{:width$}  # {}\n", entry.to_string(), entry.origin));
     lines.collect()
 }
 

@@ -171,6 +171,12 @@ pub(crate) struct ClusterSettings {
     pub(crate) dedupe_bytes: Size,
 }
 
+impl ClusterSettings {
+    pub(crate) fn has_seeds(&self) -> bool {
+        !self.seeds.is_empty() || self.seeds_file.is_some()
+    }
+}
+
 /// Settings for modules that hold threads, and for overload. The budget of a single module is in its registration, or in
 /// the placement.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -717,7 +723,8 @@ pub(crate) struct Configuration {
     pub(crate) settings: Settings,
     pub(crate) modules: ModuleValues,
     pub(crate) resources: ModuleValues,
-    entries: Vec<Setting>,
+    /// Every setting in force, with its origin.
+    pub(crate) entries: Vec<Setting>,
     /// The environment variables of OpenTelemetry, without the headers, which may hold secrets.
     pub(crate) otel: BTreeMap<String, String>,
 }
@@ -814,12 +821,6 @@ impl Configuration {
     /// Returns the place where a setting was set.
     pub(crate) fn origin(&self, key: &str) -> String {
         self.entries.iter().find(|entry| entry.key == key).map_or_else(String::new, |entry| entry.origin.clone())
-    }
-
-    /// Returns every setting in force, with its origin.
-    #[must_use]
-    pub(crate) fn entries(&self) -> &[Setting] {
-        &self.entries
     }
 }
 

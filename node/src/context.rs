@@ -123,15 +123,7 @@ impl CallContext {
         if depth >= MAX_DEPTH {
             return Err(CallError::TooDeep(MAX_DEPTH));
         }
-        Ok(Self {
-            deadline,
-            depth: depth + 1,
-            call_path,
-            baggage,
-            starting: None,
-            in_entity: false,
-            is_recorded: false,
-        })
+        Ok(Self { deadline, ..Self::arrived(depth + 1, call_path, baggage) })
     }
 
     /// Returns this context with `baggage`, which somebody must hold.

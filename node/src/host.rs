@@ -24,6 +24,7 @@ pub(crate) mod gate;
 pub(crate) mod grpc;
 pub(crate) mod inbox;
 pub(crate) mod instances;
+pub(crate) mod lag;
 pub(crate) mod local;
 pub(crate) mod module;
 pub(crate) mod panics;

@@ -110,6 +110,7 @@ mod consensus;
 mod context;
 mod delivery;
 mod entity;
+mod executor;
 #[cfg(any(test, fuzzing))]
 #[doc(hidden)]
 pub mod fuzzing;
@@ -133,6 +134,7 @@ mod state;
 mod store;
 mod supervision;
 mod topics;
+mod util;
 
 /// The interface for this project's own simulation.
 #[cfg(outpost_simulation)]

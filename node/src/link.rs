@@ -62,11 +62,10 @@ use crate::{
         error::cause,
         message,
     },
-    machine::{
-        Backoff, CoalescedWrites, ConnectionTask, Opaque, PollLoop, StreamExecutor, YieldOnce,
-        probes::{self, Rule},
-    },
+    executor::{CoalescedWrites, ConnectionTask, PollLoop, StreamExecutor, YieldOnce},
+    machine::probes::{self, Rule},
     security::{ConnectionLifetime, LifetimeEvent, NodeTls},
+    util::{Backoff, Opaque},
 };
 use frame::EncodedCall;
 use lane::Lane;
@@ -415,9 +414,10 @@ impl Link {
 
     async fn keep_connected(self: Arc<Self>) {
         // A connection ends when its last sender is dropped.
-        let streams = self.streams.keep(&self, connect_streams, is_open, drop);
+        let streams =
+            self.streams.keep(&self, |link| connect(link, StreamExecutor::default(), None).boxed(), is_open, drop);
         let [small, bulk] = [&self.carrier, &self.bulk]
-            .map(|lane| lane.keep(&self, connect_carrier, MuxClient::takes_calls, |carrier| carrier.retire()));
+            .map(|lane| lane.keep(&self, |link| open_carrier(link).boxed(), MuxClient::takes_calls, |it| it.retire()));
         tokio::join!(streams, small, bulk);
     }
 }
@@ -625,16 +625,7 @@ struct NewConnection<T> {
 
 type ConnectFuture<'a, T> = BoxFuture<'a, Result<NewConnection<T>, String>>;
 
-/// Makes a connection for streams of a single call each.
-fn connect_streams(link: &Link) -> ConnectFuture<'_, Sender> {
-    connect(link, StreamExecutor::default(), None).boxed()
-}
-
 /// Makes a connection with a shared stream.
-fn connect_carrier(link: &Link) -> ConnectFuture<'_, MuxClient> {
-    open_carrier(link).boxed()
-}
-
 async fn open_carrier(link: &Link) -> Result<NewConnection<MuxClient>, String> {
     // Writes wait for a turn of other tasks, since callers that just got their answers have more calls to send.
     let turn = YieldOnce::default();

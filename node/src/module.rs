@@ -33,7 +33,7 @@ mod state_maker;
 mod tasks;
 mod web;
 
-use std::{any::TypeId, sync::Arc, time::Duration};
+use std::{any::TypeId, time::Duration};
 
 use outpost_placement::{Count, Kind};
 use outpost_proto::options;
@@ -50,7 +50,7 @@ pub use error::StartError;
 pub(crate) use factory::{BuiltService, ErasedFactory, Needs, Supply};
 pub use factory::{Factory, Parameter, ServiceSet, Services, services};
 pub use program::ProgramError;
-pub(crate) use program::{Dependency, Program, Registration};
+pub(crate) use program::{Dependency, Program};
 pub use provider::Arguments;
 pub(crate) use provider::{NodeFunction, NodeSupply, build_resources};
 use public::Exposure;
@@ -123,7 +123,7 @@ pub struct Module {
     /// The class of the module's state, if the registration declares one.
     state: Option<StateClass>,
     /// The answers that the registration has given, in their order. A start refuses two answers to one question.
-    pub(crate) answers: Vec<Answer>,
+    answers: Vec<Answer>,
     /// A constructor for each `State` parameter of the factory.
     pub(crate) states: Vec<StateMaker>,
     /// The type and its name, if the registration has versions.
@@ -133,7 +133,7 @@ pub struct Module {
     pub(crate) sharding: Option<Shards>,
     /// The requests that are for the module, if it is a web module.
     pub(crate) mount: Option<Mount>,
-    pub(crate) factory: Arc<dyn ErasedFactory>,
+    pub(crate) factory: ErasedFactory,
 }
 
 impl Module {
@@ -214,7 +214,7 @@ impl Module {
             budget: outpost_placement::Budget::default(),
             sharding: None,
             mount: None,
-            factory: factory::erase(factory, needs.config, into_built),
+            factory: ErasedFactory::new(factory, needs.config, into_built),
         }
     }
 
@@ -378,7 +378,7 @@ impl Module {
     }
 
     /// Returns the declarations that do not fit the factory's state, each with its problem.
-    pub(crate) fn misfits(&self) -> Vec<(&'static str, String)> {
+    fn misfits(&self) -> Vec<(&'static str, String)> {
         let state = self.states.first();
         let parameter = state.map(|state| state.parameter);
         let mut misfits = self.mount.as_ref().map(Mount::faults).unwrap_or_default();

@@ -31,13 +31,14 @@ use tonic_health::server::HealthReporter;
 use crate::{
     call::{channel::Channel, handle::Handle, route::Route, table::Table},
     config::{Configuration, Settings},
-    machine::{Runtimes, Threads, latch::first_value},
+    machine::{Runtimes, Threads},
     migration::Order,
     module::{Broadcast, Program, StartError},
     observe::export::Exporter,
     server::{Facts, Phase, Server, Sockets},
     store::node_store::NodeStore,
     topics::hub::Hub,
+    util::first_value,
 };
 
 pub use app::App;

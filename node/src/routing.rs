@@ -32,9 +32,9 @@ use crate::{
     },
     host::{local::Local, shard::Shard},
     link::{Links, external::Externals},
-    machine::Opaque,
     membership::{Members, Membership},
     supervision::Supervisor,
+    util::Opaque,
 };
 use reaches::Reaches;
 

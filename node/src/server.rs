@@ -19,7 +19,6 @@ pub(crate) use grpc_health::GrpcHealth;
 pub(crate) use health::Phase;
 pub(crate) use ingress::{
     Front, Intake, Server,
-    mux_server::MuxServer,
     web::{Site, sockets::Sockets},
 };
 pub(crate) use metrics::Telemetry;

@@ -2,6 +2,8 @@
 
 use bytes::Bytes;
 use http::HeaderMap;
+use http_body::Frame;
+use tonic::Status;
 
 use super::ending::InFlight;
 use crate::{context::message::Response, link::frame};
@@ -22,4 +24,11 @@ impl CallAnswer {
             Self::Response(response) => response,
         }
     }
+}
+
+/// Returns the trailers that end a response body with `status`.
+pub(super) fn status_trailers(status: impl Into<Status>) -> Result<Frame<Bytes>, Status> {
+    let mut trailers = HeaderMap::new();
+    status.into().add_header(&mut trailers)?;
+    Ok(Frame::trailers(trailers))
 }

@@ -20,7 +20,7 @@ use crate::{
     },
     host::gate::Pass,
     link::{Link, frame},
-    machine::LogThrottle,
+    util::LogThrottle,
 };
 
 static BROKEN_CALLS: Mutex<LogThrottle> = Mutex::new(LogThrottle::new());

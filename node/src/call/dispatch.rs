@@ -38,8 +38,8 @@ use super::{
 };
 use crate::{
     context::{CallContext, arrival::Arrival, error::CallError, message::Request, origin::Origin},
-    host::{admission::AdmissionRequest, fair_queue::Claim, local::Local},
-    observe::{figures::Locality, recorder::CallLocation},
+    host::{fair_queue::Claim, local::Local},
+    observe::recorder::CallLocation,
 };
 
 /// A call that a module is to answer.
@@ -200,16 +200,8 @@ impl<'a> Dispatch<'a> {
 
     /// Has the call served by an instance in this process.
     async fn attempt_here(&self, local: &Local, search: &mut Search<'a>) -> Result<Attempt, Status> {
-        let call = AdmissionRequest {
-            shard: self.slot.shard(),
-            path: self.path,
-            context: self.context,
-            origin: self.origin,
-            claim: self.claim(),
-            locality: Locality::Local,
-            location: self.location,
-        };
-        let Some(mut execution) = local.admit(&call, &mut search.request, || self.slot.leaves(local)).await? else {
+        let call = self.slot.admission(self.path, self.context, self.origin, self.claim(), self.location);
+        let Some(mut execution) = self.slot.admit(local, &call, &mut search.request).await? else {
             return Ok(search.missed("it is starting or moving", Retry::AfterChange));
         };
         search.wait = None;

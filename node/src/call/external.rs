@@ -28,27 +28,31 @@ use crate::{
 };
 use answer_body::AnswerLimit;
 
-/// An attempt of a call at a server that was chosen for it.
-pub(super) struct ExternalAttempt<'a> {
+/// A call to an external module.
+#[derive(Clone, Copy)]
+pub(super) struct ExternalCall<'a> {
     pub(super) slot: &'a Slot,
     pub(super) upstream: &'a Upstream,
-    pub(super) subchannel: &'a Subchannel,
-    /// The number of servers that this one was chosen from.
-    pub(super) among: usize,
     pub(super) method: MethodDelivery,
     pub(super) context: CallContext,
     pub(super) location: &'a CallLocation,
 }
 
-impl ExternalAttempt<'_> {
-    /// Sends the request. Returns the head of the answer, or the reason why the server has not taken the call.
+impl ExternalCall<'_> {
+    /// Sends the request to a server that was chosen from `among`. Returns the head of the answer, or the reason why the
+    /// server has not taken the call.
     ///
     /// # Errors
     /// The call is in a loop, a layer has refused it, or its answer is lost or not valid.
     /// # Cancel safety
     /// Dropping the future ends the call at the server.
-    pub(super) async fn make(&self, mut request: Request) -> Result<Result<Answer, String>, Status> {
-        let Self { slot, upstream, subchannel, among, method, .. } = *self;
+    pub(super) async fn send(
+        &self,
+        subchannel: &Subchannel,
+        among: usize,
+        mut request: Request,
+    ) -> Result<Result<Answer, String>, Status> {
+        let Self { slot, upstream, method, .. } = *self;
         self.prepare(&mut request)?;
         let sent = match method.single_request {
             true => subchannel.send(request).await,

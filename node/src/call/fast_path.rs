@@ -13,7 +13,7 @@
 //! other. A request of HTTP whose module is on this node takes the same short cut: [`here`] for a call, and [`page`] for a
 //! request to a web module. So does a call of an [`external`] module.
 
-pub(crate) mod external;
+mod external;
 pub(crate) mod here;
 pub(crate) mod page;
 pub(crate) mod serving;
@@ -53,12 +53,13 @@ use crate::{
         message::{PREFIX, Request, message_of},
         requester::Requester,
     },
+    executor::StreamPlace,
     link::{
         Link, MuxResponse, SendError,
         frame::{self, EncodedCall, RequestBody},
         lane::Lane,
     },
-    machine::{StreamPlace, probes},
+    machine::probes,
     observe::{figures::Locality, recorder::CallLocation},
 };
 
@@ -73,7 +74,7 @@ pub(crate) struct FastPath<'a> {
     link: &'a Arc<Link>,
     /// The number of hosts that the link was chosen from.
     among: usize,
-    delivery: Delivery,
+    pub(super) delivery: Delivery,
     context: CallContext,
 }
 
@@ -200,9 +201,6 @@ impl<'a> FastPath<'a> {
                     remote_answer::fenced(slot, Some(Epoch(owner.epoch)))?;
                     probes::passes(slot.module(), Epoch(owner.epoch), Some(&link.node), Some(&answer.body));
                     let fields = frame::headers(answer.headers).map_err(|malformed| broken(malformed.to_string()))?;
-                    if self.delivery != Delivery::Once {
-                        slot.service.retries.answered();
-                    }
                     slot.facts().outliers.note(slot.module(), || Host::Node(link.node.clone()), Code::Ok, among);
                     return Ok(Attempt::Message(fields, answer.body));
                 }

@@ -28,13 +28,13 @@ use super::{
         response::{self, CallBody},
     },
     ending::{InFlight, LAST_WORDS},
-    fast_path::{FastPath, NOT_SENT, external::OutsideAttempt, here::LocalAttempt, is_direct},
+    external::ExternalCall,
+    fast_path::{FastPath, NOT_SENT, here::LocalAttempt, is_direct},
     memory::Reservation,
     shard::{Address, first_message, key_field::Lookup},
     slot::Slot,
     stream::request_stream,
     target::Target,
-    task::CallTask,
     upload::{RequestStream, Upload},
 };
 use crate::{
@@ -49,11 +49,11 @@ use crate::{
         origin::Origin,
         web::Page,
     },
-    host::{admission::AdmissionRequest, fair_queue::Claim},
-    machine::end_stream_at,
+    executor::{CallTask, end_stream_at},
+    host::fair_queue::Claim,
     observe::{
-        figures::{Locality, Source},
-        observation::{CallStart, Observation},
+        figures::Source,
+        observation::Observation,
         recorder::{CallLocation, CallRecorder},
     },
 };
@@ -171,7 +171,8 @@ impl IncomingCall {
             };
             match first {
                 Ok(Attempt::Message(fields, message)) => {
-                    recorder.close(Code::Ok);
+                    let may_retry = self.may_retry(method);
+                    self.slot.succeeded(&mut recorder, Code::Ok, may_retry);
                     CallAnswer::Message { fields, message, in_flight: self.in_flight }
                 }
                 first => {
@@ -191,7 +192,7 @@ impl IncomingCall {
         let CallTerms { context, deadline, call_id } = terms;
         let mut ongoing = None;
         let answer = match first {
-            Some(ended) if method.delivery == Delivery::Once || self.arrival.hops > 0 => ended,
+            Some(ended) if !self.may_retry(method) => ended,
             first => {
                 // A module may compute for long, so the call leaves the task of its connection.
                 self.task.leave().await;
@@ -247,10 +248,15 @@ impl IncomingCall {
         if method.unary && self.origin == Origin::Client { response::drain(response).await } else { response }
     }
 
+    /// Returns whether this node retries the call if its response is lost. Only the node where a call begins does.
+    fn may_retry(&self, method: MethodDelivery) -> bool {
+        method.delivery != Delivery::Once && self.arrival.hops == 0
+    }
+
     fn recorder(&mut self, path: &str, method: MethodDelivery) -> CallRecorder {
         let source = self.source.take().filter(|_| !self.slot.is_built_in());
-        let series = source.map(|source| self.slot.service.series(path, source.as_str()));
-        CallRecorder::open(&self.slot.facts().observer, self.origin, method.unary || self.slot.service.is_web, series)
+        let unary = method.unary || self.slot.service.is_web;
+        self.slot.recorder(path, self.origin, unary, source.as_ref().map(Source::as_str))
     }
 
     /// Finds the context of the call, begins to observe it, and sheds it if the node is overloaded.
@@ -270,19 +276,11 @@ impl IncomingCall {
                 outer.enter(|| CallContext::of_call(timeout))?
             }
         };
-        recorder.deadline = context.deadline;
-        if self.observation.is_some() || self.slot.is_built_in() {
-            recorder.share(self.observation.take());
+        let context = if self.observation.is_some() || self.slot.is_built_in() {
+            recorder.share(context, self.observation.take())
         } else {
-            let module = &self.slot.facts().observer;
-            let headers = self.request.headers_mut();
-            recorder.own(
-                CallStart { module, path, origin: self.origin, baggage: context.baggage, headers }
-                    .if_needed(|| self.slot.target().callee()),
-            );
-        }
-        let context =
-            recorder.location().observation.as_ref().map_or(context, |observation| observation.context(context));
+            recorder.observe(path, context, self.request.headers_mut(), || self.slot.target().callee())
+        };
         // A call that begins here belongs to work that is half done, or to an operator.
         if self.origin != Origin::Here && context.deadline.is_some() {
             self.slot.facts().host.shed(self.slot.module(), recorder.began(), Instant::now(), context.deadline)?;
@@ -361,6 +359,7 @@ impl IncomingCall {
         deadline: Option<Instant>,
         location: &CallLocation,
     ) -> Result<Attempt, Status> {
+        let may_repeat = self.may_retry(method);
         let Self { slot, request, arrival, origin, task, .. } = self;
         let upload = mem::take(&mut self.upload);
         let is_forwarded = arrival.hops > 0;
@@ -374,26 +373,17 @@ impl IncomingCall {
             (Target::External(external), Upload::Whole(message))
                 if is_direct(method) && !is_forwarded && external.limiter.is_none() =>
             {
-                let attempt =
-                    OutsideAttempt { slot, upstream: &external.upstream, method, context, requester, location };
+                let call = ExternalCall { slot, upstream: &external.upstream, method, context, location };
                 // The future is boxed, so that other calls do not carry its size.
-                return deadline::within(deadline, Box::pin(attempt.make(head_of(request), message)).as_mut()).await;
+                let mut attempt = Box::pin(call.unary(head_of(request), message, requester));
+                return deadline::within(deadline, attempt.as_mut()).await;
             }
             (Target::Local(_), Upload::Whole(message)) if is_direct(method) => message,
             _ => return Ok(NOT_SENT),
         };
         // The call may wait, and must not keep an instance that has left.
         drop(target);
-        let admission = AdmissionRequest {
-            shard: slot.shard(),
-            path,
-            context,
-            origin: *origin,
-            claim: Claim { requester, is_stream: false },
-            locality: Locality::Local,
-            location,
-        };
-        let may_repeat = method.delivery != Delivery::Once && !is_forwarded;
+        let admission = slot.admission(path, context, *origin, Claim { requester, is_stream: false }, location);
         let attempt = LocalAttempt { slot, admission, message, is_forwarded, may_repeat };
         deadline::within(deadline, pin!(attempt.make(request, task))).await
     }
@@ -445,8 +435,8 @@ mod tests {
     use super::*;
     use crate::{
         BoxError,
+        executor::{ConnectionTask, StreamExecutor},
         host::local::GrpcService,
-        machine::{ConnectionTask, StreamExecutor},
     };
 
     struct Here;

@@ -31,7 +31,7 @@ pub(crate) const PATIENCE: Duration = Duration::from_secs(1);
 const REAP_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The bytes that all reservations share.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct MemoryLimit {
     most: usize,
     used: AtomicUsize,
@@ -75,14 +75,7 @@ impl From<NoRoom> for CallError {
 
 impl MemoryLimit {
     pub(crate) fn new(most: usize) -> Arc<Self> {
-        let used = AtomicUsize::new(0);
-        Arc::new(Self {
-            most,
-            used,
-            of_streams: AtomicUsize::new(0),
-            laggards: Mutex::default(),
-            passed: Notify::new(),
-        })
+        Arc::new(Self { most, ..Self::default() })
     }
 
     /// Returns the bytes of all reservations.

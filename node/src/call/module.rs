@@ -17,11 +17,11 @@ use super::{
 use crate::{
     context::marks::Site,
     host::{
+        lag::Lag,
         module::HostedModule,
         queue::{Queue, QueueLimits},
         shard::Shard,
     },
-    machine::Lag,
     observe::{interceptor::Interceptors, module::ModuleObserver},
     security::{CallPolicy, PublicMethods},
 };
@@ -55,6 +55,7 @@ pub(crate) struct ModuleFacts {
 }
 
 /// The values that the program and the node's settings give to a module.
+#[derive(Default)]
 pub(crate) struct ModuleTerms {
     pub(crate) answers_travel: bool,
     pub(crate) public: PublicMethods,
@@ -76,17 +77,7 @@ impl ModuleFacts {
 
     /// Returns the facts of a service that the cluster does not place, and that no call waits for.
     pub(crate) fn plain(name: ModuleName) -> Arc<Self> {
-        let terms = ModuleTerms {
-            answers_travel: false,
-            public: PublicMethods::default(),
-            callers: CallPolicy::default(),
-            queue_limits: QueueLimits::default(),
-            hinted: Arc::default(),
-            lag: None,
-            quick: Duration::ZERO,
-            layers: Vec::new(),
-        };
-        Self::at(Site::default(), name, terms)
+        Self::at(Site::default(), name, ModuleTerms::default())
     }
 
     fn at(site: Site, name: ModuleName, terms: ModuleTerms) -> Arc<Self> {

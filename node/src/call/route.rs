@@ -8,12 +8,18 @@ pub(crate) mod direct;
 mod observed;
 pub(crate) mod transport;
 
-use std::{pin::pin, sync::Arc};
+use std::{
+    pin::pin,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
+};
 
 use arc_swap::Guard;
 use futures_util::{TryFutureExt as _, future::BoxFuture};
 use http::uri::PathAndQuery;
-use outpost_proto::{id::ModuleName, shard::AsKey};
+use outpost_proto::{id::ModuleName, shard::AsKey, v1::Delivery};
 use prost::Message;
 use tokio::time::Instant;
 use tonic::{
@@ -44,7 +50,7 @@ use crate::{
     },
     host::{
         admission::WholeRequest,
-        gate::{GateEntry, Pass},
+        gate::{Gate, Pass, Ticket},
     },
     observe::{figures::sample, interceptor::Interceptors, observation::Observation, recorder::CallRecorder},
     security::CallingModule,
@@ -165,20 +171,12 @@ impl Route {
             Some(metadata) => context_of(metadata).map_err(refused)?,
         };
         let target = slot.target();
-        let entered = match &**target {
-            Target::Local(local) => local.gate.enter(context.call_path, Origin::Here),
-            _ => None,
+        let is_inside = match &**target {
+            Target::Local(local) => local.gate.enter(context.call_path, Origin::Here).is_some(),
+            _ => false,
         };
-        Ok(HandleCall {
-            route: self,
-            slot,
-            path,
-            context,
-            deadline,
-            target,
-            entered: GateEntry::new(entered),
-            observation: None,
-        })
+        let is_inside = AtomicBool::new(is_inside);
+        Ok(HandleCall { route: self, slot, path, context, deadline, target, is_inside, observation: None })
     }
 
     /// Makes a call with one request and a stream of responses.
@@ -285,15 +283,16 @@ pub struct HandleCall<'a> {
     /// The deadline to enforce; `None` if an outer call enforces it.
     deadline: Option<Instant>,
     target: Guard<Arc<Target>>,
-    /// The call's place at the gate, if the call is inside.
-    entered: GateEntry,
+    /// Whether the call is inside the target's gate. An atomic and not a `Cell`, since the future of a call must be `Send`
+    /// while it borrows this. No two threads use it at once.
+    is_inside: AtomicBool,
     observation: Option<Arc<Observation>>,
 }
 
 impl Drop for HandleCall<'_> {
     #[inline]
     fn drop(&mut self) {
-        self.leave();
+        self.leave(Origin::Here);
     }
 }
 
@@ -303,23 +302,33 @@ impl HandleCall<'_> {
     #[must_use]
     pub fn local<L: ?Sized + 'static>(&self) -> Option<&L> {
         match &**self.target {
-            Target::Local(local) if self.entered.is_some() => local.direct::<L>(),
+            Target::Local(local) if self.is_inside.load(Relaxed) => local.direct::<L>(),
+            _ => None,
+        }
+    }
+
+    /// Returns the gate if the call is inside. From then on, the caller must make the call leave it.
+    #[inline]
+    fn take_gate(&self) -> Option<&Arc<Gate>> {
+        // A swap would be a locked instruction.
+        let was_inside = self.is_inside.load(Relaxed);
+        self.is_inside.store(false, Relaxed);
+        match &**self.target {
+            Target::Local(local) if was_inside => Some(&local.gate),
             _ => None,
         }
     }
 
     #[inline]
-    fn leave(&self) {
-        if let (Some(entered), Target::Local(local)) = (self.entered.take(), &**self.target) {
-            local.gate.leave(entered);
+    fn leave(&self, counted_as: Origin) {
+        if let Some(gate) = self.take_gate() {
+            gate.leave(Ticket(counted_as));
         }
     }
 
     /// Leaves the gate without being counted. The call enters a gate again where it is served.
     fn step_out(&self) {
-        if let (Some(entered), Target::Local(local)) = (self.entered.take(), &**self.target) {
-            local.gate.leave(entered.as_part());
-        }
+        self.leave(Origin::Part);
     }
 
     /// Makes the call through a tonic client: the module is on another node, or behind an interceptor, or has yet to
@@ -387,7 +396,7 @@ impl HandleCall<'_> {
             // tonic's client gives the same status.
             let message = Res::decode(body.slice(PREFIX..)).map_err(|error| Status::internal(error.to_string()));
             let code = message.as_ref().map_or_else(Status::code, |_| Code::Ok);
-            recorder.close(code);
+            self.slot.succeeded(&mut recorder, code, path.delivery != Delivery::Once);
             self.outcome(code);
             Ok(Response::from_parts(MetadataMap::from_headers(fields), message?, Extensions::default()))
         })
@@ -401,10 +410,8 @@ impl HandleCall<'_> {
     /// Opens the recorder of a call that is about to take the fast path.
     fn send(&self, metadata: &mut MetadataMap) -> CallRecorder {
         Trace::pass_on(self.context.baggage, metadata);
-        let series = self.slot.service.series(self.path, self.route.caller());
-        let mut recorder = CallRecorder::open(&self.slot.facts().observer, Origin::Here, true, Some(series));
-        recorder.deadline = self.context.deadline;
-        recorder.share(self.observation.clone());
+        let mut recorder = self.slot.recorder(self.path, Origin::Here, true, Some(self.route.caller()));
+        recorder.share(self.context, self.observation.clone());
         recorder
     }
 
@@ -441,10 +448,7 @@ impl HandleCall<'_> {
 
     fn local_stream<T>(&self, stream: BoxStream<T>) -> StreamSource<T> {
         // The stream outlives this `HandleCall`, so it takes over the place at the gate.
-        let pass = match (self.entered.take(), &**self.target) {
-            (Some(entered), Target::Local(local)) => Some(Pass::of(&local.gate, entered)),
-            _ => None,
-        };
+        let pass = self.take_gate().map(|gate| Pass::of(gate, Ticket(Origin::Here)));
         let slot = Arc::clone(self.slot);
         StreamSource::Local(LocalStream::new(slot, self.path, self.route.source(), self.context, stream, pass))
     }

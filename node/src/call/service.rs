@@ -9,12 +9,13 @@ use std::{
 use outpost_proto::options::MethodDelivery;
 use tonic::Code;
 
-use super::{quickness::Quickness, retry::RetryBudget};
+use super::retry::RetryBudget;
 use crate::{
     context::{
         delivery::Deliveries,
         web::{self, Exchange},
     },
+    executor::Quickness,
     observe::{
         figures::{Locality, Series, Source},
         module::ModuleObserver,

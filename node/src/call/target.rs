@@ -10,8 +10,8 @@ use crate::{
     context::message::{Request, Response},
     host::{bulkhead::limiter::Limiter, local::Local},
     link::external::Upstream,
-    machine::Opaque,
     observe::observation::Callee,
+    util::Opaque,
 };
 
 pub(crate) type RemoteTransport = BoxCloneSyncService<Request, Response, BoxError>;

@@ -20,7 +20,7 @@ pub(super) fn choose(app: &App, settings: &mut Settings) {
         return;
     }
     let cluster = &settings.cluster;
-    if !cluster.seeds.is_empty() || cluster.seeds_file.is_some() || cluster.initial_voters.len() > 1 {
+    if cluster.has_seeds() || cluster.initial_voters.len() > 1 {
         return;
     }
     let dir = Path::new(FOLDER).join(format!("{}-{}", app.name, settings.node.name));

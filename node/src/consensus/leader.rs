@@ -19,8 +19,8 @@ use super::{
     view::{self, LeaseView},
 };
 use crate::{
-    machine::Backoff,
     membership::{Lifecycle, Members, Stage},
+    util::Backoff,
 };
 
 /// The interval at which the leader looks when nothing has changed, since leases end without a sign.
@@ -339,8 +339,7 @@ impl Moves {
             match state.assignments.get(&module) {
                 // The module is where it was.
                 Some(assignment) if assignment.hosts() == [&from] => {
-                    let times = self.given_up.get(&module).map_or(0, |given_up| given_up.times);
-                    let times = times + 1;
+                    let times = self.given_up.get(&module).map_or(0, |given_up| given_up.times) + 1;
                     let pause = if handed_over { BACKOFF_AFTER_HANDOVER } else { BACKOFF }.delay(times);
                     let until = now + pause;
                     self.given_up.insert(module, AbandonedMove { times, until, avoid: (to, until + pause) });

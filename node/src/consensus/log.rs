@@ -37,6 +37,7 @@ pub(crate) mod requests;
 mod service;
 pub(crate) mod shared;
 mod store;
+mod tail;
 pub(crate) mod timing;
 mod types;
 
@@ -68,9 +69,10 @@ use tracing::warn;
 use wire::{consensus_server::ConsensusServer, placement_server::PlacementServer};
 
 use crate::{
-    machine::{ClusterClock, Opaque, disk, latch::first_value},
+    machine::{ClusterClock, disk},
     membership::{Identity, Members},
     security::{Datagrams, NodeTls},
+    util::{Opaque, first_value},
 };
 use contact::LeaderContact;
 use leadership::Leadership;
@@ -145,7 +147,7 @@ impl Drop for Inner {
 impl Log {
     /// Warns in this node's own log if an entry has lost the state of a module.
     pub(crate) fn tell_loss(&self, index: u64) {
-        let state = Arc::clone(&self.state().borrow());
+        let state = self.current_state();
         let mut losses: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
         for (module, assignment) in &state.assignments {
             if let Some(lost) = assignment.lost.as_ref().filter(|lost| lost.index == index) {
@@ -164,23 +166,9 @@ impl Log {
     ///
     /// # Errors
     /// Returns a [`LogError`] if the data directory can't be used, or if Raft does not start.
-    pub(crate) async fn open(options: Options) -> Result<Self, LogError> {
-        let Options {
-            identity,
-            node,
-            cluster_name,
-            data_dir,
-            members,
-            trust,
-            seeds,
-            mut initial_voters,
-            max_voters,
-            zone_label,
-            datagrams,
-            clock,
-            timing,
-        } = options;
-        initial_voters.sort();
+    pub(crate) async fn open(mut options: Options) -> Result<Self, LogError> {
+        options.initial_voters.sort();
+        let Options { identity, data_dir, timing, .. } = options;
 
         let owner = Owner { raft_id: identity.raft_id, marker: identity.marker.clone() };
         let states = watch::Sender::new(Arc::new(State::default()));
@@ -198,24 +186,18 @@ impl Log {
         let (store, bound, machine) = opening.await.map_err(|error| LogError::Raft(error.to_string()))??;
         let cluster = watch::Sender::new(bound.clone().unwrap_or_default());
 
-        let peers = Arc::new(Peers::new(members, timing.election_min, trust));
+        let peers = Arc::new(Peers::new(options.members, timing.election_min, options.trust));
         let me = identity.raft_id;
         let contact = Arc::new(LeaderContact::new(Instant::now()));
-        let network = Network {
-            peers: peers.clone(),
-            me,
-            cluster: cluster.subscribe(),
-            contact: contact.clone(),
-            pause: timing.heartbeat,
-        };
-        let config = timing.raft_config(&cluster_name).map_err(|error| LogError::Raft(error.to_string()))?;
+        let network = Network { peers: peers.clone(), me, cluster: cluster.subscribe(), contact: contact.clone() };
+        let config = timing.raft_config(&options.cluster_name).map_err(|error| LogError::Raft(error.to_string()))?;
         let raft = Raft::new(me, config, network, store.clone(), machine).await;
         let raft = raft.map_err(|error| LogError::Raft(error.to_string()))?;
 
         let shared = Arc::new(SharedState {
             leases: Mutex::new(Leases::new(timing.lease)),
             bound: AsyncMutex::new(bound),
-            leadership: watch::Sender::new(Leadership::nobody()),
+            leadership: watch::Sender::default(),
             heard: watch::Sender::new(None),
             decided: watch::Sender::new(0),
             own_term: AtomicU64::new(0),
@@ -227,14 +209,14 @@ impl Log {
             stop: CancellationToken::new(),
             ended: watch::Sender::new(None),
             identity,
-            node,
-            cluster_name,
-            initial_voters,
-            seeds,
-            max_voters,
-            zone_label,
-            datagrams,
-            clock,
+            node: options.node,
+            cluster_name: options.cluster_name,
+            initial_voters: options.initial_voters,
+            seeds: options.seeds,
+            max_voters: options.max_voters,
+            zone_label: options.zone_label,
+            datagrams: options.datagrams,
+            clock: options.clock,
             clock_problem: watch::Sender::default(),
             timing,
             store,
@@ -277,6 +259,11 @@ impl Log {
     /// Returns the newest state that this node knows. The state only becomes newer, but may lag behind the leader's.
     pub(crate) fn state(&self) -> watch::Receiver<Arc<State>> {
         self.inner.shared.states.subscribe()
+    }
+
+    /// Returns the present value of [`Log::state`].
+    pub(crate) fn current_state(&self) -> Arc<State> {
+        Arc::clone(&self.inner.shared.states.borrow())
     }
 
     /// Returns the leader and the voters, as this node knows them.
@@ -397,7 +384,7 @@ impl Log {
 
     /// Returns the leases that this node has granted as the leader. Do not hold the lock across an await.
     pub(crate) fn leases(&self) -> MutexGuard<'_, Leases> {
-        self.inner.shared.leases()
+        self.inner.shared.leases.lock()
     }
 
     /// Ends the log's tasks and closes its file. The node takes no part in the consensus any more.

@@ -61,8 +61,13 @@ pub(crate) fn take_repeat(headers: &mut HeaderMap) -> Option<Epoch> {
 /// Removes the headers that only nodes may write. A client that sends them lies. A module sends them by accident, for
 /// example when it returns the status of a call that it made.
 pub(crate) fn strip(headers: &mut HeaderMap) {
-    let ours: Vec<HeaderName> = headers.keys().filter(|name| is_ours(name)).cloned().collect();
-    for name in ours {
+    remove_all(headers, is_ours);
+}
+
+/// Removes the headers whose names match.
+pub(crate) fn remove_all(headers: &mut HeaderMap, matches: impl Fn(&HeaderName) -> bool) {
+    let names: Vec<HeaderName> = headers.keys().filter(|name| matches(name)).cloned().collect();
+    for name in names {
         headers.remove(name);
     }
 }

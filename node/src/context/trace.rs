@@ -22,7 +22,7 @@ use opentelemetry::{
 use tonic::{Request, Status, metadata::MetadataMap};
 
 use super::{CallContext, caller::BaggageId, origin::Origin};
-use crate::machine::Opaque;
+use crate::util::Opaque;
 use parent::Parent;
 use tracer::Tracer;
 

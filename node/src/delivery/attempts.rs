@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use outpost_proto::delivery::Attempts;
 
-use crate::machine::Backoff;
+use crate::util::Backoff;
 
 /// A delivery becomes a dead letter when this many crashes have interrupted it.
 const MAX_CRASHES: u32 = 2;

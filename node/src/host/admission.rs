@@ -16,7 +16,7 @@ use super::{
     shard::Shard,
 };
 use crate::{
-    context::{CallContext, error::CallError, origin::Origin},
+    context::{CallContext, error::CallError, message::Request, origin::Origin},
     observe::{figures::Locality, recorder::CallLocation},
 };
 
@@ -62,6 +62,22 @@ impl WaitingRequest for WholeRequest<'_> {
         layers: impl FnOnce(&mut HeaderMap, Extensions) -> Result<Extensions, Status>,
     ) -> Result<(), Status> {
         *self.extensions = layers(self.headers, mem::take(self.extensions))?;
+        Ok(())
+    }
+}
+
+/// A request without a body.
+impl WaitingRequest for Request {
+    fn size(&mut self, _: &mut Context<'_>) -> usize {
+        0
+    }
+
+    fn intercept(
+        &mut self,
+        layers: impl FnOnce(&mut HeaderMap, Extensions) -> Result<Extensions, Status>,
+    ) -> Result<(), Status> {
+        let extensions = mem::take(self.extensions_mut());
+        *self.extensions_mut() = layers(self.headers_mut(), extensions)?;
         Ok(())
     }
 }

@@ -92,14 +92,7 @@ pub(crate) enum Cut {
 
 /// A call that was counted, with its origin.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Ticket(Origin);
-
-impl Ticket {
-    /// Marks the call as counted elsewhere, so that [`Gate::ended`] leaves it out.
-    pub(crate) fn as_part(self) -> Self {
-        Self(Origin::Part)
-    }
-}
+pub(crate) struct Ticket(pub(crate) Origin);
 
 impl Gate {
     /// Returns the lease of the node. The gate of a replicated module does not check it.
@@ -375,35 +368,6 @@ impl CutWait {
         if let Some(key) = self.0.take() {
             gate.waiting.lock().remove(key);
         }
-    }
-}
-
-/// Whether a call is inside a gate, and its origin. An atomic and not a `Cell`, since the future of a call must be
-/// `Send` while it borrows this. No two threads use it at once.
-#[derive(Debug)]
-pub(crate) struct GateEntry(AtomicU8);
-
-impl GateEntry {
-    const NO: u8 = u8::MAX;
-    /// The origins, by number.
-    const ORIGINS: [Origin; 4] = [Origin::Here, Origin::Client, Origin::Node, Origin::Part];
-
-    #[inline]
-    pub(crate) fn new(entered: Option<Ticket>) -> Self {
-        Self(AtomicU8::new(entered.map_or(Self::NO, |entered| entered.0 as u8)))
-    }
-
-    #[inline]
-    pub(crate) fn is_some(&self) -> bool {
-        self.0.load(Ordering::Relaxed) != Self::NO
-    }
-
-    /// Takes the call out. The caller must make it leave the gate.
-    #[inline]
-    pub(crate) fn take(&self) -> Option<Ticket> {
-        let origin = Self::ORIGINS.get(usize::from(self.0.load(Ordering::Relaxed)));
-        self.0.store(Self::NO, Ordering::Relaxed);
-        origin.map(|origin| Ticket(*origin))
     }
 }
 

@@ -15,10 +15,10 @@ use super::{
     },
     fair_queue::Claim,
     instances::Instances,
+    lag::Lag,
 };
 use crate::{
     context::{call_path::CallPath, error::CallError, marks::Site},
-    machine::Lag,
     observe::module::ModuleObserver,
 };
 

@@ -14,6 +14,7 @@ use outpost_proto::{
 };
 use parking_lot::{Mutex, MutexGuard};
 use tokio::time::Instant;
+use tonic::Response;
 
 use super::{
     census::Census,
@@ -22,7 +23,7 @@ use super::{
     module::HostedModule,
 };
 use crate::{
-    context::error::CallError,
+    context::{direct_answer::strip_response, error::CallError},
     machine::probes::{self, Rule},
     observe::{figures::Locality, observation::Place},
 };
@@ -147,11 +148,23 @@ impl Shard {
         pass.may_answer().map_err(|refusal| refusal.of(&self.name, pass.epoch()))
     }
 
+    /// Prepares a module's response to leave the instance that serves `epoch`. `encoded` returns the bytes of its message, if
+    /// it has any, for the simulation.
+    #[inline]
+    pub(crate) fn release<T>(
+        &self,
+        epoch: Epoch,
+        response: &mut Response<T>,
+        encoded: impl FnOnce(&T) -> Option<&[u8]>,
+    ) {
+        strip_response(response);
+        probes::passes(&self.name, epoch, None, encoded(response.get_ref()));
+    }
+
     /// Returns the error that ends a stream because its module moves. The stream was served at `epoch`. The error names
     /// the epoch at which the caller gets the rest: this node knows it before it ends a stream.
     pub(crate) fn goes_on(&self, epoch: Epoch) -> CallError {
-        let epoch = self.known_epoch().map_or(epoch, |known| known.max(epoch));
-        CallError::Moved { module: self.name.clone(), epoch }
+        CallError::Moved { module: self.name.clone(), epoch: self.epoch().max(epoch) }
     }
 
     /// Returns whether another node has taken over from the owner at this epoch without a handover.

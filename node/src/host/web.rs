@@ -1,5 +1,6 @@
 //! Serves the calls of a web module by its router.
 
+pub(crate) mod read_body;
 mod upgrade;
 
 use std::{

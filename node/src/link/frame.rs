@@ -70,33 +70,23 @@ pub(crate) enum RequestBody {
 ///
 /// # Errors
 /// Fails if the body broke off.
-pub(crate) async fn request_body(mut body: Body, lane: Lane) -> Result<RequestBody, Status> {
-    let mut read = BodyStart::default();
-    while let Some(frame) = body.frame().await {
-        read.take(frame?);
-        if read.size() > lane.max_size() {
-            return Ok(RequestBody::Larger(Body::new(ResumedBody { read: Some(read), rest: body })));
-        }
-    }
-    Ok(RequestBody::Whole(read.data()))
+pub(crate) async fn request_body(body: Body, lane: Lane) -> Result<RequestBody, Status> {
+    let mut read = BufferedBody::new(body);
+    let is_whole = read.fill(lane).await?;
+    Ok(if is_whole { RequestBody::Whole(read.data()) } else { RequestBody::Larger(Body::new(read)) })
 }
 
 /// Reads an answer to its end. Returns the answer as an error if it is too large for its lane.
 pub(crate) async fn whole(response: Response, lane: Lane) -> Result<Reply, Box<Response>> {
-    let (parts, mut body) = response.into_parts();
-    let mut read = BodyStart::default();
-    while let Some(frame) = body.frame().await {
-        match frame {
-            Ok(frame) => read.take(frame),
-            Err(status) => return Ok(broken(&parts.headers, status)),
-        }
-        if read.size() > lane.max_size() {
-            let body = Body::new(ResumedBody { read: Some(read), rest: body });
-            return Err(Box::new(Response::from_parts(parts, body)));
-        }
+    let (parts, body) = response.into_parts();
+    let mut read = BufferedBody::new(body);
+    match read.fill(lane).await {
+        Ok(true) => {}
+        Ok(false) => return Err(Box::new(Response::from_parts(parts, Body::new(read)))),
+        Err(status) => return Ok(broken(&parts.headers, status)),
     }
     if !fits(&parts.headers) || !read.trailers.as_ref().is_none_or(fits) {
-        let body = Body::new(ResumedBody { read: Some(read), rest: Body::empty() });
+        let body = Body::new(BufferedBody { rest: Body::empty(), ..read });
         return Err(Box::new(Response::from_parts(parts, body)));
     }
     Ok(Reply { status: parts.status, headers: parts.headers, body: read.data(), trailers: read.trailers })
@@ -413,30 +403,37 @@ pub(crate) fn headers(fields: Vec<MuxField>) -> Result<HeaderMap, FrameError> {
     Ok(headers)
 }
 
-/// The beginning of a body.
-#[derive(Debug, Default)]
-struct BodyStart {
+/// A body whose beginning is buffered.
+struct BufferedBody {
     first: Bytes,
     more: BytesMut,
     trailers: Option<HeaderMap>,
+    rest: Body,
 }
 
-impl BodyStart {
-    fn take(&mut self, frame: Frame<Bytes>) {
-        match frame.into_data() {
-            // Most bodies have a single frame of data.
-            Ok(data) if self.size() == 0 => self.first = data,
-            Ok(data) => self.more.extend_from_slice(&data),
-            Err(frame) => self.trailers = frame.into_trailers().ok(),
+impl BufferedBody {
+    fn new(body: Body) -> Self {
+        Self { first: Bytes::new(), more: BytesMut::new(), trailers: None, rest: body }
+    }
+
+    /// Reads until the body ends, or is too large for a lane. Returns whether it has ended.
+    async fn fill(&mut self, lane: Lane) -> Result<bool, Status> {
+        while let Some(frame) = self.rest.frame().await {
+            match frame?.into_data() {
+                // Most bodies have a single frame of data.
+                Ok(data) if self.size() == 0 => self.first = data,
+                Ok(data) => self.more.extend_from_slice(&data),
+                Err(frame) => self.trailers = frame.into_trailers().ok(),
+            }
+            if self.size() > lane.max_size() {
+                return Ok(false);
+            }
         }
+        Ok(true)
     }
 
     fn size(&self) -> usize {
         self.first.len() + self.more.len()
-    }
-
-    fn is_empty(&self) -> bool {
-        self.size() == 0 && self.trailers.is_none()
     }
 
     fn data(&mut self) -> Bytes {
@@ -447,33 +444,23 @@ impl BodyStart {
     }
 }
 
-/// A body whose beginning was read.
-struct ResumedBody {
-    read: Option<BodyStart>,
-    rest: Body,
-}
-
-impl http_body::Body for ResumedBody {
+impl http_body::Body for BufferedBody {
     type Data = Bytes;
     type Error = Status;
 
     fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
-        let Some(read) = &mut self.read else { return Pin::new(&mut self.rest).poll_frame(cx) };
-        let data = read.data();
-        let frame = if data.is_empty() { read.trailers.take().map(Frame::trailers) } else { Some(Frame::data(data)) };
+        let data = self.data();
+        let frame = if data.is_empty() { self.trailers.take().map(Frame::trailers) } else { Some(Frame::data(data)) };
         match frame {
             Some(frame) => Poll::Ready(Some(Ok(frame))),
-            None => {
-                self.read = None;
-                Pin::new(&mut self.rest).poll_frame(cx)
-            }
+            None => Pin::new(&mut self.rest).poll_frame(cx),
         }
     }
 
     /// Ends an answer that is only a head with that head. A frame without data behind it makes clients lose a head of over
     /// 8 KiB.
     fn is_end_stream(&self) -> bool {
-        self.read.as_ref().is_none_or(BodyStart::is_empty) && self.rest.is_end_stream()
+        self.size() == 0 && self.trailers.is_none() && self.rest.is_end_stream()
     }
 }
 

@@ -26,7 +26,7 @@ use outpost_proto::{
     cluster::v1::{CarryResponse, MuxAnswer, MuxParcel, carry_response},
     id::ModuleName,
 };
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use tokio::{sync::oneshot, task::coop::consume_budget};
 use tokio_stream::Stream;
 use tonic::Status;
@@ -91,7 +91,7 @@ struct PendingCall {
 
 impl MuxClient {
     pub(crate) fn takes_calls(&self) -> bool {
-        let calls = self.lock();
+        let calls = self.0.lock();
         !calls.closed && !calls.retired
     }
 
@@ -143,7 +143,7 @@ impl MuxClient {
                         ended.push((answer.id, MuxOutcome::Answered(answer)))
                     }
                     Ok(Some(carry_response::Frame::Parcel(MuxParcel { id, token }))) => {
-                        self.lock().parcels += 1;
+                        self.0.lock().parcels += 1;
                         let unfetched = PendingFetch { carrier: self.clone(), id, fetched: false };
                         ended.push((id, MuxOutcome::Parcel { token, unfetched }));
                     }
@@ -198,7 +198,7 @@ impl MuxClient {
     /// Changes the calls. Wakes the connection if there is something new to send, or if the stream is done.
     fn change<T>(&self, change: impl FnOnce(&mut Calls) -> T) -> T {
         let (changed, waker) = {
-            let mut calls = self.lock();
+            let mut calls = self.0.lock();
             let before = calls.outbox.size();
             let changed = change(&mut calls);
             // When the stream of requests ends, the other node ends the stream of answers.
@@ -216,7 +216,7 @@ impl MuxClient {
     /// Ends all calls, since the stream is over. `last` is the last call that the other node took, if it said so.
     pub(crate) fn close(&self, last: Option<u64>, why: &str) {
         let (waiting, outbox, waker) = {
-            let mut calls = self.lock();
+            let mut calls = self.0.lock();
             calls.closed = true;
             (mem::take(&mut calls.waiting), mem::take(&mut calls.outbox), calls.waker.take())
         };
@@ -229,10 +229,6 @@ impl MuxClient {
             let ended = if not_run { MuxOutcome::NotRun(why.to_owned()) } else { MuxOutcome::Broken(why.to_owned()) };
             let _ = answer.send(ended);
         }
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Calls> {
-        self.0.lock()
     }
 }
 
@@ -327,7 +323,7 @@ impl http_body::Body for Requests {
     type Error = Infallible;
 
     fn poll_frame(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, Infallible>>> {
-        let mut calls = self.0.lock();
+        let mut calls = self.0.0.lock();
         if let Some(bytes) = calls.outbox.take() {
             return Poll::Ready(Some(Ok(Frame::data(bytes))));
         }
@@ -473,7 +469,7 @@ mod tests {
             rest.push(frame);
         }
         assert_eq!(rest, [carry_request::Frame::Cancelled(1)], "what was not sent is not sent");
-        assert!(carrier.lock().waiting.is_empty());
+        assert!(carrier.0.lock().waiting.is_empty());
     }
 
     #[tokio::test]

@@ -18,7 +18,7 @@ use tonic::{Status, body::Body};
 use super::SendError;
 use crate::{
     context::message::{Request, Response},
-    machine::end_stream_at,
+    executor::end_stream_at,
 };
 
 /// Sends a request that is reset when the body of its answer is dropped.

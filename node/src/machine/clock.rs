@@ -30,10 +30,21 @@ pub(crate) fn cpu() -> Duration {
     rustix::time::clock_gettime(rustix::time::ClockId::ProcessCPUTime).try_into().unwrap_or_default()
 }
 
-/// Returns the CPU time of this thread.
+/// Returns the CPU time of this thread, and how often it has blocked.
 #[cfg(target_os = "linux")]
-pub(super) fn cpu_of_thread() -> Duration {
-    rustix::time::clock_gettime(rustix::time::ClockId::ThreadCPUTime).try_into().unwrap_or_default()
+pub(crate) fn thread_usage() -> Option<(Duration, u64)> {
+    use nix::sys::resource::{UsageWho, getrusage};
+
+    // The times of `getrusage` lag by up to a tick.
+    let cpu = rustix::time::clock_gettime(rustix::time::ClockId::ThreadCPUTime).try_into().unwrap_or_default();
+    let blocked = getrusage(UsageWho::RUSAGE_THREAD).ok()?.voluntary_context_switches().try_into().ok()?;
+    Some((cpu, blocked))
+}
+
+/// Returns `None`: only Linux reports the usage of a single thread.
+#[cfg(not(target_os = "linux"))]
+pub(crate) fn thread_usage() -> Option<(Duration, u64)> {
+    None
 }
 
 /// Returns the time since some moment. It never goes back, and excludes the time for which the machine was suspended.

@@ -4,10 +4,18 @@ use std::{future::poll_fn, io, pin::pin, time::Duration};
 
 use tokio::runtime::{Handle, Runtime};
 
-use super::Opaque;
+use crate::util::Opaque;
 
 /// The number of control threads. A long answer to an operator takes one of them, and leaves the other to the lease.
 const CONTROL_THREADS: usize = 2;
+
+/// The two runtimes of a node.
+#[derive(Debug, Clone)]
+pub(crate) struct Runtimes {
+    pub(crate) control: Threads,
+    /// The threads that modules share.
+    pub(crate) workers: Threads,
+}
 
 /// A tokio runtime. The runtime ends with its last clone, and does not wait for tasks that block. Cheap to clone.
 #[derive(Debug, Clone)]

@@ -46,8 +46,9 @@ use super::{
     rival::Rival,
 };
 use crate::{
-    machine::{Switch, SwitchedTransport, UdpTransport, latch::first_value},
-    security::{GossipKeys, TrustSummary},
+    machine::{Switch, SwitchedTransport, UdpTransport},
+    security::GossipKeys,
+    util::first_value,
 };
 
 /// The time for which a dead node is remembered. If it were longer, dead nodes would fill the datagrams of large clusters.
@@ -313,70 +314,9 @@ impl Membership {
         self.inner.own.send_if_modified(|own| std::mem::replace(&mut own.lease, lease) != lease);
     }
 
-    /// Reports why this node is not ready.
-    ///
-    /// # Errors
-    /// [`SizeError`]. Other nodes keep the old value then.
-    pub(crate) fn set_unready(&self, unready: Option<super::Unready>) -> Result<(), SizeError> {
-        self.change(|own| own.unready = unready)
-    }
-
     /// Reports the calls a second and the KiB of this node's shards.
     pub(crate) fn set_shard_loads(&self, loads: BTreeMap<ModuleName, (u32, u32)>) {
         self.inner.own.send_if_modified(|own| std::mem::replace(&mut own.shard_loads, loads) != own.shard_loads);
-    }
-
-    /// Reports how this node reaches external modules.
-    pub(crate) fn set_externals(&self, externals: BTreeMap<ModuleName, super::Reach>) -> Result<(), SizeError> {
-        self.change(|own| own.externals = externals)
-    }
-
-    /// Reports the part that this node has in each pool.
-    pub(crate) fn set_pools(&self, pools: BTreeMap<ModuleName, super::PoolLoad>) -> Result<(), SizeError> {
-        self.change(|own| own.pools = pools)
-    }
-
-    /// Reports which cluster this node belongs to.
-    ///
-    /// # Errors
-    /// [`SizeError`]. Other nodes keep the old value then.
-    pub(crate) fn set_cluster(&self, cluster: &str) -> Result<(), SizeError> {
-        self.change(|own| cluster.clone_into(&mut own.cluster))
-    }
-
-    /// Reports why this node does not trust its clock. An empty text says that it does.
-    ///
-    /// # Errors
-    /// [`SizeError`]. Other nodes keep the old value then.
-    pub(crate) fn set_clock_problem(&self, problem: String) -> Result<(), SizeError> {
-        self.change(|own| own.clock_problem = problem)
-    }
-
-    /// Reports where clients reach this node.
-    ///
-    /// # Errors
-    /// [`SizeError`]. Other nodes keep the old value then.
-    pub(crate) fn set_ingress(&self, ingress: &str, tls: bool) -> Result<(), SizeError> {
-        self.change(|own| {
-            ingress.clone_into(&mut own.ingress);
-            own.ingress_tls = tls;
-        })
-    }
-
-    /// Reports where operators reach this node.
-    ///
-    /// # Errors
-    /// [`SizeError`]. Other nodes keep the old value then.
-    pub(crate) fn set_admin(&self, admin: &str) -> Result<(), SizeError> {
-        self.change(|own| admin.clone_into(&mut own.admin))
-    }
-
-    /// Reports the state of this node's certificate and gossip keys.
-    ///
-    /// # Errors
-    /// [`SizeError`]. Other nodes keep the old value then.
-    pub(crate) fn set_trust(&self, trust: TrustSummary) -> Result<(), SizeError> {
-        self.change(|own| own.trust = trust)
     }
 
     /// Reports the modules that this node hosts. Errors of instances are shortened.
@@ -385,10 +325,14 @@ impl Membership {
     /// [`SizeError`]. Other nodes hear of as many modules as fit then.
     pub(crate) fn set_hosting(&self, mut hosting: BTreeMap<ModuleName, InstanceReport>) -> Result<(), SizeError> {
         let fitted = core::fit(&mut hosting);
-        self.change(|own| own.hosting = hosting).and(fitted)
+        self.update(|own| own.hosting = hosting).and(fitted)
     }
 
-    fn change(&self, change: impl FnOnce(&mut Member)) -> Result<(), SizeError> {
+    /// Changes the description of this node.
+    ///
+    /// # Errors
+    /// [`SizeError`]. Other nodes keep the old description then.
+    pub(crate) fn update(&self, change: impl FnOnce(&mut Member)) -> Result<(), SizeError> {
         let mut outcome = Ok(());
         self.inner.own.send_if_modified(|own| {
             let mut changed = own.clone();

@@ -16,6 +16,7 @@
 use std::{
     fs::{self, DirBuilder, File, OpenOptions, TryLockError},
     io::{self, ErrorKind, Write},
+    os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _},
     path::{Path, PathBuf},
 };
 
@@ -154,19 +155,11 @@ fn io_error(what: &'static str, path: &Path) -> impl FnOnce(io::Error) -> Identi
 
 /// Creates a directory for the node's user alone, since it also holds keys and the log.
 fn create(dir: &Path) -> io::Result<()> {
-    let mut builder = DirBuilder::new();
-    builder.recursive(true);
-    #[cfg(unix)]
-    std::os::unix::fs::DirBuilderExt::mode(&mut builder, 0o700);
-    builder.create(dir)
+    DirBuilder::new().recursive(true).mode(0o700).create(dir)
 }
 
 fn open_own(path: &Path, truncate: bool) -> io::Result<File> {
-    let mut options = OpenOptions::new();
-    options.write(true).create(true).truncate(truncate);
-    #[cfg(unix)]
-    std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);
-    options.open(path)
+    OpenOptions::new().write(true).create(true).truncate(truncate).mode(0o600).open(path)
 }
 
 /// Locks a data directory, which is created if needed.
@@ -224,8 +217,8 @@ pub(crate) fn write(dir: &Path, name: &str, content: &[u8]) -> Result<(), Identi
         file.write_all(content)?;
         file.sync_all()?;
         fs::rename(&temporary, &path)?;
-        // The rename changes the directory, which has to reach the disk, too. Only Unix can open a directory.
-        if cfg!(unix) { File::open(dir)?.sync_all() } else { Ok(()) }
+        // The rename changes the directory, which has to reach the disk, too.
+        File::open(dir)?.sync_all()
     };
     replace().map_err(io_error("write", &path))
 }

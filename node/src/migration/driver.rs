@@ -90,7 +90,7 @@ const TRANSFERS: usize = 64;
 const GOSSIPED: usize = 32;
 
 /// The index of a module in the program, its factory, the factory's parameters, and what the driver keeps of them.
-type FactoryCall = Result<(usize, Arc<dyn ErasedFactory>, Supply, FactoryRun), StartError>;
+type FactoryCall = Result<(usize, ErasedFactory, Supply, FactoryRun), StartError>;
 
 /// A module of the program, or a shard of one, as it is run.
 #[derive(Clone)]
@@ -102,7 +102,7 @@ pub(crate) struct Runnable {
 
     /// The module's place in the order of registration.
     pub(crate) index: usize,
-    pub(crate) factory: Arc<dyn ErasedFactory>,
+    pub(crate) factory: ErasedFactory,
     pub(crate) config: Option<ConfigValue>,
     /// Makes the state of a new instance, if the module has one.
     pub(crate) state: Option<StateMaker>,
@@ -354,49 +354,49 @@ impl Driver {
         looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             let event = tokio::select! {
-                            biased;
-                            order = orders.recv() => match order {
-                                None => return,
-                                Some(Order::Drain) => {
-                                    for instance in self.instances.values() {
-            instance.running.tasks.drain();
-            }
-                                    MoveEvent::Look
-                                }
-                                Some(Order::TryFactory { module, done }) => {
-                                    self.try_factory(&module, done);
-                                    continue;
-                                }
-                                Some(Order::Stop { grace, done }) => {
-                                    // The node may have stopped waiting for the answer.
-                                    let _ = done.send(self.end(grace).await);
-                                    return;
-                                }
-                            },
-                            Ok(()) = self.state.changed() => MoveEvent::Look,
-                            Some(_) = self.retiring.join_next() => MoveEvent::Look,
-                            Some(job) = self.jobs.join_next() => self.done(job),
-                            Some(event) = self.events.1.recv() => event,
-                            Some(installed) = self.installed.1.recv() => self.asks(installed),
-                            Ok(()) = self.deps.lease.changed() => {
-                                // Calls that a gate refused for lack of a lease wait for this.
-                                for slot in self.modules.values().flat_map(|runnable| &runnable.slots) {
-            slot.opened();
-            }
-                                MoveEvent::Lease { term: *self.deps.lease.borrow_and_update() }
-                            }
-                            Ok(()) = self.members.changed() => MoveEvent::Look,
-                            () = self.deps.wake.notified() => {
-                                // Any module may have a new hint.
-                                self.routes.review_all();
-                                MoveEvent::Look
-                            }
-                            _ = looks.tick() => {
-                                self.measure();
-                                self.count_panics();
-                                MoveEvent::Look
-                            }
-                        };
+                biased;
+                order = orders.recv() => match order {
+                    None => return,
+                    Some(Order::Drain) => {
+                        for instance in self.instances.values() {
+                            instance.running.tasks.drain();
+                        }
+                        MoveEvent::Look
+                    }
+                    Some(Order::TryFactory { module, done }) => {
+                        self.try_factory(&module, done);
+                        continue;
+                    }
+                    Some(Order::Stop { grace, done }) => {
+                        // The node may have stopped waiting for the answer.
+                        let _ = done.send(self.end(grace).await);
+                        return;
+                    }
+                },
+                Ok(()) = self.state.changed() => MoveEvent::Look,
+                Some(_) = self.retiring.join_next() => MoveEvent::Look,
+                Some(job) = self.jobs.join_next() => self.done(job),
+                Some(event) = self.events.1.recv() => event,
+                Some(installed) = self.installed.1.recv() => self.asks(installed),
+                Ok(()) = self.deps.lease.changed() => {
+                    // Calls that a gate refused for lack of a lease wait for this.
+                    for slot in self.modules.values().flat_map(|runnable| &runnable.slots) {
+                        slot.opened();
+                    }
+                    MoveEvent::Lease { term: *self.deps.lease.borrow_and_update() }
+                }
+                Ok(()) = self.members.changed() => MoveEvent::Look,
+                () = self.deps.wake.notified() => {
+                    // Any module may have a new hint.
+                    self.routes.review_all();
+                    MoveEvent::Look
+                }
+                _ = looks.tick() => {
+                    self.measure();
+                    self.count_panics();
+                    MoveEvent::Look
+                }
+            };
             self.handle(event);
             // The steps below look at all shards, so events that are ready share them.
             for _ in 0..QUEUE {
@@ -627,15 +627,15 @@ impl Driver {
         let channel = Channel::of_module(Arc::clone(&runnable.declared), Arc::clone(&self.deps.table));
         let clock = self.deps.log.clock().clone();
         let supply = Supply {
-            context: Context::new(
-                module.clone(),
+            context: Context {
+                module: module.clone(),
                 range,
                 channel,
-                running.tasks.clone(),
-                running.ownership.clone(),
+                tasks: running.tasks.clone(),
+                ownership: running.ownership.clone(),
                 clock,
-                runnable.shared.clone(),
-            ),
+                shared: runnable.shared.clone(),
+            },
             table: Arc::clone(&self.deps.table),
             config: runnable.config.clone(),
             state: running.state.clone(),
@@ -645,7 +645,7 @@ impl Driver {
             resources: self.deps.resources.clone(),
             topics: Arc::clone(&self.deps.topics),
         };
-        Ok((runnable.index, Arc::clone(&runnable.factory), supply, running))
+        Ok((runnable.index, runnable.factory.clone(), supply, running))
     }
 
     /// Runs a job for an instance, until the instance ends or something else is decided.

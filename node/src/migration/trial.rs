@@ -33,12 +33,13 @@ use tonic::{Status, Streaming, transport::Channel};
 use super::{Deps, Runnable, error::has_no_state, transfer::connect};
 use crate::{
     consensus::Log,
-    machine::{Backoff, clock},
+    machine::clock,
     membership::Members,
     module::StateMaker,
     security::NodeTls,
     state::snapshot::SnapshotReader,
     supervision::{Problem, Supervisor},
+    util::Backoff,
 };
 
 /// The pause before a shard is looked at again that no node serves just now.

@@ -94,9 +94,9 @@ impl<T> Deref for Config<T> {
 /// ```
 #[derive(Clone)]
 pub struct Context {
-    module: ModuleName,
-    range: HashRange,
-    channel: Channel,
+    pub(crate) module: ModuleName,
+    pub(crate) range: HashRange,
+    pub(crate) channel: Channel,
     pub(crate) tasks: Tasks,
     pub(crate) ownership: Ownership,
     pub(crate) clock: ClusterClock,
@@ -104,18 +104,6 @@ pub struct Context {
 }
 
 impl Context {
-    pub(crate) fn new(
-        module: ModuleName,
-        range: HashRange,
-        channel: Channel,
-        tasks: Tasks,
-        ownership: Ownership,
-        clock: ClusterClock,
-        shared: Shared,
-    ) -> Self {
-        Self { module, range, channel, tasks, ownership, clock, shared }
-    }
-
     /// Creates a context outside of any node, for a module's own tests. Its channel knows no service, its epoch is 1, its
     /// hooks never run, and its tasks are never asked to end.
     #[must_use]
@@ -124,15 +112,15 @@ impl Context {
         ownership.set(Epoch(1));
         let tasks = Tasks::new(module.clone(), Supervisor::detached(module.clone()), Arc::default());
         tasks.serve();
-        Self::new(
+        Self {
             module,
-            HashRange::ALL,
-            Channel::new(Arc::default()),
+            range: HashRange::ALL,
+            channel: Channel::new(Arc::default()),
             tasks,
             ownership,
-            ClusterClock::default(),
-            Shared::default(),
-        )
+            clock: ClusterClock::default(),
+            shared: Shared::default(),
+        }
     }
 
     /// Returns the epoch at which this instance serves the module, or 0 before it has served.

@@ -6,7 +6,6 @@
 
 use std::{
     any::{Any, TypeId},
-    cell::Cell,
     collections::BTreeMap,
 };
 
@@ -40,8 +39,9 @@ type DirectAccessors = BTreeMap<TypeId, Box<dyn Any + Send + Sync>>;
 /// for each type.
 static ANNOUNCED: RwLock<DirectAccessors> = RwLock::new(BTreeMap::new());
 
-thread_local! {
-    static LIMITS: Cell<Option<Limits>> = const { Cell::new(None) };
+tokio::task_local! {
+    /// The limits for the servers that the running factory builds.
+    pub(super) static LIMITS: Limits;
 }
 
 /// Registers the type of a server, and sets the node's limits. Generated code calls this for each server that it builds.
@@ -50,9 +50,9 @@ thread_local! {
 pub fn built<S: Reach>(server: S) -> S {
     let direct: DirectAccessor<S> = S::direct;
     ANNOUNCED.write().insert(TypeId::of::<S>(), Box::new(direct));
-    match LIMITS.get() {
-        Some(limits) => server.with_limits(&limits),
-        None => server,
+    match LIMITS.try_with(|limits| *limits) {
+        Ok(limits) => server.with_limits(&limits),
+        Err(_) => server,
     }
 }
 
@@ -61,22 +61,4 @@ pub(crate) fn direct_of<S: 'static>(server: &S) -> Option<Direct> {
     let announced = ANNOUNCED.read();
     let direct = announced.get(&TypeId::of::<S>())?.downcast_ref::<DirectAccessor<S>>()?;
     Some(direct(server))
-}
-
-impl Limits {
-    pub(crate) fn new(max_message_bytes: usize) -> Self {
-        Self { max_message_bytes }
-    }
-
-    /// Runs `body`. Servers that are built in it get these limits.
-    pub(crate) fn enter<T>(self, body: impl FnOnce() -> T) -> T {
-        struct Restore(Option<Limits>);
-        impl Drop for Restore {
-            fn drop(&mut self) {
-                LIMITS.set(self.0);
-            }
-        }
-        let _restore = Restore(LIMITS.replace(Some(self)));
-        body()
-    }
 }

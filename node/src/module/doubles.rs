@@ -2,20 +2,17 @@
 
 use std::sync::Arc;
 
-use futures_util::{
-    FutureExt as _, TryFutureExt as _,
-    future::{self, BoxFuture},
-};
+use futures_util::{FutureExt as _, TryFutureExt as _, future};
 use outpost_placement::{Count, Kind};
 
-use super::{BuiltService, ErasedFactory, Module, ServiceSet, Supply, factory, state_class::StateClass};
-use crate::{BoxError, config::ModuleConfig};
+use super::{BuiltService, ErasedFactory, Module, ServiceSet, state_class::StateClass};
+use crate::BoxError;
 
 impl Module {
     /// Lets each instance share these servers, which then need no state to move. The module's settings stay valid.
     pub(crate) fn fake(&mut self, servers: impl ServiceSet + Clone + Sync) {
         let shared = move || future::ok::<_, BoxError>(servers.clone());
-        self.factory = factory::erase(shared, self.factory.config().copied(), ServiceSet::into_built);
+        self.factory = ErasedFactory::new(shared, self.factory.config, ServiceSet::into_built);
         self.resources.clear();
         self.state = Some(StateClass::None);
         self.states.clear();
@@ -26,21 +23,13 @@ impl Module {
         }
     }
 
+    /// Makes the module's services take no direct calls.
     pub(crate) fn encode_all_calls(&mut self) {
-        self.factory = Arc::new(EncodingFactory(Arc::clone(&self.factory)));
+        let build = Arc::clone(&self.factory.build);
+        self.factory.build = Arc::new(move |supply| build(supply).map_ok(without_direct_calls).boxed());
     }
 }
 
-/// A factory whose services take no direct calls.
-struct EncodingFactory(Arc<dyn ErasedFactory>);
-
-impl ErasedFactory for EncodingFactory {
-    fn config(&self) -> Option<&ModuleConfig> {
-        self.0.config()
-    }
-
-    fn build(&self, supply: Supply) -> BoxFuture<'static, Result<Vec<BuiltService>, BoxError>> {
-        let encoded = |built: BuiltService| BuiltService { local: built.local.without_direct(), ..built };
-        self.0.build(supply).map_ok(move |services| services.into_iter().map(encoded).collect()).boxed()
-    }
+fn without_direct_calls(services: Vec<BuiltService>) -> Vec<BuiltService> {
+    services.into_iter().map(|built| BuiltService { local: built.local.without_direct(), ..built }).collect()
 }

@@ -332,35 +332,22 @@ impl<A: ServiceSet, B: ServiceSet> ServiceSet for Services<A, B> {
     }
 }
 
-/// A [`Factory`] without its type, for trait objects.
-pub(crate) trait ErasedFactory: Send + Sync {
-    fn config(&self) -> Option<&ModuleConfig>;
-    fn build(&self, supply: Supply) -> BoxFuture<'static, Result<Vec<BuiltService>, BoxError>>;
+/// A [`Factory`] without its type. Cheap to clone.
+#[derive(Clone)]
+pub(crate) struct ErasedFactory {
+    pub(super) build: Arc<Build>,
+    pub(crate) config: Option<ModuleConfig>,
 }
 
-type Build = Box<dyn Fn(Supply) -> BoxFuture<'static, Result<Vec<BuiltService>, BoxError>> + Send + Sync>;
+type Build = dyn Fn(Supply) -> BoxFuture<'static, Result<Vec<BuiltService>, BoxError>> + Send + Sync;
 
-struct BoxedFactory {
-    build: Build,
-    config: Option<ModuleConfig>,
-}
-
-/// Erases the type of a factory. `services` turns what it builds into services.
-pub(crate) fn erase<F: Factory<P>, P>(
-    factory: F,
-    config: Option<ModuleConfig>,
-    services: impl FnOnce(F::Output) -> Vec<BuiltService> + Clone + Send + Sync + 'static,
-) -> Arc<dyn ErasedFactory> {
-    let build = Box::new(move |supply| factory.build(supply).map_ok(services.clone()).boxed());
-    Arc::new(BoxedFactory { build, config })
-}
-
-impl ErasedFactory for BoxedFactory {
-    fn config(&self) -> Option<&ModuleConfig> {
-        self.config.as_ref()
-    }
-
-    fn build(&self, supply: Supply) -> BoxFuture<'static, Result<Vec<BuiltService>, BoxError>> {
-        (self.build)(supply)
+impl ErasedFactory {
+    /// Erases the type of a factory. `services` turns what it builds into services.
+    pub(super) fn new<F: Factory<P>, P>(
+        factory: F,
+        config: Option<ModuleConfig>,
+        services: impl FnOnce(F::Output) -> Vec<BuiltService> + Clone + Send + Sync + 'static,
+    ) -> Self {
+        Self { build: Arc::new(move |supply| factory.build(supply).map_ok(services.clone()).boxed()), config }
     }
 }

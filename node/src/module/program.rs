@@ -1,17 +1,14 @@
 //! Checks whether the modules of an application fit together. Pure: names in, a graph or errors out.
 
-use std::{
-    collections::{BTreeSet, HashMap},
-    time::Duration,
-};
+use std::collections::{BTreeSet, HashMap};
 
-use outpost_placement::{Budget, Count, Kind, StateClass};
+use outpost_placement::{Count, Kind, StateClass};
 use outpost_proto::{
     graph::path,
     id::{BadModuleName, ModuleName},
 };
 
-use super::answer::{Answer, Question};
+use super::{Module, answer::Question};
 use crate::call::startup::Graph;
 
 /// A dependency that a module declares.
@@ -23,28 +20,12 @@ pub(crate) enum Dependency {
     Module(String),
 }
 
-/// A module as the application registered it.
-#[derive(Debug)]
-pub(crate) struct Registration<'a> {
-    pub(crate) name: &'a str,
-    pub(crate) services: Vec<&'a str>,
-    pub(crate) depends_on: &'a [Dependency],
-    pub(crate) answers: &'a [Answer],
-    pub(crate) kind: Kind,
-    pub(crate) class: StateClass,
-    /// The number of the factory's `State` parameters.
-    pub(crate) states: usize,
-    pub(crate) checkpoint_every: Duration,
-    pub(crate) budget: Budget,
-    /// The declarations that do not fit the factory's state, each with its problem.
-    pub(crate) misfits: Vec<(&'static str, String)>,
-}
-
-impl Registration<'_> {
+impl Module {
     /// Returns the faults of the registration itself.
     fn faults(&self, name: &ModuleName) -> Vec<ProgramError> {
+        let class = self.class();
         let mut faults = Vec::new();
-        for answer in self.answers {
+        for answer in &self.answers {
             let first = self.first_answer(&answer.question);
             if first != answer.code {
                 faults.push(ProgramError::Contradiction { module: name.clone(), first, second: answer.code.clone() });
@@ -54,30 +35,30 @@ impl Registration<'_> {
         if !faults.is_empty() {
             return faults;
         }
-        if self.kind == Kind::External && self.class.is_some() {
+        if self.kind == Kind::External && class.is_some() {
             let declaration = self.first_answer(&Question::State);
             return vec![ProgramError::StateOutside { module: name.clone(), declaration }];
         }
-        if self.kind != Kind::Exclusive && (self.class.is_some() || self.states > 0) {
+        if self.kind != Kind::Exclusive && (class.is_some() || !self.states.is_empty()) {
             faults.push(ProgramError::StateOnSeveral(name.clone()));
-        } else if self.states > 0 && !self.class.travels() {
+        } else if !self.states.is_empty() && !class.travels() {
             let declaration = self.first_answer(&Question::State);
             faults.push(ProgramError::StateLeftBehind { module: name.clone(), declaration });
         }
-        if self.states > 1 {
+        if self.states.len() > 1 {
             faults.push(ProgramError::SeveralStates(name.clone()));
         }
-        if self.class == StateClass::Checkpointed && self.states == 0 {
+        if class == StateClass::Checkpointed && self.states.is_empty() {
             faults.push(ProgramError::NoState(name.clone()));
         }
         let mut values = self.budget.faults();
-        values.extend_from_slice(&self.misfits);
+        values.extend(self.misfits());
         if let Kind::Replicated(Count::Exactly(hosts)) = self.kind
             && !(1..=Count::MAX).contains(&hosts)
         {
             values.push(("replicated", format!("it asks for {hosts} hosts; ask for 1 to {}", Count::MAX)));
         }
-        if self.class == StateClass::Checkpointed && self.checkpoint_every.is_zero() {
+        if class == StateClass::Checkpointed && self.checkpoint_every().is_zero() {
             values.push((
                 "StateClass::Checkpointed",
                 "`every` is 0; choose a longer time between two checkpoints".to_owned(),
@@ -225,12 +206,12 @@ pub(crate) struct Program {
 
 impl Program {
     /// Checks the modules, and reports every fault at once.
-    pub(crate) fn check(modules: &[Registration<'_>]) -> Result<Self, Vec<ProgramError>> {
+    pub(crate) fn check(modules: &[Module]) -> Result<Self, Vec<ProgramError>> {
         let mut errors = Vec::new();
         let mut names: Vec<ModuleName> = Vec::new();
         let mut served: HashMap<&str, ModuleName> = HashMap::new();
         for module in modules {
-            let name = match ModuleName::parse(module.name) {
+            let name = match ModuleName::parse(&module.name) {
                 Ok(name) if names.contains(&name) => {
                     errors.push(ProgramError::SameName(name));
                     continue;
@@ -243,9 +224,9 @@ impl Program {
             };
             errors.extend(module.faults(&name));
             for service in &module.services {
-                if let Some(first) = served.get(service) {
+                if let Some(first) = served.get(service.as_str()) {
                     errors.push(ProgramError::SameService {
-                        service: (*service).to_owned(),
+                        service: service.clone(),
                         first: first.clone(),
                         second: name.clone(),
                     });
@@ -259,9 +240,9 @@ impl Program {
         let known: Vec<String> = names.iter().map(ToString::to_string).collect();
         let mut calls = Graph::new();
         for module in modules {
-            let Ok(name) = ModuleName::parse(module.name) else { continue };
+            let Ok(name) = ModuleName::parse(&module.name) else { continue };
             let called = calls.entry(name.clone()).or_default();
-            for dependency in module.depends_on {
+            for dependency in &module.depends_on {
                 match resolve(dependency, &served, &names) {
                     // A module may call itself by its own handle. That is no dependency.
                     Some(dependency) if dependency == name => {}
@@ -315,18 +296,11 @@ mod tests {
         ModuleName::parse(name).unwrap()
     }
 
-    fn module<'a>(name: &'a str, services: &'a [&'static str], depends_on: &'a [Dependency]) -> Registration<'a> {
-        Registration {
-            name,
-            services: services.to_vec(),
-            depends_on,
-            answers: &[],
-            kind: Kind::Exclusive,
-            class: StateClass::Fixed,
-            states: 0,
-            checkpoint_every: Duration::ZERO,
-            budget: Budget::default(),
-            misfits: Vec::new(),
+    fn module(name: &str, services: &[&str], depends_on: &[Dependency]) -> Module {
+        Module {
+            services: services.iter().map(ToString::to_string).collect(),
+            depends_on: depends_on.to_vec(),
+            ..Module::worker(name, async || Ok::<_, crate::BoxError>(()))
         }
     }
 

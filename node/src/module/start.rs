@@ -2,7 +2,6 @@
 
 use std::{
     collections::{BTreeSet, HashMap},
-    future::poll_fn,
     sync::Arc,
     time::Duration,
 };
@@ -12,7 +11,7 @@ use outpost_proto::{id::ModuleName, text::with_causes};
 use tokio::task::JoinSet;
 
 use super::{
-    direct_access::Limits,
+    direct_access::{LIMITS, Limits},
     error::StartError,
     factory::{BuiltService, ErasedFactory, Supply},
 };
@@ -28,7 +27,7 @@ use crate::{
 /// Dropping the future ends the factories.
 pub(crate) async fn start(
     waits: &Arc<StartupWaits>,
-    factories: Vec<(usize, Arc<dyn ErasedFactory>, Supply)>,
+    factories: Vec<(usize, ErasedFactory, Supply)>,
     limits: Limits,
     limit: Duration,
     mut built: impl FnMut(usize, Vec<BuiltService>),
@@ -38,8 +37,7 @@ pub(crate) async fn start(
     for (position, (index, factory, supply)) in factories.into_iter().enumerate() {
         let context = CallContext::of_start(StartingModule { index: index as u32, node: waits.node });
         let tasks = supply.context.tasks.clone();
-        let mut factory = Box::pin(async move { factory.build(supply).await });
-        let limited = poll_fn(move |cx| limits.enter(|| factory.as_mut().poll(cx)));
+        let limited = LIMITS.scope(limits, async move { (factory.build)(supply).await });
         // The error is the module's own code, too, and its text may panic. So the task reads it.
         let built = limited.map(move |built| (position, built.map_err(|error| with_causes(&*error))));
         let task = running.spawn(async move { tasks.execute(super::FACTORY, context, built).await });

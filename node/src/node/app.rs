@@ -11,7 +11,7 @@ use super::{
 use crate::{
     config::{Configuration, Setting, Sources},
     machine::Switch,
-    module::{Factory, Module, NodeFunction, NodeSupply, Program, Registration, ServiceSet, StartError},
+    module::{Factory, Module, NodeFunction, NodeSupply, Program, ServiceSet, StartError},
     observe::interceptor::{Interceptor, Interceptors},
     store::database::StoreFaults,
 };
@@ -152,24 +152,8 @@ impl App {
 
     /// Checks that the modules fit together. Runs none of their code.
     pub(crate) fn program(&self) -> Result<Program, StartError> {
-        let declared: Vec<Registration<'_>> = self
-            .modules
-            .iter()
-            .map(|module| Registration {
-                name: &module.name,
-                services: module.services.iter().map(String::as_str).collect(),
-                depends_on: &module.depends_on,
-                answers: &module.answers,
-                kind: module.kind,
-                class: module.class(),
-                states: module.states.len(),
-                checkpoint_every: module.checkpoint_every(),
-                budget: module.budget.clone(),
-                misfits: module.misfits(),
-            })
-            .collect();
         let faults = functions::faults(self);
-        match Program::check(&declared) {
+        match Program::check(&self.modules) {
             Ok(program) if faults.is_empty() => Ok(program),
             checked => Err(StartError::Program([checked.err().unwrap_or_default(), faults].concat())),
         }
@@ -180,13 +164,12 @@ impl App {
     /// # Errors
     /// [`StartError::Config`] with every fault.
     pub fn settings(&self, sources: &Sources) -> Result<Vec<Setting>, StartError> {
-        Ok(self.load(sources)?.entries().to_vec())
+        Ok(self.load(sources)?.entries)
     }
 
     /// Reads the settings, and the configuration of each module and resource.
     pub(crate) fn load(&self, sources: &Sources) -> Result<Configuration, StartError> {
-        let modules: Vec<_> =
-            self.modules.iter().map(|module| (module.name.as_str(), module.factory.config().copied())).collect();
+        let modules: Vec<_> = self.modules.iter().map(|module| (module.name.as_str(), module.factory.config)).collect();
         let resources: Vec<_> = self.providers.iter().map(|it| (it.name.as_str(), it.needs.config)).collect();
         Configuration::load(sources, &modules, &resources).map_err(StartError::Config)
     }

@@ -27,10 +27,11 @@ use crate::{
         Departure, Leadership, Log, LogLoss,
         log::autopilot::{odd, usual_voters},
     },
-    machine::{LeaseEnd, latch::first_value},
+    machine::LeaseEnd,
     membership::{Lifecycle, Load, Member, Membership, own_address},
     migration::Offers,
     server::{Front, Server, View},
+    util::first_value,
 };
 
 /// The time after which gossip knows which of the other nodes run.
@@ -214,7 +215,7 @@ impl Cluster {
         else {
             std::future::pending().await
         };
-        let state = Arc::clone(&self.log.state().borrow());
+        let state = self.log.current_state();
         let epoch = highest_epoch(&state);
         let in_memory = |module: &ModuleName| !matches!(state.class(module), StateClass::None | StateClass::Durable);
         let mine = state.assignments.iter().filter(|(_, assignment)| assignment.hosts().contains(&&self.me.node));
@@ -244,10 +245,11 @@ impl Cluster {
             let admin = serving.admin.map(|admin| admin.to_string()).unwrap_or_default();
             // A client can't connect to an unspecified address.
             let ip = if ingress.ip().is_unspecified() { own } else { ingress.ip() };
-            let told = membership
-                .set_ingress(&SocketAddr::new(ip, ingress.port()).to_string(), serving.has_tls)
-                .and_then(|()| membership.set_admin(&admin));
-            if let Err(error) = told {
+            let told = membership.update(|own| {
+                own.ingress = SocketAddr::new(ip, ingress.port()).to_string();
+                own.ingress_tls = serving.has_tls;
+            });
+            if let Err(error) = told.and_then(|()| membership.update(|own| own.admin = admin)) {
                 tracing::warn!(%error, "can't publish this node's ingress address by gossip");
             }
             membership.set_lifecycle(Lifecycle::Ready);
@@ -267,7 +269,7 @@ impl Cluster {
                 }
                 let shows = credentials.summary();
                 if shown != shows {
-                    if let Err(error) = membership.set_trust(shows.clone()) {
+                    if let Err(error) = membership.update(|own| own.trust = shows.clone()) {
                         tracing::warn!(%error, "can't publish new certificates or keys by gossip");
                     }
                     shown = shows;

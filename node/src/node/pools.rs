@@ -73,7 +73,7 @@ pub(super) async fn scale(
             hook.ask(0, leads);
         }
         pools.retain(|module, (_, hook)| loads.contains_key(module) || !hook.has_heard(0));
-        if let Err(error) = membership.set_pools(loads) {
+        if let Err(error) = membership.update(|own| own.pools = loads) {
             tracing::debug!(%error, "can't publish the load of pools by gossip");
         }
     }

@@ -24,12 +24,12 @@ use tokio::{
 };
 
 use crate::{
-    machine::Backoff,
     membership::{Members, Membership, Unready},
     migration::{Checkpoints, Order},
     server::{Facts, View},
     store::node_store::NodeStore,
     supervision::Supervisor,
+    util::Backoff,
 };
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -110,17 +110,13 @@ impl Readiness {
     }
 
     fn publish(&self, unready: Option<Unready>) {
-        if let Err(error) = self.membership.set_unready(unready) {
+        if let Err(error) = self.membership.update(|own| own.unready = unready) {
             tracing::warn!(%error, "can't publish by gossip why this node is not ready");
         }
     }
 
-    fn state(&self) -> Arc<State> {
-        Arc::clone(&self.view.log.state().borrow())
-    }
-
     fn shortcomings(&self) -> Vec<Shortcoming> {
-        let state = self.state();
+        let state = self.view.log.current_state();
         let members = Arc::clone(&self.view.members.borrow());
         let Some(own) = state.nodes.get(&self.me.node).filter(|own| own.generation == self.me.generation) else {
             // The node has yet to apply its own registration.
@@ -229,7 +225,7 @@ impl Readiness {
             if supervisor.starts().has_succeeded {
                 return;
             }
-            if self.may_host(&self.state(), supervisor.module()) {
+            if self.may_host(&self.view.log.current_state(), supervisor.module()) {
                 let (done, ended) = oneshot::channel();
                 // The supervisor has the result. Both steps fail at once if the driver has stopped.
                 let _ = driver.send(Order::TryFactory { module: supervisor.module().clone(), done }).await;

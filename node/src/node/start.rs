@@ -3,7 +3,7 @@
 use std::{
     collections::BTreeMap,
     net::SocketAddr,
-    sync::{Arc, atomic::AtomicU64},
+    sync::{Arc, OnceLock, atomic::AtomicU64},
     time::Duration,
 };
 
@@ -37,8 +37,9 @@ use crate::{
     call::table::Table,
     config::{Configuration, ModuleValues, Settings},
     consensus::LogLoss,
+    executor::Standby,
     host::{dedupe::book::Bounds, local::Tonic},
-    machine::{ClusterClock, Runtimes, Standby, TcpListener},
+    machine::{ClusterClock, Runtimes, TcpListener},
     migration::{Checkpoints, Deps, Driver, Order, Preference, Runnable, Trial},
     module::{Limits, Program, Resources, StartError, build_resources},
     observe::{
@@ -173,15 +174,16 @@ impl<'a> Startup<'a> {
         // The node follows these files from the start, since a fault in one of them may keep it from joining.
         tasks.spawn(security::follow(followed.clone()).boxed());
         let intake = Intake::new(&settings.ingress);
-        let telemetry = Telemetry::new(
-            Arc::clone(&modules.facts),
-            intake.clone(),
+        let telemetry = Telemetry {
+            facts: Arc::clone(&modules.facts),
+            intake: intake.clone(),
             callers,
-            for_nodes,
-            for_gossip,
+            trust: for_nodes,
+            seal: for_gossip,
             followed,
-            for_clients,
-        );
+            tls: for_clients,
+            joined: OnceLock::new(),
+        };
         Self {
             app,
             settings,
@@ -309,7 +311,7 @@ impl<'a> Startup<'a> {
             waits: Arc::clone(&modules.waits),
             wake: Arc::clone(&modules.wake),
             obeyed: Arc::clone(&self.obeyed),
-            limits: Limits::new(modules.max_message),
+            limits: Limits { max_message_bytes: modules.max_message },
             start_timeout: settings.node.start_timeout.get(),
             drain_timeout: settings.cluster.drain_timeout.get(),
             stream_grace: settings.cluster.stream_grace.get(),
@@ -366,7 +368,7 @@ impl<'a> Startup<'a> {
         let workers = &self.runtimes.workers;
         let mut driver = workers.enter(|| Driver::new(deps, runnables));
         self.modules.facts.hosting.set(driver.hosting()).ok();
-        self.telemetry.joined(metrics::ClusterSources {
+        let _ = self.telemetry.joined.set(metrics::ClusterSources {
             view: cluster.view.clone(),
             lease: Arc::clone(&cluster.lease.end),
             links: driver.links(),

@@ -2,7 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use outpost_placement::{Command, KnownStore, Proposal, StateClass, StoreReach};
+use outpost_placement::{Command, KnownStore, StateClass, StoreReach};
 use outpost_proto::id::Incarnation;
 use tokio::time::{sleep, timeout};
 
@@ -42,7 +42,7 @@ impl Storage {
         let object_url = &settings.checkpoints.url;
         let is_used = durable.is_some() || is_checkpointed && object_url.is_empty();
         let location = if is_used { Location::of(settings).map_err(StartError::Store)? } else { None };
-        if let Some(module) = durable.filter(|_| location.is_none() && !has_seeds(settings)) {
+        if let Some(module) = durable.filter(|_| location.is_none() && !settings.cluster.has_seeds()) {
             return Err(StartError::Store(format!(
                 "it is empty, and so is `node.data_dir`, but module `{}` is durable; set one of them, in a test to \
                  `store.url = \"sqlite::memory:\"`",
@@ -80,10 +80,6 @@ impl Storage {
     }
 }
 
-fn has_seeds(settings: &Settings) -> bool {
-    !settings.cluster.seeds.is_empty() || settings.cluster.seeds_file.is_some()
-}
-
 fn reach(store: &NodeStore, condition: &Condition) -> StoreReach {
     let place = store.database.place.clone();
     match &condition.id {
@@ -119,7 +115,7 @@ async fn announce_id(store: &NodeStore, log: &Log, me: &Incarnation) {
             let is_error = reach.is_err();
             let command = Command::ReachStore { by: me.clone(), store: reach };
             // The next look at the log shows whether this has worked.
-            let _ = log.propose(Proposal::new(log.clock().now(), me.node.to_string(), command)).await;
+            let _ = log.propose_own(command).await;
             if is_error {
                 let _ = timeout(ERROR_INTERVAL, conditions.wait_for(|condition| condition.id.is_some())).await;
             } else {
@@ -157,12 +153,12 @@ fn risk_of_checkpoints(settings: &Settings) -> Option<&'static str> {
         Some(
             "checkpoints are kept in memory, and end with this process; set `node.data_dir`, and `store.url` in a cluster",
         )
-    } else if url.is_empty() && has_seeds(settings) {
+    } else if url.is_empty() && settings.cluster.has_seeds() {
         Some(
             "checkpoints are kept where only this node finds them; set `store.url` to a place that every node reaches, or a \
              crash of this node loses the state of its checkpointed modules",
         )
-    } else if !has_disk && !has_seeds(settings) {
+    } else if !has_disk && !settings.cluster.has_seeds() {
         Some(
             "the next start of this node founds another cluster, which does not read these checkpoints; set `node.data_dir`",
         )

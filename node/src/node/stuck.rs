@@ -40,15 +40,11 @@ impl Evacuation {
         let module = supervisor.module();
         let instances = &supervisor.facts.host.instances;
         let has_leader = self.view.log.leadership().borrow().leader.is_some();
-        if !instances.is_fenced() && has_leader && !self.successors(&self.state(), module).is_empty() {
+        if !instances.is_fenced() && has_leader && !self.successors(&self.view.log.current_state(), module).is_empty() {
             instances.fence();
             jobs.spawn(self.clone().run(module.clone()).boxed());
         }
         instances.is_fenced()
-    }
-
-    fn state(&self) -> Arc<State> {
-        Arc::clone(&self.view.log.state().borrow())
     }
 
     /// Returns the nodes that would get a module or its shards if this node had crashed, or that host them already.
@@ -63,7 +59,7 @@ impl Evacuation {
 
     async fn run(self, module: ModuleName) {
         loop {
-            let state = self.state();
+            let state = self.view.log.current_state();
             // During a handover, the two nodes first settle between themselves who has the module.
             let owned = state.assignments.iter().filter(|(name, assignment)| {
                 name.module() == module.as_str()
@@ -134,7 +130,7 @@ mod tests {
             let members = names.iter().map(|name| (name.clone(), Arc::new(member(name)))).collect();
             let voters = names.iter().filter(|name| voters.contains(&name.as_str())).cloned();
             let voters = (1..).zip(voters).collect();
-            let mut leadership = Leadership::nobody();
+            let mut leadership = Leadership::default();
             leadership.voters = voters;
             others_go_on(&names[0], &members, &leadership)
         };

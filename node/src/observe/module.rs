@@ -5,7 +5,7 @@ use std::sync::{Arc, OnceLock};
 use outpost_proto::id::ModuleName;
 
 use super::{counters::ModuleMetrics, figures::MethodMetrics, interceptor::Interceptors};
-use crate::{context::trace::tracer::Tracer, machine::Opaque};
+use crate::{context::trace::tracer::Tracer, util::Opaque};
 
 /// The metrics, the tracer and the layers of one module.
 #[derive(Debug)]

@@ -117,7 +117,7 @@ pub(crate) struct CallStart<'a> {
 impl CallStart<'_> {
     /// Observes a request, if it has a trace or its module has layers.
     #[inline]
-    pub(crate) fn if_needed(self, callee: impl FnOnce() -> Callee) -> Option<Arc<Observation>> {
+    pub(super) fn if_needed(self, callee: impl FnOnce() -> Callee) -> Option<Arc<Observation>> {
         let trace = self.trace();
         (trace.is_some() || !self.module.layers.is_empty()).then(|| self.begin(trace, None, callee))
     }

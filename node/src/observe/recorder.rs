@@ -12,9 +12,9 @@ use tonic::Code;
 use super::{
     figures::{Locality, Series},
     module::ModuleObserver,
-    observation::{Observation, Place},
+    observation::{CallStart, Callee, Observation, Place},
 };
-use crate::context::{headers, origin::Origin, web::Page};
+use crate::context::{CallContext, headers, origin::Origin, web::Page};
 
 /// The most bytes of an error that all gRPC clients read. Some of grpcio's limits are random between 8 and 16 KiB.
 const LONG_ERROR: usize = 8 << 10;
@@ -34,7 +34,7 @@ pub(crate) struct CallRecorder {
     series: Option<Arc<Series>>,
     /// Whether the recorder tells the observation how the call has ended. A handle does that itself.
     reports: bool,
-    pub(crate) deadline: Option<Instant>,
+    deadline: Option<Instant>,
 }
 
 /// The places that a call has gone to.
@@ -88,15 +88,27 @@ impl CallRecorder {
         }
     }
 
-    /// Takes the observation of the handle that makes the call.
-    pub(crate) fn share(&mut self, observation: Option<Arc<Observation>>) {
+    /// Takes the call's deadline, and the observation of the handle that makes the call. Returns the context with its trace.
+    #[inline]
+    pub(crate) fn share(&mut self, context: CallContext, observation: Option<Arc<Observation>>) -> CallContext {
+        self.deadline = context.deadline;
         self.location.observation = observation;
+        self.location.observation.as_ref().map_or(context, |observation| observation.context(context))
     }
 
-    /// Takes an observation that ends with this recorder.
-    pub(crate) fn own(&mut self, observation: Option<Arc<Observation>>) {
-        self.location.observation = observation;
+    /// Like [`CallRecorder::share`], for a call without a handle. Starts an observation if the call needs one.
+    #[inline]
+    pub(crate) fn observe(
+        &mut self,
+        path: &str,
+        context: CallContext,
+        headers: &mut HeaderMap,
+        callee: impl FnOnce() -> Callee,
+    ) -> CallContext {
+        let start = CallStart { module: &self.module, path, origin: self.origin, baggage: context.baggage, headers };
+        let observation = start.if_needed(callee);
         self.reports = true;
+        self.share(context, observation)
     }
 
     /// Notes the answer of a web module. The call then counts in the series of its route, if it has one.

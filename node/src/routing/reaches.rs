@@ -30,8 +30,8 @@ impl Reaches {
         let upstreams =
             addresses.into_iter().map(|(module, address)| (module.clone(), self.externals.open(module, address)));
         self.upstreams = upstreams.collect();
-        let reaches = self.upstreams.iter().map(|(module, upstream)| (module.clone(), reach(upstream)));
-        if let Err(error) = self.membership.set_externals(reaches.collect()) {
+        let reaches = self.upstreams.iter().map(|(module, upstream)| (module.clone(), reach(upstream))).collect();
+        if let Err(error) = self.membership.update(|own| own.externals = reaches) {
             tracing::debug!(%error, "can't publish the health of external modules by gossip");
         }
     }

@@ -196,9 +196,8 @@ impl CallPolicy {
         let token = match &self.0.tokens {
             None => None,
             Some(tokens) => {
-                let check = |token: Option<&str>| token.map(|token| tokens.now().check(token, now())).transpose();
-                let shown = bearer(headers).and_then(check);
-                self.unless_audited(shown.map_err(CallDenial::Token), "", ToString::to_string)?.flatten()
+                let shown = bearer(headers).and_then(|it| it.map(|token| tokens.now().check(token, now())).transpose());
+                shown.or_else(|bad| self.unless_audited(bad.into(), "", ToString::to_string).map(|()| None))?
             }
         };
         Ok(match (certified, token) {
@@ -223,7 +222,7 @@ impl CallPolicy {
                 CallDenial::Client { module: module.clone(), why }
             }
         };
-        self.unless_audited::<()>(Err(denial), path, |_| format!("{module} {verdict:?}")).map(drop)
+        self.unless_audited(denial, path, |_| format!("{module} {verdict:?}"))
     }
 
     /// Returns whether the policy refuses every client's call of a method.
@@ -296,29 +295,25 @@ impl CallPolicy {
     #[cold]
     fn refuse_module(&self, from: &ModuleName, module: &ModuleName, path: &str, why: String) -> Result<(), CallDenial> {
         let refused = CallDenial::Module { from: from.clone(), module: module.clone(), why };
-        let admitted = self.unless_audited::<()>(Err(refused), path, |_| format!("{from} {module}")).map(drop);
-        admitted.inspect_err(|refused| count(&self.0.refused, refused))
+        self.unless_audited(refused, path, |_| format!("{from} {module}")).inspect_err(|it| self.count_refusal(it))
     }
 
-    /// Returns what was found, or `None` for an error in audit mode. Such errors are counted, and logged once for each
+    /// Returns a denial as an error, except in audit mode. There, denials are counted, and logged once for each
     /// `key`. A key holds nothing that a client has sent, so the log has a bound.
-    fn unless_audited<T>(
+    fn unless_audited(
         &self,
-        found: Result<T, CallDenial>,
+        refused: CallDenial,
         path: &str,
         key: impl FnOnce(&CallDenial) -> String,
-    ) -> Result<Option<T>, CallDenial> {
-        match found {
-            Ok(found) => Ok(Some(found)),
-            Err(refused) if self.0.mode == CallersMode::Enforce => Err(refused),
-            Err(refused) => {
-                count(&self.0.audited, &refused);
-                if self.is_first(&key(&refused)) {
-                    tracing::warn!(method = path, would_be = %refused, "`callers.mode = \"enforce\"` would refuse a call");
-                }
-                Ok(None)
-            }
+    ) -> Result<(), CallDenial> {
+        if self.0.mode == CallersMode::Enforce {
+            return Err(refused);
         }
+        count(&self.0.audited, &refused);
+        if self.is_first(&key(&refused)) {
+            tracing::warn!(method = path, would_be = %refused, "`callers.mode = \"enforce\"` would refuse a call");
+        }
+        Ok(())
     }
 
     fn is_first(&self, what: &str) -> bool {

@@ -140,12 +140,10 @@ impl ConnectionLifetime {
                 (self.over, LifetimeEvent::Over),
             ];
             let next = all.into_iter().filter_map(|(at, passes)| Some((at?, passes))).min_by_key(|(at, _)| *at);
-            let (next, passes) = next.map_or((None, LifetimeEvent::Over), |(at, passes)| (Some(at), passes));
             let reached = async {
-                match next {
-                    Some(at) => sleep_until(at).await,
-                    None => pending().await,
-                }
+                let Some((at, passes)) = next else { return pending().await };
+                sleep_until(at).await;
+                passes
             };
             let replaced = async {
                 let Some(between) = &mut self.between else { return pending().await };
@@ -154,7 +152,7 @@ impl ConnectionLifetime {
                 }
             };
             tokio::select! {
-                () = reached => {
+                passes = reached => {
                     match passes {
                         LifetimeEvent::Renew => self.renew = None,
                         LifetimeEvent::NoMore => {

@@ -25,6 +25,7 @@ use std::{
     time::Duration,
 };
 
+use bytes::Buf as _;
 use chacha20poly1305::{
     KeyInit as _, XChaCha20Poly1305, XNonce,
     aead::{Aead as _, Payload},
@@ -117,22 +118,16 @@ impl Head {
 
     /// Reads a header. Returns it with the bytes that follow.
     fn read(opened: &[u8]) -> Option<(Self, &[u8])> {
-        let (head, piece) = opened.split_first_chunk::<HEAD>()?;
-        let number = |at: usize| Some(u64::from_be_bytes(head.get(at..at + 8)?.try_into().ok()?));
-        let address = |at: usize| {
-            let (ip, port) = head.get(at..at + 18)?.split_first_chunk::<16>()?;
-            let port = u16::from_be_bytes(port.try_into().ok()?);
-            Some(SocketAddr::new(Ipv6Addr::from(*ip).to_canonical(), port))
-        };
+        let (mut head, piece) = opened.split_at_checked(HEAD)?;
         let head = Self {
-            boot: head[..8].try_into().ok()?,
-            counter: number(8)?,
-            seconds: number(16)?,
-            message: number(24)?,
-            piece: head[32],
-            pieces: head[33],
-            from: address(34)?,
-            to: address(52)?,
+            boot: head.get_u64().to_be_bytes(),
+            counter: head.get_u64(),
+            seconds: head.get_u64(),
+            message: head.get_u64(),
+            piece: head.get_u8(),
+            pieces: head.get_u8(),
+            from: SocketAddr::new(Ipv6Addr::from(head.get_u128()).to_canonical(), head.get_u16()),
+            to: SocketAddr::new(Ipv6Addr::from(head.get_u128()).to_canonical(), head.get_u16()),
         };
         (head.piece < head.pieces && usize::from(head.pieces) <= MAX_PIECES).then_some((head, piece))
     }

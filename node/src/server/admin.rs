@@ -131,6 +131,12 @@ impl Operators {
         Ok(self.view.log.propose(Proposal { asked: Some(asked), by, ..proposal }).await??)
     }
 
+    /// Adds a notice about an operator's request to the log, and to the audit log.
+    async fn announce(&self, asker: &Operator, by: String, notice: Notice) -> Result<u64, AdminError> {
+        let Notice { kind, text, .. } = notice.clone();
+        self.record(asker, &kind, text, Proposal { by, ..Proposal::of_notice(self.now(), &self.view.me, notice) }).await
+    }
+
     fn module<'a>(&self, state: &'a State, name: &str) -> Result<(ModuleName, &'a ModuleDeclaration), AdminError> {
         if let Some(shard) = ModuleName::parse_shard(name).ok().filter(|name| state.shards.has(name)) {
             return Err(AdminError::NotForShard(shard));
@@ -191,11 +197,16 @@ impl Operators {
                 module.module()
             ));
         }
-        let explained = self.with_facts(state, spec, |facts| scheduler::explain(facts, module));
-        match explained.into_iter().flat_map(|it| it.nodes).find(|verdict| verdict.node == *node && !verdict.eligible) {
-            Some(verdict) => Err(verdict.reason),
+        match self.obstacle(state, spec, module, node) {
+            Some(reason) => Err(reason),
             None => state.incarnation(node).ok_or_else(|| "it has left the cluster".to_owned()),
         }
+    }
+
+    /// Returns the scheduler's reason why a module may not be on a node.
+    fn obstacle(&self, state: &State, spec: &Spec, module: &ModuleName, node: &NodeId) -> Option<String> {
+        let explained = self.with_facts(state, spec, |facts| scheduler::explain(facts, module))?;
+        explained.nodes.into_iter().find(|verdict| verdict.node == *node && !verdict.eligible).map(|it| it.reason)
     }
 
     fn node(&self, state: &State, name: &str) -> Result<NodeId, AdminError> {
@@ -788,12 +799,7 @@ impl Admin for Operators {
         }
         text += &format!(" in {module}");
         let text = with_reason(text, &request.why);
-        let notice = Proposal::of_notice(
-            self.now(),
-            &self.view.me,
-            Notice { module, kind: kind.to_owned(), text: text.clone() },
-        );
-        self.record(&asker, kind, text, Proposal { by: request.by.clone(), ..notice }).await?;
+        self.announce(&asker, request.by.clone(), Notice { module, kind: kind.to_owned(), text }).await?;
         Ok(Response::new(reports::change_deliveries(&self.facts, &self.view, &request).await))
     }
 

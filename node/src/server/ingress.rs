@@ -19,7 +19,6 @@ pub(crate) mod idle_stream;
 mod intake;
 mod json;
 mod message_buffer;
-mod mux_calls;
 pub(crate) mod mux_server;
 mod origins;
 mod unread_answer;
@@ -102,8 +101,7 @@ impl Server {
             runtimes,
         };
         let mut running = JoinSet::new();
-        let most = settings.max_connections;
-        running.spawn(accept(listener, connection, most, Arc::clone(&connections), stopping.clone()).boxed());
+        running.spawn(accept(listener, connection, Arc::clone(&connections), stopping.clone()).boxed());
         Self { address, connections, moved, front, stopping, cut, cut_passing, passing, running }
     }
 

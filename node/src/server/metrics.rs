@@ -65,15 +65,16 @@ use page::{Description, Page};
 
 /// The sources of a node's metrics.
 pub(crate) struct Telemetry {
-    facts: Arc<Facts>,
-    intake: Intake,
-    callers: CallPolicy,
-    trust: NodeTls,
-    seal: Option<GossipKeys>,
-    followed: Vec<Arc<dyn FileFollower>>,
+    pub(crate) facts: Arc<Facts>,
+    pub(crate) intake: Intake,
+    pub(crate) callers: CallPolicy,
+    pub(crate) trust: NodeTls,
+    pub(crate) seal: Option<GossipKeys>,
+    /// The objects that reload files.
+    pub(crate) followed: Vec<Arc<dyn FileFollower>>,
     /// The acceptor of the ingress.
-    tls: Option<Acceptor>,
-    joined: OnceLock<ClusterSources>,
+    pub(crate) tls: Option<Acceptor>,
+    pub(crate) joined: OnceLock<ClusterSources>,
 }
 
 debug_fields!(Telemetry { joined });
@@ -179,24 +180,6 @@ async fn answer(asked: &Parts, sources: &Sources, pages: &Pages) -> Answer {
 }
 
 impl Telemetry {
-    /// `followed` are the objects that reload files. `tls` is the acceptor for clients.
-    pub(crate) fn new(
-        facts: Arc<Facts>,
-        intake: Intake,
-        callers: CallPolicy,
-        trust: NodeTls,
-        seal: Option<GossipKeys>,
-        followed: Vec<Arc<dyn FileFollower>>,
-        tls: Option<Acceptor>,
-    ) -> Self {
-        Self { facts, intake, callers, trust, seal, followed, tls, joined: OnceLock::new() }
-    }
-
-    /// Adds the sources that exist once the node has joined.
-    pub(crate) fn joined(&self, joined: ClusterSources) {
-        self.joined.set(joined).ok();
-    }
-
     fn node(&self, page: &mut Page<'_>) -> fmt::Result {
         let node = self.facts.describe().node.unwrap_or_default();
         page.info(
@@ -510,7 +493,7 @@ fn seconds(at: Timestamp) -> f64 {
 
 impl Collector for Telemetry {
     fn encode(&self, encoder: DescriptorEncoder<'_>) -> fmt::Result {
-        let mut page = Page::new(encoder);
+        let mut page = Page(encoder);
         self.node(&mut page)?;
         self.calls(&mut page)?;
         methods::calls(&mut page, &self.facts)?;
@@ -519,20 +502,16 @@ impl Collector for Telemetry {
         hosted(&mut page, &self.facts.hosted_modules())?;
         self.shards(&mut page)?;
         supervision::write(&mut page, &self.facts.supervised())?;
-        match self.joined.get() {
-            None => Ok(()),
-            Some(joined) => {
-                kinds::write(&mut page, &joined.view)?;
-                joined.placement(&mut page)?;
-                if let Some(store) = &joined.store {
-                    store::write(&mut page, store)?;
-                }
-                let about = Description("ingress_sockets", "The open WebSockets and event streams of web modules.");
-                page.gauge(about, [([], joined.sockets.count() as u64)])?;
-                topics::write(&mut page, &joined.topics)?;
-                joined.links(&mut page)
-            }
+        let Some(joined) = self.joined.get() else { return Ok(()) };
+        kinds::write(&mut page, &joined.view)?;
+        joined.placement(&mut page)?;
+        if let Some(store) = &joined.store {
+            store::write(&mut page, store)?;
         }
+        let about = Description("ingress_sockets", "The open WebSockets and event streams of web modules.");
+        page.gauge(about, [([], joined.sockets.count() as u64)])?;
+        topics::write(&mut page, &joined.topics)?;
+        joined.links(&mut page)
     }
 }
 

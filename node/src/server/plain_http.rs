@@ -17,7 +17,10 @@ use tokio::{
 };
 use tokio_util::sync::CancellationToken;
 
-use crate::machine::{ConnectionTask, StreamExecutor, TcpListener, TcpStream};
+use crate::{
+    executor::{ConnectionTask, StreamExecutor},
+    machine::{TcpListener, TcpStream},
+};
 
 /// Time limit for the head of a request.
 const PATIENCE: Duration = Duration::from_secs(1);

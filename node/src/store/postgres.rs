@@ -77,39 +77,37 @@ impl Engine for Postgres {
 
     async fn script(&self, statements: String) -> Result<(), StoreError> {
         let turn = self.scripts.turn().await?;
-        let done = turn.response(turn.client().batch_execute(&statements)).await?;
-        turn.end(done)
+        turn.run(async |client| client.batch_execute(&statements).await).await
     }
 
     async fn query(&self, statement: &'static str, values: Vec<Value>) -> Result<Vec<Columns>, StoreError> {
         let turn = self.others.turn().await?;
-        let rows = turn.response(turn.client().query_typed(statement, &parameters(&values))).await?;
-        turn.end(rows.and_then(|rows| rows.iter().map(columns).collect()))
+        turn.run(async |client| {
+            client.query_typed(statement, &parameters(&values)).await?.iter().map(columns).collect()
+        })
+        .await
     }
 
     async fn update(&self, statement: &'static str, values: Vec<Value>) -> Result<u64, StoreError> {
         let turn = self.others.turn().await?;
-        let changed = turn.response(turn.client().execute_typed(statement, &parameters(&values))).await?;
-        turn.end(changed)
+        turn.run(async |client| client.execute_typed(statement, &parameters(&values)).await).await
     }
 
     async fn commit(&self, batch: Arc<Batch>) -> Result<Option<Committed>, StoreError> {
         let turn = self.commits.turn().await?;
-        let client = turn.client();
-        let committed = async {
-            if turn.is_new() {
+        let is_new = turn.is_new();
+        turn.run(async |client| {
+            if is_new {
                 end_earlier_session(client, &batch).await?;
             }
             commit::run(client, &batch).await
-        };
-        let committed = turn.response(committed).await?;
-        turn.end(committed)
+        })
+        .await
     }
 
     async fn load(&self, writer: String, lookups: Vec<Lookup>) -> Result<Loaded, StoreError> {
         let turn = self.loads.turn().await?;
-        let loaded = turn.response(load(turn.client(), &writer, &lookups)).await?;
-        turn.end(loaded)
+        turn.run(async |client| load(client, &writer, &lookups).await).await
     }
 }
 

@@ -9,7 +9,7 @@ use std::{collections::VecDeque, time::Duration};
 
 use outpost_placement::RestartLimit;
 
-use crate::machine::Backoff;
+use crate::util::Backoff;
 
 /// Time since the node began.
 pub(crate) type Tick = Duration;

@@ -13,14 +13,14 @@ const MAX_BYTES: usize = 128 << 20;
 const BATCH_BYTES: usize = 256 << 10;
 
 /// A queue with one reader. An item too many closes it, and so ends its stream: that is a gap like any other break.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct Backlog<T> {
     waiting: Mutex<Waiting<T>>,
     added: Notify,
     pub(super) closed: CancellationToken,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct Waiting<T> {
     items: VecDeque<T>,
     bytes: usize,

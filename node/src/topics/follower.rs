@@ -21,7 +21,7 @@ use crate::{
 /// # Cancel safety
 /// Dropping the future ends the stream, with its gap.
 pub(crate) async fn follow(hub: &Hub, link: Arc<Link>) -> Result<(), Status> {
-    let source = Arc::new(Source::new());
+    let source = Arc::new(Source::default());
     let requests = stream::unfold(Arc::clone(&source), |source| async move {
         Some((FollowRequest { interests: source.interests.next().await? }, source))
     });

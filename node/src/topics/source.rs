@@ -3,11 +3,10 @@
 use outpost_proto::cluster::v1::{Interest, interest::Step};
 use parking_lot::Mutex;
 use tokio::sync::watch;
-use tokio_util::sync::CancellationToken;
 
 use super::backlog::Backlog;
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct Source {
     pub(super) interests: Backlog<Interest>,
     syncs: Mutex<Syncs>,
@@ -23,14 +22,6 @@ struct Syncs {
 }
 
 impl Source {
-    pub(super) fn new() -> Self {
-        Self {
-            interests: Backlog::new(CancellationToken::new()),
-            syncs: Mutex::default(),
-            synced: watch::Sender::new(0),
-        }
-    }
-
     pub(super) fn tell(&self, step: Step) {
         self.interests.push(Interest { step: Some(step) });
     }
@@ -69,7 +60,7 @@ mod tests {
 
     #[tokio::test]
     async fn concurrent_syncs_are_merged_and_never_share_one_that_was_already_sent() {
-        let source = Source::new();
+        let source = Source::default();
         assert_eq!([source.ask(), source.ask(), source.ask()], [1, 2, 2]);
         assert_eq!(sent(&source).await, [Step::Sync(1)]);
         source.confirm(1);

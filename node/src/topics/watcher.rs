@@ -17,7 +17,7 @@ use super::{
     shared_read::{Outcome, ReadRole, Snapshot},
     unread::AnyMessage,
 };
-use crate::{context::error::may_pass, machine::Backoff};
+use crate::{context::error::may_pass, util::Backoff};
 
 /// The backoff after a failed read.
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(2));

@@ -6,7 +6,7 @@ use super::{Dispatch, Search};
 use crate::{
     call::{
         attempt::{Attempt, Retry},
-        external::ExternalAttempt,
+        external::ExternalCall,
         outliers::Host,
         target::External,
     },
@@ -41,17 +41,10 @@ impl Dispatch<'_> {
         let outliers = &self.slot.facts().outliers;
         let ejected = outliers.ejected();
         let among = upstream.count();
+        let Self { slot, method, context, location, .. } = *self;
+        let call = ExternalCall { slot, upstream, method, context, location };
         while let Some(subchannel) = upstream.choose(&tried, |server| ejected.contains(&Host::Server(server))) {
-            let attempt = ExternalAttempt {
-                slot: self.slot,
-                upstream,
-                subchannel: &subchannel,
-                among,
-                method: self.method,
-                context: self.context,
-                location: self.location,
-            };
-            match attempt.make(self.take(search)?).await? {
+            match call.send(&subchannel, among, self.take(search)?).await? {
                 Ok(answer) => {
                     let answer = answer.judged(self.slot, among, self.arrival.requester);
                     return Ok(Attempt::Response(answer.holding((subchannel, permit))));

@@ -8,7 +8,7 @@ use std::{
 
 use bytes::Bytes;
 use futures_util::stream;
-use http::{HeaderMap, uri::PathAndQuery};
+use http::uri::PathAndQuery;
 use http_body::Frame;
 use http_body_util::{BodyExt as _, StreamBody};
 use tokio::time::{Instant, Sleep};
@@ -17,8 +17,8 @@ use tonic::{Code, Status, body::Body};
 use super::remote_answer::fenced;
 use crate::{
     call::{
-        attempt::Responder, ending::InFlight, memory::Reservation, slot::Slot, stream::request_stream::CallGuard,
-        upload::RequestStream,
+        answer::status_trailers, attempt::Responder, ending::InFlight, memory::Reservation, slot::Slot,
+        stream::request_stream::CallGuard, upload::RequestStream,
     },
     context::{
         CallContext,
@@ -115,9 +115,7 @@ impl CallBody {
     /// Ends a stream in the middle, with a status in its trailers.
     fn cut(&mut self, error: impl Into<Status>) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
         panics::discard(self.slot.shard(), self.path.path(), self.body.take());
-        let mut trailers = HeaderMap::new();
-        let written = error.into().add_header(&mut trailers);
-        Poll::Ready(Some(written.map(|()| Frame::trailers(trailers))))
+        Poll::Ready(Some(status_trailers(error)))
     }
 
     /// Shows an answer to the observer of a simulation.

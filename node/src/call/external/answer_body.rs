@@ -10,11 +10,14 @@ use http_body_util::{BodyExt as _, StreamBody};
 use outpost_proto::id::ModuleName;
 use tonic::{Code, Status, body::Body};
 
-use crate::context::{
-    compression::Encoding,
-    error::CallError,
-    headers,
-    message::{PREFIX, Response, code_in, framed_size, put_prefix},
+use crate::{
+    call::answer::status_trailers,
+    context::{
+        compression::Encoding,
+        error::CallError,
+        headers,
+        message::{PREFIX, Response, code_in, framed_size, put_prefix},
+    },
 };
 
 /// The most bytes of a message that an external module answers with.
@@ -75,7 +78,7 @@ impl AnswerReader {
             match self.message() {
                 Ok(Some(message)) => return Ok(Some(Frame::data(message))),
                 Ok(None) => {}
-                Err(error) => return trailers_of(error).map(Some),
+                Err(error) => return status_trailers(error).map(Some),
             }
             match self.body.frame().await.transpose()?.map(Frame::into_data) {
                 Some(Ok(data)) => self.read.extend_from_slice(&data),
@@ -88,9 +91,9 @@ impl AnswerReader {
     /// Returns the trailers of the server, or those of the fault that they show.
     fn end(&self, mut trailers: HeaderMap) -> Result<Frame<Bytes>, Status> {
         match code_in(&trailers) {
-            None => trailers_of(bad("it has no status")),
-            Some(Code::Ok) if !self.read.is_empty() => trailers_of(bad("it ends within a message")),
-            Some(Code::Ok) if self.is_unary && !self.has_message => trailers_of(bad(NO_MESSAGE)),
+            None => status_trailers(bad("it has no status")),
+            Some(Code::Ok) if !self.read.is_empty() => status_trailers(bad("it ends within a message")),
+            Some(Code::Ok) if self.is_unary && !self.has_message => status_trailers(bad(NO_MESSAGE)),
             Some(_) => {
                 headers::strip(&mut trailers);
                 Ok(Frame::trailers(trailers))
@@ -133,12 +136,6 @@ const NO_MESSAGE: &str = "it has the status OK, and no message";
 
 fn bad(problem: &str) -> CallError {
     CallError::BadResponse(problem.to_owned())
-}
-
-fn trailers_of(error: CallError) -> Result<Frame<Bytes>, Status> {
-    let mut trailers = HeaderMap::new();
-    Status::from(error).add_header(&mut trailers)?;
-    Ok(Frame::trailers(trailers))
 }
 
 #[cfg(test)]

@@ -5,54 +5,44 @@
 use bytes::Bytes;
 use http::header;
 use http_body_util::Full;
-use outpost_proto::{options::MethodDelivery, v1::Delivery};
 use tonic::{Code, Status, body::Body};
 
 use super::NOT_SENT;
 use crate::{
     call::{
         attempt::{Answer, Attempt, Responder},
-        external::ExternalAttempt,
+        external::ExternalCall,
         outliers::Host,
-        slot::Slot,
     },
     context::{
-        CallContext,
         message::{Reply, Request, message_of},
         requester::Requester,
     },
-    link::{external::Upstream, frame},
-    observe::recorder::CallLocation,
+    link::frame,
 };
 
-/// The first attempt of a call of an external module that has no budget.
-pub(crate) struct OutsideAttempt<'a> {
-    pub(crate) slot: &'a Slot,
-    pub(crate) upstream: &'a Upstream,
-    pub(crate) method: MethodDelivery,
-    pub(crate) context: CallContext,
-    pub(crate) requester: Requester,
-    pub(crate) location: &'a CallLocation,
-}
-
-impl OutsideAttempt<'_> {
-    /// Sends `request`, which has the head of the call, with this message.
+impl ExternalCall<'_> {
+    /// Makes the first attempt of a call to a module that has no budget. `request` has the head of the call.
     ///
     /// # Errors
-    /// The errors of [`ExternalAttempt::make`], and an answer that breaks off.
+    /// The errors of [`ExternalCall::send`], and an answer that breaks off.
     /// # Cancel safety
     /// Dropping the future ends the call at the server.
-    pub(crate) async fn make(self, request: Request, message: Bytes) -> Result<Attempt, Status> {
-        let Self { slot, upstream, method, context, requester, location } = self;
+    pub(in crate::call) async fn unary(
+        self,
+        request: Request,
+        message: Bytes,
+        requester: Requester,
+    ) -> Result<Attempt, Status> {
+        let Self { slot, upstream, .. } = self;
         let outliers = &slot.facts().outliers;
         let ejected = outliers.ejected();
         let Some(subchannel) = upstream.choose(&[], |server| ejected.contains(&Host::Server(server))) else {
             return Ok(NOT_SENT);
         };
         let among = upstream.count();
-        let attempt = ExternalAttempt { slot, upstream, subchannel: &subchannel, among, method, context, location };
-        let Ok(Answer { response, from, .. }) = attempt.make(request.map(|_| Body::new(Full::new(message)))).await?
-        else {
+        let request = request.map(|_| Body::new(Full::new(message)));
+        let Ok(Answer { response, from, .. }) = self.send(&subchannel, among, request).await? else {
             return Ok(NOT_SENT);
         };
         let broken = |error: Status| Responder::External(subchannel.server).broken(slot, error.message().to_owned());
@@ -60,9 +50,6 @@ impl OutsideAttempt<'_> {
         if message_of(&reply.body).is_none() || !reply.trailers.as_ref().is_some_and(frame::is_ok) {
             let answer = Answer { from, ..Answer::of(reply.into_response()) };
             return Ok(Attempt::Response(answer.judged(slot, among, requester)));
-        }
-        if method.delivery != Delivery::Once {
-            slot.service.retries.answered();
         }
         outliers.note(slot.module(), || Host::Server(subchannel.server), Code::Ok, among);
         reply.headers.remove(header::CONTENT_LENGTH);

@@ -15,19 +15,18 @@ use crate::{
         attempt::{Answer, Attempt},
         slot::Slot,
         target::Target,
-        task::CallTask,
     },
     context::{
-        direct_answer::{as_from_wire, strip_response},
+        direct_answer::as_from_wire,
         headers,
         message::{PREFIX, Request},
     },
+    executor::CallTask,
     host::{
         admission::{AdmissionRequest, WholeRequest},
         encoded::EncodedWork,
     },
     link::lane::Lane,
-    machine::probes,
 };
 
 /// The first attempt of a call whose module was here a moment ago.
@@ -77,7 +76,7 @@ impl LocalAttempt<'_> {
             false => (mem::take(request.headers_mut()), mem::take(request.extensions_mut())),
         };
         let mut whole = WholeRequest { headers: &mut fields, extensions: &mut extensions, size };
-        let Some(mut execution) = local.admit(&admission, &mut whole, || slot.leaves(local)).await? else {
+        let Some(mut execution) = slot.admit(local, &admission, &mut whole).await? else {
             *request.headers_mut() = fields;
             *request.extensions_mut() = extensions;
             return Ok(NOT_SENT);
@@ -96,18 +95,14 @@ impl LocalAttempt<'_> {
                 return Ok(Attempt::Response(Answer { pass: Some(execution.pass), ..answer }));
             }
         };
-        strip_response(&mut response);
+        let epoch = execution.pass.epoch();
+        slot.shard().release(epoch, &mut response, |message| Some(message));
         let (metadata, body, _) = response.into_parts();
         let mut fields = metadata.into_headers();
         fields.remove(header::CONTENT_LENGTH);
-        let epoch = execution.pass.epoch();
         if is_forwarded {
             headers::write_epoch(&mut fields, epoch, slot.shard().fence());
         }
-        if may_repeat {
-            slot.service.retries.answered();
-        }
-        probes::passes(slot.module(), epoch, None, Some(&body));
         Ok(Attempt::Message(fields, body))
     }
 }

@@ -3,10 +3,10 @@
 //! Most requests have no body, and their module is here. Such a request does not take the form of a call: the router gets
 //! it as it is, and the client gets the router's response. It passes the same admission, and is counted in the same way.
 
-use std::{future::poll_fn, mem, pin::pin, sync::Arc, task::Context};
+use std::{future::poll_fn, mem, pin::pin, sync::Arc};
 
 use arc_swap::Guard;
-use http::{Extensions, HeaderMap, uri::PathAndQuery};
+use http::uri::PathAndQuery;
 use tonic::{Code, Status, body::Body};
 
 use crate::{
@@ -21,17 +21,8 @@ use crate::{
         requester::Requester,
         web::{self, Page},
     },
-    host::{
-        admission::{AdmissionRequest, WaitingRequest},
-        fair_queue::Claim,
-        gate::Pass,
-        local::GrpcService,
-    },
-    observe::{
-        figures::{Locality, Source},
-        observation::{CallStart, Callee},
-        recorder::{CallLocation, CallRecorder},
-    },
+    host::{fair_queue::Claim, gate::Pass, local::GrpcService},
+    observe::{figures::Source, observation::Callee, recorder::CallLocation},
 };
 
 /// A request without a body, which the policy allows.
@@ -61,17 +52,10 @@ impl PageCall<'_> {
     pub(crate) async fn serve(mut self, request: &mut Request) -> Result<Option<Response>, Status> {
         let Self { slot, path, requester, .. } = self;
         let verb = request.method().clone();
-        let module = &slot.facts().observer;
-        let series = slot.service.series(path.path(), Source::Clients.as_str());
-        let mut recorder = CallRecorder::open(module, Origin::Client, true, Some(series));
+        let mut recorder = slot.recorder(path.path(), Origin::Client, true, Some(Source::Clients.as_str()));
         let baggage = self.client.as_ref().map(BaggageGuard::id);
-        let headers = request.headers_mut();
-        let start = CallStart { module, path: path.path(), origin: Origin::Client, baggage, headers };
-        recorder.own(start.if_needed(|| Callee::Here));
-        let mut context = CallContext::of_carried(0, CallPath::default(), baggage, None)?;
-        if let Some(observation) = &recorder.location().observation {
-            context = observation.context(context);
-        }
+        let context = CallContext::of_carried(0, CallPath::default(), baggage, None)?;
+        let context = recorder.observe(path.path(), context, request.headers_mut(), || Callee::Here);
 
         self.in_flight.run();
         let ended = {
@@ -114,32 +98,8 @@ async fn run(
     let target = Guard::into_inner(slot.target());
     let Some(local) = target.here() else { return Ok(None) };
     let Some(router) = local.local_trait::<dyn GrpcService>() else { return Ok(None) };
-    let call = AdmissionRequest {
-        shard: slot.shard(),
-        path,
-        context,
-        origin: Origin::Client,
-        claim: Claim { requester, is_stream: false },
-        locality: Locality::Local,
-        location,
-    };
-    let Some(mut execution) = local.admit(&call, request, || slot.leaves(local)).await? else { return Ok(None) };
+    let call = slot.admission(path, context, Origin::Client, Claim { requester, is_stream: false }, location);
+    let Some(mut execution) = slot.admit(local, &call, request).await? else { return Ok(None) };
     let response = execution.call(router, mem::take(request)).await?;
     Ok(Some((response, execution.pass)))
-}
-
-/// A request without a body.
-impl WaitingRequest for Request {
-    fn size(&mut self, _: &mut Context<'_>) -> usize {
-        0
-    }
-
-    fn intercept(
-        &mut self,
-        layers: impl FnOnce(&mut HeaderMap, Extensions) -> Result<Extensions, Status>,
-    ) -> Result<(), Status> {
-        let extensions = mem::take(self.extensions_mut());
-        *self.extensions_mut() = layers(self.headers_mut(), extensions)?;
-        Ok(())
-    }
 }

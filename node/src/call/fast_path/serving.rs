@@ -22,25 +22,14 @@ use crate::{
         caller::BaggageGuard,
         compression::ENCODING,
         deadline,
-        direct_answer::{as_from_wire, strip_response},
+        direct_answer::as_from_wire,
         message::{self, PREFIX, Reply, message_of},
         origin::Origin,
         requester::Requester,
     },
-    host::{
-        admission::{AdmissionRequest, WholeRequest},
-        encoded::EncodedWork,
-        fair_queue::Claim,
-        gate::Pass,
-        shard::Shard,
-    },
+    host::{admission::WholeRequest, encoded::EncodedWork, fair_queue::Claim, gate::Pass, shard::Shard},
     link::frame,
-    machine::probes,
-    observe::{
-        figures::Locality,
-        observation::{CallStart, Callee},
-        recorder::CallRecorder,
-    },
+    observe::observation::Callee,
 };
 
 /// The facts of a call that has come from another node.
@@ -130,27 +119,18 @@ impl MuxExecution {
         let service = local.encoded(message.len(), fields)?;
         let shard = slot.shard();
         let path = str::from_utf8(&call.path).unwrap_or_default();
-        let module = &shard.module.observer;
-        let mut recorder = CallRecorder::open(module, Origin::Node, true, None);
-        recorder.deadline = context.deadline;
-        let start = CallStart { module, path, origin: Origin::Node, baggage: context.baggage, headers: fields };
-        recorder.own(start.if_needed(|| Callee::Here));
-        let location = recorder.location();
-        if let Some(observation) = &location.observation {
-            *context = observation.context(*context);
-        }
+        let mut recorder = slot.recorder(path, Origin::Node, true, None);
+        *context = recorder.observe(path, *context, fields, || Callee::Here);
         let context = *context;
         let ended = {
             let running = pin!(async {
                 if let Some(arrived) = *arrived {
                     shard.module.shed(&shard.name, arrived, recorder.began(), context.deadline)?;
                 }
-                let locality = Locality::Local;
-                let admission =
-                    AdmissionRequest { shard, path, context, origin: Origin::Node, claim: *claim, locality, location };
+                let admission = slot.admission(path, context, Origin::Node, *claim, recorder.location());
                 let mut extensions = Extensions::default();
                 let mut whole = WholeRequest { headers: fields, extensions: &mut extensions, size: call.body.len() };
-                let Some(mut execution) = local.admit(&admission, &mut whole, || slot.leaves(local)).await? else {
+                let Some(mut execution) = slot.admit(local, &admission, &mut whole).await? else {
                     return Ok(None);
                 };
                 // The module need not keep a large message beside its own copy.
@@ -198,10 +178,9 @@ fn encode(id: u64, shard: &Shard, pass: &Pass, answer: Result<Response<Bytes>, S
     let owner = Some(MuxOwner { epoch: pass.epoch().0, fence: shard.fence().0 });
     match answer {
         Ok(mut response) => {
-            strip_response(&mut response);
+            shard.release(pass.epoch(), &mut response, |message| Some(message));
             let headers = frame::fields(response.metadata().as_ref());
             let body = response.into_inner();
-            probes::passes(&shard.name, pass.epoch(), None, Some(&body));
             (Code::Ok, MuxAnswer { id, headers, body, trailers: Some(Trailers::Ok(true)), owner, http_status: 0 })
         }
         Err(status) => {

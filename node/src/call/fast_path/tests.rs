@@ -29,13 +29,14 @@ use crate::{
     BoxError,
     call::{
         balance::Hosts, incoming::IncomingCall, module::ModuleFacts, route::Route, slot::Slot, table::Table,
-        target::Target, task::CallTask, upload::Upload,
+        target::Target, upload::Upload,
     },
     config::Settings,
     context::{
         error::CallError,
         message::{self, code_in, prefixed},
     },
+    executor::{CallTask, ConnectionTask, Standby, StreamExecutor, StreamPlace},
     host::{
         bulkhead::{executor::Executor, limiter::Limiter},
         encoded::{EncodedFuture, EncodedService, carry},
@@ -44,9 +45,9 @@ use crate::{
         queue::QueueLimits,
     },
     link::Links,
-    machine::{ConnectionTask, Standby, StreamExecutor, StreamPlace, TcpListener, Threads},
+    machine::{TcpListener, Threads},
     security::{Acceptor, NodeTls},
-    server::{Front, MuxServer, Server},
+    server::{Front, Server},
 };
 
 const PATH: &str = "/test.Echo/Echo";
@@ -129,9 +130,7 @@ impl Nodes {
         let direct = Direct::new(Arc::new(())).carrying(Arc::<Echo>::clone(&echo), None, false);
         let local = Local::new(Some(direct), Box::new(GeneralPath)).within(limiter, executor);
         let host = slot(delivery, Target::Local(local));
-        let front = Front::for_nodes(Arc::new(Table::new([Arc::clone(&host)])));
-        let mux = MuxServer::new(front.clone()).slot();
-        let front = front.with(Arc::new(Table::new([Arc::clone(&host), mux])));
+        let front = Front::for_nodes(Arc::new(Table::new([Arc::clone(&host)]))).with_shared_stream();
         let listener = TcpListener::bind(SocketAddr::from((Ipv4Addr::LOCALHOST, 0))).await.unwrap();
         let acceptor = Acceptor::for_nodes(&NodeTls::default());
         let server = Server::start(listener, acceptor, front, &Settings::default().private_listener(), None);

@@ -24,14 +24,8 @@ impl RememberedRequest {
     /// Returns the request as the module would get it; `None` if part of it was sent and forgotten.
     pub(crate) fn request(&self) -> Option<Request> {
         let body = self.body.body()?;
-        let mut request = http::Request::new(body);
-        *request.method_mut() = self.parts.method.clone();
-        *request.uri_mut() = self.parts.uri.clone();
-        *request.version_mut() = self.parts.version;
-        *request.headers_mut() = self.parts.headers.clone();
         // Extensions say who calls, which matters if the module is here after all.
-        *request.extensions_mut() = self.parts.extensions.clone();
-        Some(request)
+        Some(Request::from_parts(self.parts.clone(), body))
     }
 
     /// Reads ahead in the request's body: see [`Replay::read_ahead`].
@@ -80,8 +74,7 @@ impl WaitingRequest for PendingRequest {
     ) -> Result<(), Status> {
         // A request that is gone can't be served either.
         let Some(mut request) = self.take() else { return Ok(()) };
-        let extensions = std::mem::take(request.extensions_mut());
-        *request.extensions_mut() = layers(request.headers_mut(), extensions)?;
+        request.intercept(layers)?;
         self.put_back(request);
         Ok(())
     }

@@ -11,7 +11,7 @@ use super::HandleCall;
 use crate::{
     context::{
         deadline,
-        direct_answer::{CallFuture, as_from_wire, strip_response},
+        direct_answer::{CallFuture, as_from_wire},
         origin::Origin,
     },
     host::{
@@ -20,7 +20,6 @@ use crate::{
         fair_queue::Claim,
         local::Local,
     },
-    machine::probes,
     observe::{figures::Locality, recorder::CallLocation},
 };
 
@@ -63,16 +62,11 @@ impl HandleCall<'_> {
         Box::pin(async move {
             let location = CallLocation::new(self.observation.clone());
             let call = AdmissionRequest {
-                shard: self.slot.shard(),
-                path: self.path,
-                context: self.context,
-                origin: Origin::Here,
-                claim: Claim::default(),
                 locality: Locality::Direct,
-                location: &location,
+                ..self.slot.admission(self.path, self.context, Origin::Here, Claim::default(), &location)
             };
             let guard = QueueGuard(self);
-            let admitted = local.admit(&call, &mut request, || self.slot.leaves(local)).await;
+            let admitted = self.slot.admit(local, &call, &mut request).await;
             mem::forget(guard);
             admitted.map_err(|status| {
                 if location.is_here() {
@@ -97,8 +91,7 @@ impl HandleCall<'_> {
             mem::forget(guard);
             let answer = ended.map_err(Status::from).and_then(|answer| answer.map_err(as_from_wire));
             let mut response = answer.inspect_err(|status| self.failed(status.code()))?;
-            probes::passes(self.slot.module(), execution.pass.epoch(), None, None);
-            strip_response(&mut response);
+            self.slot.shard().release(execution.pass.epoch(), &mut response, |_| None);
             self.outcome(Code::Ok);
             Ok(response)
         })

@@ -7,7 +7,7 @@
 use std::{
     fmt,
     pin::Pin,
-    task::{Context, Poll},
+    task::{Context, Poll, ready},
 };
 
 use tokio::time::Sleep;
@@ -17,30 +17,29 @@ use super::HandleCall;
 use crate::{
     call::target::Target,
     context::{
-        direct_answer::{CallFuture, as_from_wire, strip_response},
+        direct_answer::{CallFuture, as_from_wire},
         error::CallError,
     },
     host::{
         gate::{CutWait, Gate, Refusal},
         panics,
     },
-    machine::probes,
 };
 
 impl HandleCall<'_> {
     /// Makes the call on the local trait.
+    ///
+    /// # Panics
+    /// If [`HandleCall::local`] has not returned the trait.
     #[inline]
     pub fn direct<'c, T>(&'c self, make: impl FnOnce() -> CallFuture<'c, T>) -> DirectCall<'c, T> {
         let timer = self.deadline.map(|deadline| Box::pin(tokio::time::sleep_until(deadline)));
-        let gate = match &**self.target {
-            Target::Local(local) => Some(&*local.gate),
-            _ => None,
-        };
+        let Target::Local(local) = &**self.target else { unreachable!("only a local target has a trait") };
         DirectCall {
             future: panics::catch(self.slot.shard(), self.path, make).ok(),
             timer,
             call: self,
-            gate,
+            gate: &local.gate,
             waits: CutWait::default(),
         }
     }
@@ -54,16 +53,14 @@ pub struct DirectCall<'a, T> {
     timer: Option<Pin<Box<Sleep>>>,
     call: &'a HandleCall<'a>,
     /// The gate that the call is inside.
-    gate: Option<&'a Gate>,
+    gate: &'a Gate,
     waits: CutWait,
 }
 
 impl<T> Drop for DirectCall<'_, T> {
     #[inline]
     fn drop(&mut self) {
-        if let Some(gate) = self.gate {
-            self.waits.end(gate);
-        }
+        self.waits.end(self.gate);
         if self.future.is_some() {
             self.end(Code::Cancelled);
         }
@@ -76,6 +73,11 @@ impl<T> DirectCall<'_, T> {
         let status = Status::from(error);
         self.end(status.code());
         Poll::Ready(Err(status))
+    }
+
+    #[cold]
+    fn refuse(&mut self, refusal: Refusal) -> Poll<Result<Response<T>, Status>> {
+        self.fail(refusal.of(self.call.slot.module(), self.gate.epoch()))
     }
 
     #[cold]
@@ -97,8 +99,8 @@ impl<T> Future for DirectCall<'_, T> {
         if this.future.is_none() {
             return this.fail(CallError::Panicked);
         }
-        if let Some(gate) = this.gate.filter(|gate| gate.is_cut(false)) {
-            return this.fail(Refusal::Cut.of(this.call.slot.module(), gate.epoch()));
+        if this.gate.is_cut(false) {
+            return this.refuse(Refusal::Cut);
         }
         let mut polled =
             match panics::poll(this.call.slot.shard(), this.call.path, this.call.context, &mut this.future, cx) {
@@ -106,17 +108,13 @@ impl<T> Future for DirectCall<'_, T> {
                 Err(panic) => return this.fail(panic),
             };
         if polled.is_ready()
-            && let Some(gate) = this.gate
-            && let Err(refusal) = gate.may_answer()
+            && let Err(refusal) = this.gate.may_answer()
         {
-            return this.fail(refusal.of(this.call.slot.module(), gate.epoch()));
+            return this.refuse(refusal);
         }
         match &mut polled {
             Poll::Ready(Ok(response)) => {
-                if let Some(gate) = this.gate {
-                    probes::passes(this.call.slot.module(), gate.epoch(), None, None);
-                }
-                strip_response(response);
+                this.call.slot.shard().release(this.gate.epoch(), response, |_| None);
                 polled
             }
             Poll::Ready(Err(_)) => polled.map_err(|status| {
@@ -128,12 +126,8 @@ impl<T> Future for DirectCall<'_, T> {
                 if this.timer.as_mut().is_some_and(|timer| timer.as_mut().poll(cx).is_ready()) {
                     return this.fail(CallError::DeadlineExceeded);
                 }
-                match this.gate {
-                    Some(gate) if this.waits.poll_cut(gate, false, cx).is_ready() => {
-                        this.fail(Refusal::Cut.of(this.call.slot.module(), gate.epoch()))
-                    }
-                    _ => Poll::Pending,
-                }
+                ready!(this.waits.poll_cut(this.gate, false, cx));
+                this.refuse(Refusal::Cut)
             }
         }
     }

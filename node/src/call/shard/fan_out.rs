@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 use futures_util::{FutureExt as _, StreamExt as _, future::BoxFuture, stream};
-use http::{HeaderMap, HeaderValue, header};
+use http::{HeaderValue, header};
 use http_body::Frame;
 use http_body_util::{BodyExt as _, Full, StreamBody};
 use outpost_proto::shard::HashRange;
@@ -14,11 +14,10 @@ use tonic::{Code, Status, body::Body};
 
 use super::first_message;
 use crate::{
-    call::{dispatch::Dispatch, incoming::IncomingCall},
-    context::message::framed_size,
+    call::{answer::status_trailers, dispatch::Dispatch, incoming::IncomingCall},
     context::{
         arrival::Arrival,
-        message::{self, Request, Response},
+        message::{self, Request, Response, framed_size},
         origin::Origin,
     },
     observe::figures::Locality,
@@ -63,8 +62,7 @@ pub(crate) fn each<'a>(
                 Some(Err(status)) => status,
                 None => Status::ok(""),
             };
-            let mut trailers = HeaderMap::new();
-            Some((status.add_header(&mut trailers).map(|()| Frame::trailers(trailers)), None))
+            Some((status_trailers(status), None))
         });
         let mut response = Response::new(Body::new(StreamBody::new(frames.fuse())));
         response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static("application/grpc"));

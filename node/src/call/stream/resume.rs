@@ -1,6 +1,6 @@
 //! Resumes streams of responses: a handle asks for the rest when the module has moved or its node has failed.
 
-use std::{fmt, sync::Arc};
+use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
 use tokio::time::{Instant, sleep};
@@ -158,11 +158,5 @@ where
             call.await.map(Response::into_inner)
         });
         Some(Box::pin(again))
-    }
-}
-
-impl<T> fmt::Debug for dyn Resume<T> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Resume").finish_non_exhaustive()
     }
 }

@@ -324,7 +324,7 @@ fn look(shared: &SharedState, since: &mut FactAges, now: Instant) -> VoterFacts 
         let fit = persistent && !retired && member.as_ref().is_some_and(|member| member.cluster == cluster);
         let renews = node.as_ref().zip(record).is_some_and(|(node, record)| {
             let incarnation = Incarnation { node: node.clone(), generation: record.generation };
-            shared.leases().renewing(now, &incarnation)
+            shared.leases.lock().renewing(now, &incarnation)
         });
         let matched = metrics.replication.as_ref().and_then(|replication| replication.get(&raft_id).copied().flatten());
         let last = metrics.last_log_index.unwrap_or(0);

@@ -81,10 +81,6 @@ impl SharedState {
         }
         Ok(holds)
     }
-
-    fn tell(&self, status: String) {
-        self.search.send_replace(status);
-    }
 }
 
 /// Looks for a cluster until there is one.
@@ -99,7 +95,7 @@ pub(crate) async fn run(shared: Arc<SharedState>) {
             told = Instant::now();
             last = waits.clone();
         }
-        shared.tell(waits);
+        shared.search.send_replace(waits);
         sleep(pause.mul_f64(rand::random_range(0.5..1.0))).await;
         pause = (pause * 3 / 2).min(shared.timing.ask);
     }
@@ -109,7 +105,7 @@ pub(crate) async fn run(shared: Arc<SharedState>) {
 async fn attempt(shared: &SharedState) -> Result<(), String> {
     let begun = shared.raft.is_initialized().await.map_err(|error| error.to_string())?;
     if begun {
-        shared.tell("waiting for a leader".to_owned());
+        shared.search.send_replace("waiting for a leader".to_owned());
         return Ok(());
     }
     let me = &shared.node;
@@ -210,7 +206,7 @@ async fn begin(
     shared.raft.initialize(members).await.map_err(|error| format!("can't begin a cluster: {error}"))?;
     let names: Vec<&str> = voters.keys().map(NodeId::as_str).collect();
     info!(cluster, voters = names.join(", "), "began a cluster");
-    shared.tell("began a cluster; waiting for a leader".to_owned());
+    shared.search.send_replace("began a cluster; waiting for a leader".to_owned());
     Ok(())
 }
 
@@ -229,7 +225,7 @@ async fn join(shared: &SharedState, cluster: &str, node: &str) -> Result<(), Str
     }
     shared.cluster.send_replace(cluster.to_owned());
     info!(cluster, peer_node_id = node, "found a cluster");
-    shared.tell(format!("found cluster {cluster} at node `{node}`; waiting for its state"));
+    shared.search.send_replace(format!("found cluster {cluster} at node `{node}`; waiting for its state"));
     Ok(())
 }
 

@@ -48,9 +48,9 @@ pub(super) async fn run(shared: Arc<SharedState>) {
         }
         if seen.is_me {
             let predecessor = last_leader.take().map(|node| Predecessor { node, last_contact: shared.contact.last() });
-            shared.leases().lead(seen.term, Instant::now(), predecessor);
+            shared.leases.lock().lead(seen.term, Instant::now(), predecessor);
         } else {
-            shared.leases().step_down();
+            shared.leases.lock().step_down();
             // The planner may release held nodes now, before their take-overs are decided. So these must be decided
             // before a lease is granted again. The entry that proves the lead anew comes after them.
             if shared.leadership.borrow().is_me {
@@ -131,13 +131,10 @@ fn observe(shared: &SharedState, metrics: &RaftMetrics<Types>, vote_age: Duratio
     }
     match &*shared.heard.borrow() {
         Some(heard) => Leadership {
-            term: heard.term,
             leader: heard.leader.clone().filter(|(raft_id, _)| *raft_id != me),
-            is_me: false,
             role,
-            voters: heard.voters.clone(),
             is_in_change: is_in_change && (leads || heard.voters.contains_key(&me)),
-            own: false,
+            ..heard.clone()
         },
         None => Leadership { term, leader: None, is_me: false, role, voters, is_in_change, own: false },
     }

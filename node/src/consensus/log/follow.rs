@@ -18,13 +18,8 @@ use tokio::{
 };
 use tracing::{debug, info};
 
-use super::{
-    leadership::{LeaderReport, Leadership},
-    machine,
-    peers::answer_within,
-    shared::SharedState,
-};
-use crate::{BoxError, machine::Backoff};
+use super::{leadership::Leadership, machine, peers::answer_within, shared::SharedState};
+use crate::{BoxError, util::Backoff};
 
 /// The most changes that are applied to one copy of the state.
 const AT_ONCE: usize = 64;
@@ -158,7 +153,7 @@ fn learn(shared: &SharedState, state: &mut Arc<State>, change: Option<Change>) -
             }
             state.index = entry.index;
         }
-        Some(Change::Leader(leader)) => hear(shared, LeaderReport::from_wire(leader)),
+        Some(Change::Leader(leader)) => hear(shared, Leadership::from_wire(leader)),
         // The entry is known from elsewhere, or the change is of a later version.
         Some(Change::Entry(_)) | None => {}
     }
@@ -167,7 +162,7 @@ fn learn(shared: &SharedState, state: &mut Arc<State>, change: Option<Change>) -
 
 /// Notes who leads. A report of a node that lags behind does not replace a newer one. A node that knows no leader may only
 /// be cut off, and counts terms in which nobody led.
-fn hear(shared: &SharedState, heard: LeaderReport) {
+fn hear(shared: &SharedState, heard: Leadership) {
     let known = shared.heard.borrow().as_ref().map_or(0, |known| known.term);
     if heard.leader.is_some() && heard.term >= known.max(shared.own_term.load(Ordering::Relaxed)) {
         shared.heard.send_if_modified(|known| known.replace(heard) != *known);

@@ -11,17 +11,18 @@ use super::peers::Peers;
 use crate::membership::Members;
 
 /// The role of a node in the consensus.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) enum Role {
     Leader,
     Voter,
     /// The node catches up, to vote soon; or it has just ceased to vote.
     Learner,
+    #[default]
     Watcher,
 }
 
 /// The leader and the voters, as this node knows them.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Leadership {
     pub(crate) term: u64,
     /// `None` during an election, and when the leader has no majority.
@@ -39,18 +40,6 @@ pub(crate) struct Leadership {
 }
 
 impl Leadership {
-    pub(crate) fn nobody() -> Self {
-        Self {
-            term: 0,
-            leader: None,
-            is_me: false,
-            role: Role::Watcher,
-            voters: BTreeMap::new(),
-            is_in_change: false,
-            own: false,
-        }
-    }
-
     /// Returns whether this node leads, and does so in this term.
     pub(super) fn leads_in(&self, term: u64) -> bool {
         self.is_me && self.term == term
@@ -100,21 +89,12 @@ impl Leadership {
         let address = peers.find(raft_id, None).map_or_else(String::new, |(_, member)| member.address.to_string());
         wire::Leader { raft_id, node, address, term: self.term, voters }
     }
-}
 
-/// The leader and the voters, as another node has reported them.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct LeaderReport {
-    pub(super) term: u64,
-    pub(super) leader: Option<(RaftId, NodeId)>,
-    pub(super) voters: BTreeMap<RaftId, NodeId>,
-}
-
-impl LeaderReport {
+    /// Returns the leader and the voters, as another node has reported them.
     pub(crate) fn from_wire(leader: wire::Leader) -> Self {
         let voter = |voter: wire::Voter| Some((voter.raft_id, NodeId::parse(&voter.node).ok()?));
         let voters = leader.voters.into_iter().filter_map(voter).collect();
         let node = NodeId::parse(&leader.node).ok();
-        Self { term: leader.term, leader: node.map(|node| (leader.raft_id, node)), voters }
+        Self { term: leader.term, leader: node.map(|node| (leader.raft_id, node)), voters, ..Self::default() }
     }
 }

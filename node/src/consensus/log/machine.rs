@@ -10,12 +10,13 @@ use openraft::{
     type_config::alias::StoredMembershipOf,
 };
 use outpost_placement::State;
+use outpost_proto::cluster::v1 as wire;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 use tokio::sync::watch;
 
 use super::{
-    recent::{RecentEntries, WatchEntry},
+    recent::{RecentEntries, watch_entry},
     store::{FORMAT, Store, StoreError},
     types::{Answer, Entry, LogId, Request, Snapshot, SnapshotMeta, Types},
 };
@@ -112,14 +113,14 @@ impl Machine {
         // One copy serves all entries until the next publication, since watchers still hold the last state.
         let state = Arc::make_mut(&mut self.applied.state);
         let index = entry.log_id.index;
-        let mut for_watchers = WatchEntry::empty(index);
+        let mut for_watchers = wire::Entry { index, ..wire::Entry::default() };
         let answer = match &entry.payload {
             EntryPayload::Normal(Request { term: Some(term), .. }) if *term != entry.log_id.leader_id.term => {
                 Answer::OtherTerm
             }
             EntryPayload::Normal(Request { proposal: None, .. }) | EntryPayload::Blank => Answer::Nothing,
             EntryPayload::Normal(Request { proposal: Some(proposal), .. }) => {
-                for_watchers = WatchEntry::new(index, proposal, state)?;
+                for_watchers = watch_entry(index, proposal, state)?;
                 Answer::Applied(state.apply(index, proposal))
             }
             EntryPayload::Membership(membership) => {

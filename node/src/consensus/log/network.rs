@@ -10,7 +10,7 @@ use futures_util::future::BoxFuture;
 use openraft::{
     OptionalSend, RaftNetworkFactory, RaftNetworkV2,
     errors::{RPCError, ReplicationClosed, StreamingError, Unreachable},
-    network::{Backoff, RPCOption},
+    network::RPCOption,
     raft::{
         AppendEntriesRequest, AppendResult, SnapshotResponse, StreamAppendResult, TransferLeaderRequest,
         TransferLeaderResponse, VoteRequest, VoteResponse,
@@ -61,8 +61,6 @@ pub(crate) struct Network {
     /// The id of the cluster; empty before it is known.
     pub(crate) cluster: watch::Receiver<String>,
     pub(crate) contact: Arc<LeaderContact>,
-    /// The time that Raft leaves a member alone after it could not be reached.
-    pub(crate) pause: Duration,
 }
 
 impl RaftNetworkFactory<Types> for Network {
@@ -187,10 +185,6 @@ impl RaftNetworkV2<Types> for Connection {
     ) -> Result<TransferLeaderResponse<Types>, RPCError<Types>> {
         Ok(self.call(Method::TransferLeader, &request, option.hard_ttl()).await?)
     }
-
-    fn backoff(&self) -> Option<Backoff> {
-        Some(Backoff::new(std::iter::repeat(self.network.pause)))
-    }
 }
 
 #[cfg(test)]
@@ -257,7 +251,6 @@ mod tests {
             me: 1,
             cluster: watch::channel(String::new()).1,
             contact: Arc::new(LeaderContact::new(Instant::now() - Duration::from_secs(1))),
-            pause: HEARTBEAT,
         };
         network.new_client(7, &Peer::new(&node)).await
     }

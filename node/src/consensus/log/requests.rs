@@ -80,7 +80,7 @@ impl SharedState {
         {
             // This comes before anybody plans with the node: a node that has just joined does not count as silent.
             let incarnation = Incarnation { node: node.clone(), generation: record.generation };
-            self.leases().joins(&incarnation, Instant::now());
+            self.leases.lock().joins(&incarnation, Instant::now());
         }
         match timeout(limit, self.raft.client_write(request)).await {
             Ok(Ok(written)) => match written.data {
@@ -231,7 +231,7 @@ impl SharedState {
             Some(record) if record.generation == incarnation.generation && !record.left => {}
             Some(_) | None => return Some(Renewal::Unknown),
         }
-        if !self.leases().renew(incarnation, asked, applied) {
+        if !self.leases.lock().renew(incarnation, asked, applied) {
             // The node is held, or this one has just lost the lead.
             return self.leadership.borrow().is_me.then_some(Renewal::Held);
         }

@@ -24,7 +24,6 @@ use tonic::{Request, Response, Status, codegen::BoxStream};
 use super::{
     bootstrap,
     leadership::Leadership,
-    recent::WatchEntry,
     requests::{MAX_PROPOSAL, Renewal, WriteOutcome},
     shared::SharedState,
     store::Promise,
@@ -230,7 +229,7 @@ impl ChangeStream {
         if self.after > 0
             && let Some(entries) = self.shared.recent.after(self.after)
         {
-            for WatchEntry(entry) in entries {
+            for entry in entries {
                 self.after = entry.index;
                 self.queue.push_back(Change::Entry(entry));
             }

@@ -11,7 +11,7 @@ use std::{
 use openraft::{Raft, RaftMetrics, async_runtime::WatchReceiver as _};
 use outpost_placement::{Command, Proposal, State};
 use outpost_proto::id::{NodeId, RaftId};
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use tokio::{
     sync::{Mutex as AsyncMutex, watch},
     time::Instant,
@@ -21,7 +21,7 @@ use tonic::Status;
 
 use super::{
     contact::LeaderContact,
-    leadership::{LeaderReport, Leadership, Role},
+    leadership::{Leadership, Role},
     lease_table::Leases,
     machine::Machine,
     peers::Peers,
@@ -30,11 +30,7 @@ use super::{
     timing::Timing,
     types::Types,
 };
-use crate::{
-    machine::{ClusterClock, Opaque},
-    membership::Identity,
-    security::Datagrams,
-};
+use crate::{machine::ClusterClock, membership::Identity, security::Datagrams, util::Opaque};
 
 /// The report on a log that is gone for good.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -70,7 +66,7 @@ pub(crate) struct SharedState {
     pub(super) states: watch::Sender<Arc<State>>,
     pub(super) leadership: watch::Sender<Leadership>,
     /// The leader and the voters, as a watched node has reported them; `None` while this node knows by itself.
-    pub(super) heard: watch::Sender<Option<LeaderReport>>,
+    pub(super) heard: watch::Sender<Option<Leadership>>,
     /// The index that the leader has applied, as it last reported. Sent anew with each answer.
     pub(super) decided: watch::Sender<u64>,
     /// The last term whose leader this node knew by itself. Reports of earlier terms are out of date.
@@ -120,10 +116,6 @@ impl SharedState {
     /// Returns what Raft has last reported of itself.
     pub(super) fn metrics(&self) -> RaftMetrics<Types> {
         self.raft.metrics().borrow_watched().clone()
-    }
-
-    pub(crate) fn leases(&self) -> MutexGuard<'_, Leases> {
-        self.leases.lock()
     }
 
     /// Binds the store to a cluster before the first message of its members is accepted.

@@ -12,8 +12,6 @@
 //!
 //! **Invariant:** an error of the disk is never retried. It ends the log, and with it the process.
 
-mod tail;
-
 use std::{
     fmt::Debug,
     io,
@@ -31,14 +29,20 @@ use parking_lot::{Mutex, RwLock};
 use redb::{Builder, Database, DatabaseError, ReadableDatabase, ReadableTable, TableDefinition};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
-use super::types::{Entry, LogId, Types, Vote};
+use super::{
+    tail::Tail,
+    types::{Entry, LogId, Types, Vote},
+};
 use crate::machine::disk;
-use tail::{READ_AT_ONCE, Tail};
 
 /// The name of the file in the data directory.
 const FILE: &str = "placement.redb";
 /// The version of the layout of the file and of snapshots.
 pub(super) const FORMAT: u32 = 1;
+/// The most entries that are kept in memory.
+const TAIL_ENTRIES: usize = 512;
+/// The most bytes of entries that are kept in memory, and that are read for one message.
+const READ_AT_ONCE: usize = 4 << 20;
 /// The table of entries by index, as JSON.
 const ENTRIES: TableDefinition<'_, u64, &[u8]> = TableDefinition::new("entries");
 /// The table of everything else by name, as JSON.
@@ -85,7 +89,12 @@ pub(crate) struct Promise {
 #[derive(Clone)]
 pub(crate) struct Store {
     file: Arc<File>,
-    tail: Arc<Mutex<Tail>>,
+    /// The end of the log. New entries are read again at once, to be sent and to be applied, and no one has to wait for the
+    /// disk then.
+    ///
+    /// **Invariant:** each entry here is on disk as well. It is added after it was written, and removed before it is removed
+    /// there.
+    tail: Arc<Mutex<Tail<Entry>>>,
     /// The last entry that this process knows to be committed.
     committed: Arc<Mutex<Option<LogId>>>,
 }
@@ -114,7 +123,8 @@ impl Store {
             Some(dir) => File::open(dir)?,
         };
         let place = file.place.clone();
-        let store = Self { file: Arc::new(file), tail: Arc::default(), committed: Arc::default() };
+        let tail = Arc::new(Mutex::new(Tail::new(TAIL_ENTRIES, READ_AT_ONCE)));
+        let store = Self { file: Arc::new(file), tail, committed: Arc::default() };
         let format: Option<u32> = store.file.get("format")?;
         match format {
             None => store.file.write(|transaction| {
@@ -399,8 +409,7 @@ impl RaftLogStorage<Types> for Store {
 
     async fn save_vote(&mut self, vote: &Vote) -> io::Result<()> {
         let vote = *vote;
-        self.run(move |file| file.write(|transaction| put(transaction, "vote", &vote))).await?;
-        Ok(())
+        Ok(self.run(move |file| file.write(|transaction| put(transaction, "vote", &vote))).await?)
     }
 
     // The last committed entry is written down with the next entry, at no extra cost. After a start, the state is only as
@@ -445,7 +454,7 @@ impl RaftLogStorage<Types> for Store {
         let written = appended?;
         let mut tail = self.tail.lock();
         for (entry, size) in written {
-            tail.push(entry, size);
+            tail.push(entry.log_id.index, entry, size);
         }
         callback.io_completed(Ok(()));
         Ok(())

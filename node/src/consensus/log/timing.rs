@@ -61,8 +61,10 @@ impl Timing {
             election_timeout_max: millis(self.election_max),
             // A voter that was cut off or paused must not end the term of a healthy leader when it is back.
             enable_pre_vote: Some(true),
-            // A leader that resumed its term after a restart would not know which of its entries it has sent, or answered.
+            // Otherwise a former leader starts an election as soon as it restarts, without a pre-vote.
             enable_leader_restore: Some(false),
+            // A constant delay: an unreachable member is retried once per heartbeat.
+            backoff: Some(format!("{0}ms {0}ms {0}ms", millis(self.heartbeat))),
             install_snapshot_timeout: millis(SNAPSHOT_TIMEOUT),
             max_payload_entries: 256,
             snapshot_policy: SnapshotPolicy::LogsSinceLast(self.snapshot_every),

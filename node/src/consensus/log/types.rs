@@ -68,9 +68,3 @@ impl Peer {
         NodeId::parse(&self.name).ok()
     }
 }
-
-impl fmt::Display for Peer {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.name)
-    }
-}

@@ -11,7 +11,7 @@ use outpost_proto::id::ModuleName;
 use super::{Trace, parent::Parent, tracer::Tracer};
 use crate::{
     context::{CURRENT, caller::BaggageGuard},
-    machine::Opaque,
+    util::Opaque,
 };
 
 /// Runs work in a span, if its trace is sampled. The span begins a trace, unless the current call has one.

@@ -6,7 +6,7 @@ use parking_lot::Mutex;
 use tonic::{Code, Status};
 
 use super::error::http_status;
-use crate::{context::headers, machine::LogThrottle};
+use crate::{context::headers, util::LogThrottle};
 
 /// One throttle for each gRPC code, so that a flood of one error does not hide another.
 static THROTTLES: [Mutex<LogThrottle>; 17] = [const { Mutex::new(LogThrottle::new()) }; 17];

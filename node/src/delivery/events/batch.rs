@@ -23,14 +23,12 @@ use crate::{
         attempts::{self, Outcome},
         call::{self, SavedCall},
     },
-    machine::{
-        Backoff,
-        probes::{self, Rule},
-    },
+    machine::probes::{self, Rule},
     store::{
         engine::StoreError,
         entry::{DEAD_LETTER, Entry, Report},
     },
+    util::Backoff,
 };
 
 /// The delay before the store is asked again.

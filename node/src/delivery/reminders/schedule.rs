@@ -17,7 +17,7 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use super::reminder::{SavedReminder, wanted_from};
-use crate::{host::deliveries::Selection, machine::Backoff};
+use crate::{host::deliveries::Selection, util::Backoff};
 
 /// The delay after a postponed attempt. A failing store or a busy entity is not the reminder's fault, so it stays short.
 const POSTPONED: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_millis(3200));

@@ -40,17 +40,11 @@ impl Line {
 ///
 /// **Invariant:** a thread that has called [`fence`] sees every call that was counted in before. A call that is counted
 /// in later sees everything that the thread wrote before [`fence`].
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct InFlightCounters {
     lines: [Line; THREADS],
     /// The line of all threads that have none of their own.
     shared: Line,
-}
-
-impl Default for InFlightCounters {
-    fn default() -> Self {
-        Self { lines: std::array::from_fn(|_| Line::default()), shared: Line::default() }
-    }
 }
 
 impl InFlightCounters {

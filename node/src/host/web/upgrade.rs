@@ -17,7 +17,8 @@ use tokio::{
 use tokio_util::{io::StreamReader, sync::CancellationToken};
 use tonic::body::Body;
 
-use crate::{BoxError, context::message::Response, machine::ReadBody};
+use super::read_body::ReadBody;
+use crate::{BoxError, context::message::Response};
 
 const REQUEST: &[u8] = b"GET / HTTP/1.1\r\nconnection: upgrade\r\nupgrade: any\r\n\r\n";
 /// The most bytes that the router may write ahead of its client. A socket keeps as much memory as it has once used.

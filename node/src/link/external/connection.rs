@@ -31,8 +31,8 @@ use super::{Externals, Watcher};
 use crate::{
     BoxError,
     context::message::{Request, Response, prepared},
+    executor::{CoalescedWrites, ConnectionTask, PollLoop, StreamExecutor, YieldOnce},
     link::{CONNECTION_WINDOW, MAX_FORGOTTEN, STREAM_WINDOW, SendError, received_body::ReceivedBody},
-    machine::{CoalescedWrites, ConnectionTask, PollLoop, StreamExecutor, YieldOnce},
     security::ExternalTrust,
 };
 

@@ -32,7 +32,7 @@ use tracing::{Dispatch, instrument::WithSubscriber as _};
 use super::{Findings, REFRESH_INTERVAL, RETRY_INTERVAL};
 use crate::{
     config::{Service, seed::Port},
-    machine::Backoff,
+    util::Backoff,
 };
 
 const BACKOFF: Backoff = Backoff::new(RETRY_INTERVAL, REFRESH_INTERVAL);

@@ -110,9 +110,10 @@ async fn published_values_reach_all_nodes() {
     let many: BTreeMap<_, _> =
         (0..300).map(|i| (ModuleName::parse(&format!("module-{i}")).unwrap(), hosted.clone())).collect();
     let few: BTreeMap<_, _> = many.iter().take(1).map(|(name, hosted)| (name.clone(), hosted.clone())).collect();
-    speaker.set_cluster("c-9").unwrap();
-    speaker.set_ingress("127.0.0.1:7000", true).unwrap();
-    speaker.set_admin("127.0.0.1:7001").unwrap();
+    speaker.update(|own| own.cluster = "c-9".to_owned()).unwrap();
+    speaker.update(|own| own.ingress = "127.0.0.1:7000".to_owned()).unwrap();
+    speaker.update(|own| own.ingress_tls = true).unwrap();
+    speaker.update(|own| own.admin = "127.0.0.1:7001".to_owned()).unwrap();
     speaker.set_lifecycle(Lifecycle::Ready);
     speaker.set_load(Load { calls_in_flight: 4, connections: 2 });
     for hosting in [many, few] {
@@ -136,8 +137,8 @@ async fn published_values_reach_all_nodes() {
 #[tokio::test]
 async fn oversized_value_is_refused_and_gossip_continues() {
     let nodes = nodes(2).await;
-    assert!(nodes[0].0.set_cluster(&"x".repeat(5000)).is_err());
-    nodes[0].0.set_admin("127.0.0.1:7001").unwrap();
+    assert!(nodes[0].0.update(|own| own.cluster = "x".repeat(5000)).is_err());
+    nodes[0].0.update(|own| own.admin = "127.0.0.1:7001".to_owned()).unwrap();
     wait(&nodes[1].0, "the admin address", |members| {
         members.get(&node("n-0")).is_some_and(|member| member.admin == "127.0.0.1:7001")
     })
@@ -548,7 +549,7 @@ async fn garbage_datagrams_do_not_stop_gossip() {
             let _ = stranger.send_to(&datagram, at).await;
         }
     }
-    two.set_admin("127.0.0.1:7001").unwrap();
+    two.update(|own| own.admin = "127.0.0.1:7001".to_owned()).unwrap();
     wait(&one, "what n-1 says after that", |members| {
         members.get(&node("n-1")).is_some_and(|member| member.admin == "127.0.0.1:7001")
     })

@@ -1,6 +1,6 @@
 //! Defines [`Shelf`]: the place of the checkpoints, which is the node's store or an object store.
 
-use std::{sync::Arc, time::Duration};
+use std::{fs::DirBuilder, os::unix::fs::DirBuilderExt as _, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use futures_util::{StreamExt as _, TryStreamExt as _};
@@ -44,7 +44,7 @@ impl Shelf {
         if url == crate::machine::simulated::CHECKPOINTS {
             return Ok(Self::Objects { store: crate::machine::simulated::objects(), root: Path::default() });
         }
-        connect(url).map(|(store, root)| Self::Objects { store, root })
+        connect(url)
     }
 
     /// Returns the folder and the name of some files in one folder, or in all.
@@ -109,7 +109,7 @@ fn below(root: &Path, folder: &str) -> Path {
 }
 
 /// Returns the store of a URL, and the path in it.
-fn connect(url: &str) -> Result<(Arc<dyn ObjectStore>, Path), StartError> {
+fn connect(url: &str) -> Result<Shelf, StartError> {
     let url =
         &Url::parse(url).map_err(|error| StartError::Checkpoints { url: String::new(), error: error.to_string() })?;
     let shown = without_credentials(url);
@@ -121,14 +121,11 @@ fn connect(url: &str) -> Result<(Arc<dyn ObjectStore>, Path), StartError> {
     let options = std::env::vars().map(|(name, value)| (name.to_ascii_lowercase(), value));
     let (store, root) = object_store::parse_url_opts(url, options).map_err(|error| refused(with_causes(&error)))?;
     let folder = url.to_file_path().ok().filter(|_| url.scheme() == "file");
-    let Some(folder) = folder else { return Ok((store.into(), root)) };
-    let mut builder = std::fs::DirBuilder::new();
+    let Some(folder) = folder else { return Ok(Shelf::Objects { store: store.into(), root }) };
     // A state is only for the user that the node runs as.
-    #[cfg(unix)]
-    std::os::unix::fs::DirBuilderExt::mode(&mut builder, 0o700);
-    builder.recursive(true).create(folder).map_err(|error| refused(with_causes(&error)))?;
+    DirBuilder::new().recursive(true).mode(0o700).create(folder).map_err(|error| refused(with_causes(&error)))?;
     // The store of the URL syncs nothing. A loss of power could take the new checkpoint, after the old ones were deleted.
-    Ok((Arc::new(LocalFileSystem::new().with_fsync(true)), root))
+    Ok(Shelf::Objects { store: Arc::new(LocalFileSystem::new().with_fsync(true)), root })
 }
 
 /// Returns a URL without its credentials, as it may be shown.

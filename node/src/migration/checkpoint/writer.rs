@@ -89,7 +89,7 @@ impl Writer {
 
     pub(super) async fn write_if_changed(&self) -> Result<(), BoxError> {
         let content = self.content().await?;
-        if self.stored() == Some(content.digest) {
+        if *self.stored.lock() == Some(content.digest) {
             return Ok(());
         }
         self.write(content, self.ownership.epoch(), false).await
@@ -103,7 +103,7 @@ impl Writer {
         let mut is_stored = false;
         let write = async {
             let content = self.content().await?;
-            is_stored = self.stored() == Some(content.digest);
+            is_stored = *self.stored.lock() == Some(content.digest);
             self.write(content, self.ownership.epoch().max(since), !is_given).await
         };
         let late = || Err("it has not ended within node.stop_timeout".into());
@@ -113,14 +113,6 @@ impl Writer {
         } else {
             self.supervisor.state_lost(&self.shard, &format!("the last checkpoint has failed: {error}"));
         }
-    }
-
-    fn stored(&self) -> Option<blake3::Hash> {
-        *self.stored.lock()
-    }
-
-    fn set_stored(&self, digest: Option<blake3::Hash>) {
-        *self.stored.lock() = digest;
     }
 
     async fn content(&self) -> Result<Content, BoxError> {
@@ -166,7 +158,7 @@ impl Writer {
     async fn write(&self, content: Content, epoch: Epoch, is_final: bool) -> Result<(), BoxError> {
         let Self { checkpoints, shard, .. } = self;
         let Content { number, replies, state, digest } = content;
-        if self.stored() != Some(digest) {
+        if *self.stored.lock() != Some(digest) {
             checkpoints.bounded("the module's `restore` of what it has written", self.read_back(state.clone())).await?;
         }
         let head = [Bytes::copy_from_slice(&length_of(&replies)), replies];
@@ -178,12 +170,12 @@ impl Writer {
             let wait = crate::machine::simulated::machine().disk();
             tokio::time::sleep(wait).await;
         }
-        self.set_stored(None);
+        *self.stored.lock() = None;
         let file = Name { epoch, number, is_final }.file();
         checkpoints
             .bounded("a write to the store", checkpoints.shelf.write(&checkpoints.of(shard), &file, object))
             .await?;
-        self.set_stored(Some(digest));
+        *self.stored.lock() = Some(digest);
         // The next checkpoint deletes what is left, also of a former owner. Some stores refuse to delete a missing object.
         if !is_final && let Err(error) = self.delete_old().await {
             tracing::warn!(module = %shard, %error, "an old checkpoint was not deleted");

@@ -4,7 +4,7 @@
 //! long queue, proposals would time out and come again, and leases would wait behind them.
 
 use futures_util::FutureExt as _;
-use outpost_placement::{AssignmentChange, Command, Proposal, Version};
+use outpost_placement::{AssignmentChange, Command, Version};
 use outpost_proto::{id::ModuleName, shard::abbreviate};
 use tokio::time::sleep;
 
@@ -31,7 +31,6 @@ impl Driver {
 
     fn send(&mut self, command: Command) {
         let log = self.deps.log.clone();
-        let by = self.deps.me.node.to_string();
         let wake = self.deps.wake.clone();
         let counted = matches!(command, Command::Batch(_)).then(|| self.batches.token());
         let modules = command.members().iter().filter_map(|command| match command {
@@ -42,7 +41,7 @@ impl Driver {
         let turns = self.proposing.clone();
         let ask = async move {
             let turn = turns.acquire().await;
-            let proposed = log.propose(Proposal::new(log.clock().now(), by, command)).await;
+            let proposed = log.propose_own(command).await;
             drop((turn, counted));
             let module = abbreviate(modules.iter().map(ModuleName::as_str));
             match proposed {

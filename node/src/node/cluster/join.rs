@@ -36,16 +36,18 @@ use crate::{
         Leader, Log, LogLoss, ProposeError, known_addresses, lease_renewal,
         log::{self, timing::Timing},
     },
-    host::local::Tonic,
-    machine::{Backoff, ClusterClock, LeaseEnd, Runtimes, Standby, TcpListener, clock, disk, hardware, watchdog},
+    executor::Standby,
+    host::local::{GrpcService, Tonic},
+    machine::{ClusterClock, LeaseEnd, Runtimes, TcpListener, clock, disk, hardware, watchdog},
     membership::{Identity, Member, Membership, Options, Seeds, identity, own_address},
     migration::{Offers, Source},
     module::StartError,
     node::credentials::Credentials,
     security::Acceptor,
-    server::{Facts, Front, Intake, MuxServer, Server, View, reports, seats},
+    server::{Facts, Front, Intake, Server, View, reports, seats},
     store::database::Database,
     topics::{feed, hub::Hub},
+    util::Backoff,
 };
 
 /// How often a node logs that it waits for a cluster.
@@ -129,7 +131,8 @@ impl Applicant<'_> {
         let settled = self.spawn_leader(&view, &mut tasks);
         tasks.spawn(announce_clock(log.clock_problem(), membership.clone()).boxed());
         let reporting = tasks.spawn(report_wait(view.clone(), waiting).boxed());
-        if let Err(error) = membership.set_cluster(&joined(&log).await?) {
+        let cluster = joined(&log).await?;
+        if let Err(error) = membership.update(|own| own.cluster = cluster) {
             tracing::warn!(%error, "can't publish this node's cluster by gossip");
         }
         let joined_at = self.register(&registration, &log, &view.versions).await?;
@@ -256,9 +259,7 @@ impl Applicant<'_> {
         let slots = self.table.slots().filter(|slot| !slot.is_built_in()).cloned();
         let front = Front::for_nodes(Arc::new(Table::new(slots.chain(built_in)))).of_cluster(log.cluster());
         let front = front.with_intake(self.intake.for_nodes()).with_standby(Arc::clone(&self.standby));
-        let table = front.table().slots().cloned();
-        let carried = MuxServer::new(front.clone()).slot();
-        let front = front.with(Arc::new(Table::new(table.chain([carried]))));
+        let front = front.with_shared_stream();
         let acceptor = Acceptor::for_nodes(&self.credentials.for_nodes);
         let settings = self.settings.private_listener();
         let server = Server::start(listener, acceptor, front.clone(), &settings, Some(self.runtimes.clone()));
@@ -468,14 +469,9 @@ async fn note_start(dir: PathBuf, start: String) {
     }
 }
 
-fn built_in<S, B>(server: S) -> Arc<Slot>
+fn built_in<S: NamedService + 'static>(server: S) -> Arc<Slot>
 where
-    S: tower::Service<http::Request<tonic::body::Body>, Response = http::Response<B>> + NamedService,
-    S: Clone + Send + Sync + 'static,
-    S::Error: Into<crate::BoxError>,
-    S::Future: Send,
-    B: http_body::Body<Data = bytes::Bytes> + Send + 'static,
-    B::Error: Into<crate::BoxError>,
+    Tonic<S>: GrpcService,
 {
     Arc::new(Slot::built_in(S::NAME, Box::new(Tonic(server))))
 }
@@ -484,7 +480,7 @@ where
 async fn announce_clock(mut problem: watch::Receiver<Option<String>>, membership: Membership) {
     loop {
         let text = problem.borrow_and_update().clone().unwrap_or_default();
-        if let Err(error) = membership.set_clock_problem(text) {
+        if let Err(error) = membership.update(|own| own.clock_problem = text) {
             tracing::warn!(%error, "can't publish the problem of this node's clock by gossip");
         }
         if problem.changed().await.is_err() {

@@ -1,7 +1,7 @@
 //! Stands in for the export in a program without the feature `otlp`.
 
 use super::Variables;
-use crate::{context::trace::tracer::Tracer, machine::Opaque};
+use crate::{context::trace::tracer::Tracer, util::Opaque};
 
 /// An export, which this program can't make.
 pub(crate) enum Export {}

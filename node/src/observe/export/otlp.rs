@@ -14,7 +14,8 @@ use tonic::transport::{Certificate, ClientTlsConfig, Identity};
 use super::Variables;
 use crate::{
     context::trace::tracer::{Sampling, Tracer},
-    machine::{Opaque, disk},
+    machine::disk,
+    util::Opaque,
 };
 
 /// The time that a stop waits for the collector to take the last spans.

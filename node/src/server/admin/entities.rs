@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use outpost_placement::{Notice, Proposal, State};
+use outpost_placement::{Notice, State};
 use outpost_proto::{
     admin::v1::{
         DeliveriesRequest, DeliveriesResponse, EntitiesRequest, EntitiesResponse, PutEntitiesRequest,
@@ -132,9 +132,7 @@ impl Operators {
         let text = with_reason(format!("an operator asks to {what} in {module}"), &request.why);
         if deleted > 0 || !self.imports.has(asker, &text) {
             let notice = Notice { module, kind: kind.to_owned(), text: text.clone() };
-            let proposal =
-                Proposal { by: request.by.clone(), ..Proposal::of_notice(self.now(), &self.view.me, notice) };
-            self.record(asker, kind, text.clone(), proposal).await?;
+            self.announce(asker, request.by.clone(), notice).await?;
             self.imports.add(asker, text);
         }
         Ok(())

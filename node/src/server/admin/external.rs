@@ -4,7 +4,6 @@
 
 use outpost_placement::{
     Assignment, AssignmentChange, Command, Count, Document, Hosting, Kind, KindName, ModuleDeclaration, State,
-    scheduler,
 };
 use outpost_proto::{
     admin::v1::{Changed, ClusterModule, MoveRequest, NodeVerdict},
@@ -92,12 +91,8 @@ impl Operators {
         rules.kind =
             (!rules.pool.is_empty()).then_some(KindName::Pool).or(rules.replicas.map(|_| KindName::Replicated));
         rules.lose_state = false;
-        let verdicts = self
-            .with_facts(&state, &spec, |facts| scheduler::explain(facts, &module))
-            .into_iter()
-            .flat_map(|it| it.nodes);
-        if let Some(verdict) = verdicts.filter(|verdict| verdict.node == node).find(|verdict| !verdict.eligible) {
-            return Err(cannot(&module, node.as_str(), verdict.reason).into());
+        if let Some(reason) = self.obstacle(&state, &spec, &module, &node) {
+            return Err(cannot(&module, node.as_str(), reason).into());
         }
         let document = Document::of("move", spec);
         self.check(&state, &document)?;

@@ -27,13 +27,13 @@ use crate::{
         message::{Request, Response},
     },
     host::{bulkhead::executor::Executor, local::GrpcService},
-    machine::LogThrottle,
     machine::Threads,
     security::{
         Operator, OperatorAdmission, OperatorDenial, Peer,
         callers::bearer,
         operators::{Scope, ShownCredentials},
     },
+    util::LogThrottle,
 };
 
 /// The name of the admin API.

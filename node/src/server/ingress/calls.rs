@@ -25,7 +25,6 @@ use crate::{
         incoming::IncomingCall,
         slot::Slot,
         table::Table,
-        task::CallTask,
         upload::Upload,
     },
     context::{
@@ -37,7 +36,7 @@ use crate::{
         origin::Origin,
         requester::Requester,
     },
-    machine::{StreamExecutor, StreamPlace},
+    executor::{CallTask, StreamExecutor, StreamPlace},
     observe::figures::Source,
     security::{CallDenial, CallPolicy, Client, ClientCertificate},
 };
@@ -95,21 +94,6 @@ pub(crate) enum Callers {
     Clients,
     /// Other nodes of the cluster. Each of them brings the calls of many clients.
     Nodes,
-}
-
-impl tower::Service<Request<Body>> for Calls {
-    type Response = Response<Body>;
-    type Error = Infallible;
-    type Future = BoxFuture<'static, Result<Response<Body>, Infallible>>;
-
-    fn poll_ready(&mut self, _: &mut std::task::Context<'_>) -> std::task::Poll<Result<(), Infallible>> {
-        std::task::Poll::Ready(Ok(()))
-    }
-
-    fn call(&mut self, mut request: Request<Body>) -> Self::Future {
-        let peer = request.extensions_mut().remove::<Peer>().unwrap_or_default();
-        Calls::call(self, request, None, peer)
-    }
 }
 
 impl Calls {

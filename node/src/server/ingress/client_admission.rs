@@ -21,16 +21,19 @@ use futures_util::FutureExt as _;
 use tokio::{task::JoinSet, time::Instant};
 use tokio_util::sync::CancellationToken;
 
-use super::{Connection, connection::Admission};
+use super::Connection;
 use crate::{
     call::activity::Activity,
-    machine::{LogThrottle, TcpListener, TcpStream, net},
+    machine::{TcpListener, TcpStream, net},
+    util::{Backoff, LogThrottle},
 };
 
 /// A connection may be displaced once it has run no call for this long.
 const IDLE: Duration = Duration::from_secs(1);
 /// The number of connections among which the one that has been idle longest is displaced.
 const SAMPLE: usize = 128;
+/// The delay after a failed accept.
+const ACCEPT_BACKOFF: Backoff = Backoff::new(Duration::from_millis(10), Duration::from_secs(1));
 
 /// The open connections, in the order in which they are sampled.
 #[derive(Default)]
@@ -60,14 +63,14 @@ impl Candidates {
     }
 }
 
-/// Serves at most `most` connections, beside displaced ones, which end within a second. After `stopping`, returns once the last connection has ended.
+/// Serves at most `max_connections` connections, beside displaced ones, which end within a second. After `stopping`, returns once the last connection has ended.
 pub(super) async fn accept(
     listener: TcpListener,
     connection: Connection,
-    most: usize,
     connections: Arc<AtomicUsize>,
     stopping: CancellationToken,
 ) {
+    let most = connection.settings.max_connections;
     let mut open = JoinSet::new();
     let mut refusals = LogThrottle::default();
     let mut candidates = Candidates::default();
@@ -78,7 +81,7 @@ pub(super) async fn accept(
             let activity = Activity::new(Arc::clone(&connection.front.answers), connection.passing.clone());
             candidates.add(&activity, open.len());
             number = number.wrapping_add(1);
-            open.spawn(connection.clone().serve(stream, Admission { number, activity }).boxed());
+            open.spawn(connection.clone().serve(stream, number, activity).boxed());
             return;
         }
         // The connection is closed, not left in the backlog, so that the client learns at once that it should go
@@ -106,8 +109,8 @@ pub(super) async fn accept(
                 Err(error) => {
                     // The process may be out of descriptors or memory. The next try would fail at once, and so keep a
                     // core busy.
-                    let wait = pause(failures);
                     failures += 1;
+                    let wait = ACCEPT_BACKOFF.delay(failures);
                     tracing::warn!(%error, retry_in_ms = wait.as_millis() as u64, "can't accept a connection");
                     tokio::select! {
                         () = tokio::time::sleep(wait) => {}
@@ -154,18 +157,13 @@ fn is_of_one_connection(error: &io::Error) -> bool {
     )
 }
 
-/// Returns the pause after a failed accept. It doubles with each earlier failure in a row, up to a second.
-fn pause(failures: u32) -> Duration {
-    Duration::from_millis(10 << failures.min(7)).min(Duration::from_secs(1))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
     fn pause_after_failures_grows_to_a_second() {
-        let waits: Vec<u128> = (0..10).map(|failures| pause(failures).as_millis()).collect();
+        let waits: Vec<u128> = (1..=10).map(|failures| ACCEPT_BACKOFF.delay(failures).as_millis()).collect();
         assert_eq!(waits, [10, 20, 40, 80, 160, 320, 640, 1000, 1000, 1000]);
     }
 }

@@ -26,16 +26,17 @@ use super::{
     front::{ConnectionService, Front},
     head_timer::HeadTimer,
     idle_stream::WatchedStream,
+    web::Visitor,
 };
 use crate::{
     call::activity::Activity,
     config::IngressSettings,
     context::{requester::Requester, web::Remote},
+    executor::{CoalescedWrites, ConnectionTask, MovableStream, Relocation, StreamExecutor},
     link::{CONNECTION_WINDOW, MAX_FORGOTTEN, MAX_HEADERS, MAX_IN_A_FRAME, STREAM_WINDOW},
-    machine::{
-        CoalescedWrites, ConnectionTask, LogThrottle, MovableStream, Relocation, Runtimes, StreamExecutor, TcpStream,
-    },
+    machine::{Runtimes, TcpStream},
     security::{Acceptor, ConnectionLifetime, RemoteEnd},
+    util::LogThrottle,
 };
 use lifecycle::{Lifecycle, Step};
 
@@ -103,12 +104,6 @@ pub(super) struct Connection {
     pub(super) runtimes: Option<Runtimes>,
 }
 
-/// The facts that the listener has about a connection.
-pub(super) struct Admission {
-    pub(super) number: u32,
-    pub(super) activity: Arc<Activity>,
-}
-
 /// The other end of a connection, as budgets and as web modules see it.
 struct RemoteClient {
     requester: Requester,
@@ -116,7 +111,8 @@ struct RemoteClient {
 }
 
 impl Connection {
-    pub(super) async fn serve(self, stream: TcpStream, admission: Admission) {
+    /// Serves the listener's connection with this `number`.
+    pub(super) async fn serve(self, stream: TcpStream, number: u32, activity: Arc<Activity>) {
         // A reply must not wait for the next one to fill a packet. This fails if the peer is gone.
         if stream.set_nodelay(true).is_err() {
             return;
@@ -125,16 +121,15 @@ impl Connection {
         let stream = MovableStream::new(stream, relocation.clone());
         let streams = StreamExecutor::following(relocation.clone());
         let standby = Arc::clone(&self.front.standby);
-        let serving = standby.run(self.serve_tls(stream, streams.clone(), admission).boxed(), streams);
+        let serving = standby.run(self.serve_tls(stream, streams.clone(), number, activity).boxed(), streams);
         match relocation {
             Some(relocation) => relocation.run(serving).await,
             None => serving.await,
         }
     }
 
-    async fn serve_tls(self, stream: MovableStream, streams: StreamExecutor, admission: Admission) {
+    async fn serve_tls(self, stream: MovableStream, streams: StreamExecutor, number: u32, activity: Arc<Activity>) {
         let peer_address = stream.connect_info().remote_addr();
-        let Admission { number, activity } = admission;
         let requester = Requester::new(peer_address.map_or(0, |address| network(address.ip())), number);
         let address = peer_address.map_or(Ipv4Addr::UNSPECIFIED.into(), |address| address.ip().to_canonical());
         let client = RemoteClient { requester, remote: Remote { address, is_secure: self.tls.is_some() } };
@@ -176,12 +171,9 @@ impl Connection {
         let service = ConnectionService {
             front: self.front.clone(),
             info: stream.connect_info(),
-            lifetime,
             accepted,
             ending: lifecycle.ending.clone(),
-            peer: Peer { cut: lifecycle.calls.clone(), requester },
-            remote,
-            activity,
+            visitor: Visitor { peer: Peer { cut: lifecycle.calls.clone(), requester }, remote, activity, lifetime },
             streams: streams.clone(),
         };
         let idle = lifecycle.calls.holders();

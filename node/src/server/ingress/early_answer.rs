@@ -73,7 +73,13 @@ impl Progress {
         if self.version < Version::HTTP_2 {
             response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
         }
-        response.map(|body| Body::new(AnswerBody { body, _answered: answered }))
+        // The body holds the guard. Unlike `map_frame`, `map_err` keeps the size hint.
+        response.map(|body| {
+            Body::new(body.map_err(move |status| {
+                let _held = &answered;
+                status
+            }))
+        })
     }
 }
 
@@ -124,28 +130,5 @@ async fn discard(mut body: ReceivedBody, shared: Arc<Exchange>) {
     tokio::select! {
         () = rest => {}
         () = answered => {}
-    }
-}
-
-/// The body of an early answer.
-struct AnswerBody {
-    body: Body,
-    _answered: AnswerGuard,
-}
-
-impl http_body::Body for AnswerBody {
-    type Data = Bytes;
-    type Error = Status;
-
-    fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
-        Pin::new(&mut self.body).poll_frame(cx)
-    }
-
-    fn is_end_stream(&self) -> bool {
-        self.body.is_end_stream()
-    }
-
-    fn size_hint(&self) -> SizeHint {
-        self.body.size_hint()
     }
 }

@@ -18,25 +18,23 @@ use super::{
     early_answer,
     intake::Intake,
     json::{self, JsonIngress},
-    mux_server::LargeResponses,
+    mux_server::{self, LargeResponses},
     origins::Origins,
     unread_answer::CountedBody,
     web::{Site, Visitor, WebIngress, sockets::Sockets},
 };
 use crate::{
     call::{
-        activity::Activity,
         ending::Signal,
         fast_path::serving::MuxExecution,
         memory::{MemoryLimit, Reservation},
-        quickness::Quickness,
         table::Table,
     },
     config::IngressSettings,
-    context::{error::CallError, web::Remote},
+    context::error::CallError,
+    executor::{Quickness, Standby, StreamExecutor, StreamPlace},
     link::{CARRY, cluster_check, received_body::ReceivedBody},
-    machine::{Standby, StreamExecutor, StreamPlace},
-    security::{CallPolicy, ConnectionLifetime, RemoteEnd},
+    security::{CallPolicy, RemoteEnd},
     server::plain_http::Answer,
 };
 
@@ -146,10 +144,6 @@ impl Front {
         }
     }
 
-    pub(crate) fn table(&self) -> &Table {
-        &self.calls.table
-    }
-
     /// Restricts the front to calls that are meant for this node's cluster.
     pub(crate) fn of_cluster(self, cluster: watch::Receiver<String>) -> Self {
         Self { calls: Calls { cluster: Some(cluster), ..self.calls }, ..self }
@@ -161,9 +155,10 @@ impl Front {
         cluster.is_some_and(|cluster| cluster_check::for_others(request.uri().authority(), &cluster.borrow()))
     }
 
-    /// Returns this front with another table.
-    pub(crate) fn with(&self, table: Arc<Table>) -> Self {
-        Self { calls: Calls { table, ..self.calls.clone() }, ..self.clone() }
+    /// Serves the shared stream too. Calls in that stream reach the services that the front has so far.
+    pub(crate) fn with_shared_stream(self) -> Self {
+        let table = Arc::new(Table::new(self.calls.table.slots().cloned().chain([mux_server::slot(self.clone())])));
+        Self { calls: Calls { table, ..self.calls }, ..self }
     }
 
     /// Admits no more calls of modules. Callers learn that their call did not run.
@@ -253,13 +248,9 @@ pub(super) struct ConnectionService<I> {
     pub(super) info: I,
     /// The identity of the peer, if it is known.
     pub(super) accepted: Option<RemoteEnd>,
-    /// The life of the certificate of a known peer.
-    pub(super) lifetime: Option<Arc<ConnectionLifetime>>,
     /// Tells calls of other nodes that the connection ends.
     pub(super) ending: Ending,
-    pub(super) peer: Peer,
-    pub(super) remote: Remote,
-    pub(super) activity: Arc<Activity>,
+    pub(super) visitor: Visitor,
     pub(super) streams: StreamExecutor,
 }
 
@@ -298,7 +289,7 @@ impl<I: Clone + Send + Sync + 'static> hyper::service::Service<Request<Incoming>
             self.streams.turn().skip();
         }
         let (mut request, progress) = early_answer::watch(request);
-        let connection = Arc::clone(&self.activity);
+        let connection = Arc::clone(&self.visitor.activity);
         let is_head = request.method() == Method::HEAD;
         let finish = move |response: Response<Body>| {
             progress.answer(match is_head {
@@ -307,7 +298,7 @@ impl<I: Clone + Send + Sync + 'static> hyper::service::Service<Request<Incoming>
             })
         };
         if let Some((door, site)) = self.site(&request) {
-            return Arc::clone(door).serve(site, request, self.visitor()).map(finish).map(Ok).boxed();
+            return Arc::clone(door).serve(site, request, self.visitor.clone()).map(finish).map(Ok).boxed();
         }
         request.extensions_mut().insert(self.info.clone());
         self.answer(request).map_ok(finish).boxed()
@@ -321,16 +312,7 @@ impl<I> ConnectionService<I> {
         Some((door, door.find(request).filter(|_| !self.front.is_api(request.uri().path()))?))
     }
 
-    fn visitor(&self) -> Visitor {
-        Visitor {
-            peer: self.peer.clone(),
-            remote: self.remote,
-            activity: Arc::clone(&self.activity),
-            lifetime: self.lifetime.clone(),
-        }
-    }
-
-    fn answer(&self, mut request: Request<Body>) -> BoxFuture<'static, Result<Response<Body>, Infallible>> {
+    fn answer(&self, request: Request<Body>) -> BoxFuture<'static, Result<Response<Body>, Infallible>> {
         // The node that a page has called has judged its origin.
         if self.front.callers() == Callers::Clients
             && let Err(refusal) = self.front.origins.check_call(&request)
@@ -339,17 +321,19 @@ impl<I> ConnectionService<I> {
         }
         match (kind(&request), &self.front.web) {
             (Kind::Grpc, _) if request.method() != Method::POST => Box::pin(ready(Ok(not_post()))),
-            (Kind::Grpc, _) => self.front.calls.call(request, Some(&self.streams), self.peer.clone()),
+            (Kind::Grpc, _) => self.front.calls.call(request, Some(&self.streams), self.visitor.peer.clone()),
             (Kind::Web, Some(web)) => {
-                request.extensions_mut().insert(self.peer.clone());
-                (web, GrpcWebLayer::new()).layer(self.front.calls.clone()).oneshot(request).boxed()
+                let calls = self.front.calls.clone();
+                let peer = self.visitor.peer.clone();
+                let service = tower::service_fn(move |request| calls.call(request, None, peer.clone()));
+                (web, GrpcWebLayer::new()).layer(service).oneshot(request).boxed()
             }
             (Kind::Web, None) | (Kind::Other, _) => {
                 match self.front.json.clone().filter(|_| !content_type(&request).starts_with(b"application/grpc")) {
                     Some(json) if request.headers().contains_key(header::ORIGIN) => {
-                        json.serve_page(request, self.peer.clone()).boxed()
+                        json.serve_page(request, self.visitor.peer.clone()).boxed()
                     }
-                    Some(json) => json.serve(request, self.peer.clone()).boxed(),
+                    Some(json) => json.serve(request, self.visitor.peer.clone()).boxed(),
                     None => Box::pin(ready(Ok(not_grpc()))),
                 }
             }

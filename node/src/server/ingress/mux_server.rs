@@ -17,22 +17,20 @@ use futures_util::{FutureExt as _, future::BoxFuture};
 use http::{HeaderValue, StatusCode, header};
 use http_body::Frame;
 use outpost_proto::cluster::v1::{CarryRequest, MuxCall, MuxParcel, carry_request, carry_response, link_server};
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use tokio::{sync::oneshot, time::timeout};
 use tonic::{Status, Streaming, body::Body};
 use tonic_prost::ProstDecoder;
 
-use super::{
-    front::{Ending, Front},
-    mux_calls::MuxCalls,
-};
+use super::front::{Ending, Front};
 use crate::{
     BoxError,
     call::slot::Slot,
     context::error::CallError,
+    executor::{MuxCalls, PollLoop, StreamExecutor},
     host::local::GrpcService,
     link::{CARRY, PARCELS, frame, lane::Lane, send_queue::Outbox},
-    machine::{PollLoop, StreamExecutor, requeue},
+    util::requeue,
 };
 
 /// Maximum number of calls of one stream that run at a time. Further calls are not read.
@@ -56,7 +54,7 @@ impl LargeResponses {
     /// Returns the answer to a request for this path, if the path is that of a parcel.
     pub(crate) fn fetch(&self, path: &str) -> Option<http::Response<Body>> {
         let token = path.strip_prefix(PARCELS)?;
-        let parcel = token.parse().ok().and_then(|token| self.lock().remove(&token));
+        let parcel = token.parse().ok().and_then(|token| self.0.lock().remove(&token));
         Some(match parcel {
             Some((response, fetched)) => {
                 // The keeper may have given the parcel up in this moment.
@@ -75,13 +73,9 @@ impl LargeResponses {
     async fn keep(&self, response: http::Response<Body>, tell: impl FnOnce(u64)) {
         let (sender, fetched) = oneshot::channel();
         let parcel = LargeResponseGuard { parcels: self, token: rand::random() };
-        self.lock().insert(parcel.token, (response, sender));
+        self.0.lock().insert(parcel.token, (response, sender));
         tell(parcel.token);
         let _ = timeout(PARCEL_TTL, fetched).await;
-    }
-
-    fn lock(&self) -> MutexGuard<'_, HashMap<u64, LargeResponse>> {
-        self.0.lock()
     }
 }
 
@@ -93,26 +87,20 @@ struct LargeResponseGuard<'a> {
 
 impl Drop for LargeResponseGuard<'_> {
     fn drop(&mut self) {
-        let parcel = self.parcels.lock().remove(&self.token);
+        let parcel = self.parcels.0.lock().remove(&self.token);
         drop(parcel);
     }
 }
 
 /// The gRPC service of the shared stream.
 #[derive(Debug)]
-pub(crate) struct MuxServer {
+struct MuxServer {
     front: Arc<Front>,
 }
 
-impl MuxServer {
-    pub(crate) fn new(front: Front) -> Self {
-        Self { front: Arc::new(front) }
-    }
-
-    /// Returns the slot by which other nodes call the service.
-    pub(crate) fn slot(self) -> Arc<Slot> {
-        Arc::new(Slot::built_in(link_server::SERVICE_NAME, Box::new(self)))
-    }
+/// Returns the slot by which other nodes open the shared stream. `front` serves the calls in it.
+pub(super) fn slot(front: Front) -> Arc<Slot> {
+    Arc::new(Slot::built_in(link_server::SERVICE_NAME, Box::new(MuxServer { front: Arc::new(front) })))
 }
 
 impl GrpcService for MuxServer {
@@ -154,7 +142,7 @@ impl AnswerQueue {
     /// wait.
     fn put(&self, answer: carry_response::Frame) {
         let stream = {
-            let mut queue = self.lock();
+            let mut queue = self.0.lock();
             queue.answers.put(|to| frame::put_response(answer, to));
             queue.stream.take()
         };
@@ -166,7 +154,7 @@ impl AnswerQueue {
     /// Waits until the connection has taken enough of the answers.
     async fn room(&self) {
         poll_fn(|cx| {
-            let mut queue = self.lock();
+            let mut queue = self.0.lock();
             if queue.answers.size() < MAX_UNSENT {
                 return Poll::Ready(());
             }
@@ -179,7 +167,7 @@ impl AnswerQueue {
     /// Takes the next answers, if there are any.
     fn take(&self) -> Option<Bytes> {
         let (answers, reader) = {
-            let mut queue = self.lock();
+            let mut queue = self.0.lock();
             let answers = queue.answers.take()?;
             (answers, if queue.answers.size() < MAX_UNSENT { queue.reader.take() } else { None })
         };
@@ -191,17 +179,13 @@ impl AnswerQueue {
 
     /// Wakes the stream when there is an answer, which may be now.
     fn listen(&self, cx: &Context<'_>) {
-        let mut queue = self.lock();
+        let mut queue = self.0.lock();
         if queue.answers.size() == 0 {
             queue.stream = Some(cx.waker().clone());
         } else {
             drop(queue);
             cx.waker().wake_by_ref();
         }
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Queue> {
-        self.0.lock()
     }
 }
 
@@ -388,9 +372,10 @@ mod tests {
         call::{slot::Slot, table::Table},
         config::Settings,
         context::arrival::Arrival,
+        executor::connection_task::tests,
         host::local::GrpcService,
         link::{Link, Links, SendError},
-        machine::{TcpListener, connection_task::tests},
+        machine::TcpListener,
         security::{
             Acceptor, NodeTls,
             test_ca::{self, TestCa},
@@ -464,9 +449,7 @@ mod tests {
     async fn peer_with(theirs: &NodeTls, ours: NodeTls) -> Peer {
         let (sender, held) = watch::channel(0);
         let service = Arc::new(Slot::built_in("test.Service", Box::new(Service { held: sender })));
-        let front = Front::for_nodes(Arc::new(Table::new([Arc::clone(&service)])));
-        let link = MuxServer::new(front.clone()).slot();
-        let front = front.with(Arc::new(Table::new([service, link])));
+        let front = Front::for_nodes(Arc::new(Table::new([service]))).with_shared_stream();
         let listener = TcpListener::bind(SocketAddr::from((Ipv4Addr::LOCALHOST, 0))).await.unwrap();
         let acceptor = Acceptor::for_nodes(theirs);
         let server = Server::start(listener, acceptor, front.clone(), &Settings::default().private_listener(), None);
@@ -510,7 +493,7 @@ mod tests {
             assert!(answer.len() == 3 * SMALL && ok, "{is_unary}");
             let (fields, answer, ok) = send(&peer.link, "Fields", Bytes::from_static(b"x"), is_unary).await.unwrap();
             assert_eq!((fields["x-large"].len(), &*answer, ok), (9 << 10, &b"x"[..], true), "{is_unary}");
-            assert_eq!(peer.front.parcels().lock().len(), 0, "what was fetched is gone");
+            assert_eq!(peer.front.parcels().0.lock().len(), 0, "what was fetched is gone");
         }
     }
 

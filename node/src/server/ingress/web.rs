@@ -72,6 +72,7 @@ pub(super) struct WebIngress {
 }
 
 /// The connection that a request has come by.
+#[derive(Clone)]
 pub(super) struct Visitor {
     pub(super) peer: Peer,
     pub(super) remote: Remote,

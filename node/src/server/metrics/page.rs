@@ -17,13 +17,9 @@ pub(crate) type Labels<'a, const N: usize> = [(&'static str, &'a str); N];
 pub(crate) struct Description(pub(super) &'static str, pub(super) &'static str);
 
 /// The page that answers one request. A metric without a value is left out.
-pub(crate) struct Page<'a>(DescriptorEncoder<'a>);
+pub(crate) struct Page<'a>(pub(super) DescriptorEncoder<'a>);
 
-impl<'a> Page<'a> {
-    pub(crate) fn new(encoder: DescriptorEncoder<'a>) -> Self {
-        Self(encoder)
-    }
-
+impl Page<'_> {
     /// Writes a metric that only grows. The name gets the suffix `_total`.
     pub(crate) fn counter<'v, const N: usize>(
         &mut self,

@@ -143,22 +143,23 @@ impl Session {
 }
 
 impl Turn<'_> {
-    pub(super) fn client(&self) -> &Client {
-        &self.session.client
-    }
-
     /// Returns whether the connection was opened for this turn.
     pub(super) fn is_new(&self) -> bool {
         self.is_new
     }
 
     /// Waits for the response to a statement, for up to `store.timeout`.
-    pub(super) async fn response<T>(&self, statement: impl Future<Output = T>) -> Result<T, StoreError> {
-        timeout(self.lane.timeout, statement).await.map_err(|_| StoreError::timed_out(self.lane.timeout))
+    pub(super) async fn run<T>(
+        self,
+        statement: impl AsyncFnOnce(&Client) -> Result<T, tokio_postgres::Error>,
+    ) -> Result<T, StoreError> {
+        let limit = self.lane.timeout;
+        let result = timeout(limit, statement(&self.session.client)).await.map_err(|_| StoreError::timed_out(limit))?;
+        self.end(result)
     }
 
     /// Judges the result of the turn. The connection stays only if the server has given a clear answer.
-    pub(super) fn end<T>(mut self, result: Result<T, tokio_postgres::Error>) -> Result<T, StoreError> {
+    fn end<T>(mut self, result: Result<T, tokio_postgres::Error>) -> Result<T, StoreError> {
         if self.session.is_unreplicated.load(SeqCst) {
             return Err(StoreError::Away("the server has stopped waiting for its synchronous standby".to_owned()));
         }

@@ -76,7 +76,7 @@ async fn a_proposal_for_another_term_changes_nothing() {
     let mut machine = machine(&store);
     let answers = [entry(1, Some(2)), entry(2, Some(3))].map(|entry| machine.apply_entry(&entry).unwrap());
     assert_eq!(answers, [Answer::OtherTerm, Answer::Applied(Ok(2))]);
-    let recent: Vec<_> = machine.recent.after(0).unwrap().into_iter().map(|it| it.0).collect();
+    let recent = machine.recent.after(0).unwrap();
     assert!(recent[0].proposal.is_empty(), "watchers must not apply it either");
     assert!(!recent[1].proposal.is_empty());
 }

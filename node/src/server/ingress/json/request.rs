@@ -15,10 +15,10 @@ use crate::{
         compression::Encoding,
         deadline,
         error::CallError,
+        headers::remove_all,
         message::{Request, Response},
     },
-    server::ingress::intake::Pace,
-    server::ingress::intake::{Format, Translator},
+    server::ingress::intake::{Format, Pace, Translator},
 };
 
 /// A header by which some gateways let a POST stand for another method. The POST itself must not run in its place.
@@ -260,13 +260,10 @@ fn options(request: &mut Request, is_connect: bool, has_envelopes: bool) -> Resu
 
 /// Replaces the headers of the protocol. The others are the call's metadata.
 fn grpc_headers(headers: &mut HeaderMap) {
-    let is_of_protocol = |name: &&HeaderName| match name.as_str() {
+    remove_all(headers, |name| match name.as_str() {
         "content-length" | "content-encoding" | "accept-encoding" | "grpc-encoding" | "grpc-accept-encoding" => true,
         "host" | "connection" | "keep-alive" | "proxy-connection" | "transfer-encoding" | "upgrade" | "expect" => true,
         name => name.starts_with("connect-"),
-    };
-    for name in headers.keys().filter(is_of_protocol).cloned().collect::<Vec<_>>() {
-        headers.remove(name);
-    }
+    });
     headers.insert(header::CONTENT_TYPE, HeaderValue::from_static("application/grpc"));
 }

@@ -28,7 +28,7 @@ use crate::{
         message::{Response, broken_off},
         web::frames::{CLOSE, Position},
     },
-    machine::ReadBody,
+    host::web::read_body::ReadBody,
     security::{ConnectionLifetime, LifetimeEvent},
 };
 

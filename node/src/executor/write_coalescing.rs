@@ -166,7 +166,7 @@ mod tests {
     use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
     use super::*;
-    use crate::machine::connection_task::PollLoop;
+    use crate::executor::PollLoop;
 
     /// Records its writes, and takes `most` bytes with each at the most.
     struct SlowStream {

@@ -18,15 +18,7 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio_util::task::AbortOnDropHandle;
 use tonic::transport::server::{Connected, TcpConnectInfo};
 
-use super::{TcpStream, Threads, net};
-
-/// The two runtimes of a node.
-#[derive(Debug, Clone)]
-pub(crate) struct Runtimes {
-    pub(crate) control: Threads,
-    /// The threads that modules share.
-    pub(crate) workers: Threads,
-}
+use crate::machine::{Runtimes, TcpStream, Threads, net};
 
 /// The place of one connection. Only the connection's task changes it.
 #[derive(Debug)]

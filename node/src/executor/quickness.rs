@@ -23,7 +23,7 @@ use std::{
 use futures_util::FutureExt as _;
 use tokio::time::Instant;
 
-use crate::machine::Stopwatch;
+use super::stopwatch::Stopwatch;
 
 /// A method is slow after a single call that takes this many times the limit.
 const FAR_TOO_SLOW: u32 = 10;

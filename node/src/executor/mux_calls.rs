@@ -12,15 +12,12 @@ use futures_util::{FutureExt as _, future::BoxFuture};
 use parking_lot::Mutex;
 use tokio_util::task::JoinMap;
 
-use crate::{
-    call::quickness::Quickness,
-    machine::{StreamExecutor, StreamPlace},
-};
+use super::{Quickness, StreamExecutor, StreamPlace};
 
 type Work = BoxFuture<'static, ()>;
 
 /// The calls of a stream that have not ended. Dropping this value ends them.
-pub(super) struct MuxCalls {
+pub(crate) struct MuxCalls {
     table: Arc<Mutex<CallTable>>,
     streams: StreamExecutor,
 }
@@ -38,12 +35,12 @@ struct CallTable {
 
 impl MuxCalls {
     /// `streams` is the executor of the stream's connection.
-    pub(super) fn new(streams: StreamExecutor) -> Self {
+    pub(crate) fn new(streams: StreamExecutor) -> Self {
         Self { table: Arc::default(), streams }
     }
 
     /// Begins a call. `method` is the record of its method, if the call may be quick.
-    pub(super) fn begin(&self, id: u64, method: Option<Arc<Quickness>>, call: Work) {
+    pub(crate) fn begin(&self, id: u64, method: Option<Arc<Quickness>>, call: Work) {
         let mut table = self.table.lock();
         match method {
             None => table.tasks.spawn(id, call),
@@ -77,7 +74,7 @@ impl MuxCalls {
     }
 
     /// Ends a call that nobody waits for any more.
-    pub(super) fn cancel(&self, id: u64) {
+    pub(crate) fn cancel(&self, id: u64) {
         let mut table = self.table.lock();
         match table.aside.get_mut(&id) {
             Some(is_wanted) => *is_wanted = false,
@@ -86,14 +83,14 @@ impl MuxCalls {
     }
 
     /// Returns the number of calls. The error is the id of a call that has panicked outside of its module.
-    pub(super) fn count(&self) -> Result<usize, u64> {
+    pub(crate) fn count(&self) -> Result<usize, u64> {
         let mut table = self.table.lock();
         let count = table.count(&mut Context::from_waker(Waker::noop()));
         table.panicked.map_or(Ok(count), Err)
     }
 
     /// Waits until there are fewer calls than `count`. Cancel safe.
-    pub(super) async fn fewer_than(&self, count: usize) {
+    pub(crate) async fn fewer_than(&self, count: usize) {
         poll_fn(|cx| {
             let mut table = self.table.lock();
             table.waiter = Some(cx.waker().clone());
@@ -123,7 +120,7 @@ mod tests {
     use tokio::{sync::oneshot, time::timeout};
 
     use super::*;
-    use crate::machine::{ConnectionTask, Standby};
+    use crate::executor::{ConnectionTask, Standby};
 
     /// The cancellation may come in the same packet as the call.
     #[tokio::test]

@@ -2,7 +2,8 @@
 
 use std::mem;
 
-use crate::machine::{StreamExecutor, StreamPlace, requeue};
+use super::{StreamExecutor, StreamPlace};
+use crate::util::requeue;
 
 /// The place in which a call runs.
 #[derive(Debug, Default)]
@@ -30,12 +31,12 @@ impl CallTask {
     }
 
     /// Returns whether the call has to be timed.
-    pub(super) fn is_watched(&self) -> bool {
+    pub(crate) fn is_watched(&self) -> bool {
         !matches!(self, Self::Own)
     }
 
     /// Goes to a place where a quick method may run.
-    pub(super) async fn step_aside(&mut self) {
+    pub(crate) async fn step_aside(&mut self) {
         if let Self::WithConnection(streams) = self {
             streams.clone().move_to(StreamPlace::Aside).await;
             *self = Self::Aside;
@@ -43,7 +44,7 @@ impl CallTask {
     }
 
     /// Gives the call a task of its own, unless it has one.
-    pub(super) async fn leave(&mut self) {
+    pub(crate) async fn leave(&mut self) {
         match mem::take(self) {
             Self::Own | Self::OnTrial => {}
             Self::Aside => requeue().await,

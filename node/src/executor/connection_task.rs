@@ -33,7 +33,8 @@ use hyper_util::rt::TokioExecutor;
 use parking_lot::Mutex;
 use tokio::{task::coop, time::Instant};
 
-use super::{Relocation, Threads, stream_end::EndableStream};
+use super::{Relocation, stream_end::EndableStream};
+use crate::machine::Threads;
 
 /// Maximum number of polls of a future that wakes itself, before other tasks have their turn.
 const MAX_TURNS: usize = 64;

@@ -8,7 +8,6 @@
 //! task:     poll the connection ─▶ deposit it ─▶ run calls ─▶ reclaim it ─▶ poll the connection ...
 //! monitor:                              └─ too long ago ─▶ a new task: poll the connection ...
 //! ```
-//! **Invariant:** no method of a module runs in a task that holds a connection.
 
 use std::{
     future::poll_fn,

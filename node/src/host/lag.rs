@@ -1,13 +1,13 @@
 //! Measures how long a task waits for a shared worker.
 
 use std::{
-    future::poll_fn,
     sync::atomic::{AtomicU64, Ordering},
-    task::Poll,
     time::Duration,
 };
 
 use tokio::time::Instant;
+
+use crate::util::requeue;
 
 /// The age of a probe: an empty task that waits in the workers' queue.
 #[derive(Debug)]
@@ -43,17 +43,4 @@ impl Lag {
         requeue().await;
         self.sent.store(0, Ordering::Relaxed);
     }
-}
-
-/// Yields once, and wakes the task at once. tokio's `yield_now` wakes the task only after the next look at the sockets.
-pub(crate) async fn requeue() {
-    let mut yielded = false;
-    poll_fn(|cx| {
-        if std::mem::replace(&mut yielded, true) {
-            return Poll::Ready(());
-        }
-        cx.waker().wake_by_ref();
-        Poll::Pending
-    })
-    .await;
 }

@@ -6,6 +6,8 @@ use std::{cell::Cell, time::Duration};
 
 use tokio::time::Instant;
 
+use crate::machine::clock;
+
 /// The age at which a thread's usage is read again. A reading costs two system calls.
 const MAX_AGE: Duration = Duration::from_micros(200);
 
@@ -24,25 +26,15 @@ struct Usage {
 }
 
 impl Usage {
-    #[cfg(target_os = "linux")]
     fn read(at: Instant) -> Option<Self> {
-        use nix::sys::resource::{UsageWho, getrusage};
-
-        // The times of `getrusage` lag by up to a tick.
-        let computed = super::clock::cpu_of_thread();
-        let blocked = getrusage(UsageWho::RUSAGE_THREAD).ok()?.voluntary_context_switches().try_into().ok()?;
+        let (computed, blocked) = clock::thread_usage()?;
         Some(Self { at, computed, blocked })
-    }
-
-    #[cfg(not(target_os = "linux"))]
-    fn read(_: Instant) -> Option<Self> {
-        None
     }
 }
 
 /// A stopwatch for code without an `await`. It must be read on the thread that has started it.
 #[derive(Debug)]
-pub(crate) struct Stopwatch {
+pub(super) struct Stopwatch {
     began: Instant,
     before: Option<Usage>,
 }
@@ -50,7 +42,7 @@ pub(crate) struct Stopwatch {
 impl Stopwatch {
     /// Starts a stopwatch. `began` is the present time.
     #[inline]
-    pub(crate) fn start(began: Instant) -> Self {
+    pub(super) fn start(began: Instant) -> Self {
         let before = LAST.get().filter(|last| began - last.at < MAX_AGE).or_else(|| Usage::read(began));
         LAST.set(before);
         Self { began, before }
@@ -58,7 +50,7 @@ impl Stopwatch {
 
     /// Returns about the time for which the thread has computed or blocked. Only Linux leaves out the wait for a core.
     #[cold]
-    pub(crate) fn held(&self) -> Duration {
+    pub(super) fn held(&self) -> Duration {
         let now = Instant::now();
         let elapsed = now - self.began;
         match self.before.zip(Usage::read(now)) {
